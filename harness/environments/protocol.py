@@ -41,7 +41,7 @@ class EnvironmentOptions:
         addresses: The addresses of servers that are already running, as host:port,….
         first_port: The port of the first node; the other nodes use the following ports.
         faults: Whether the run injects any fault.
-        place: The values of the deployment options, which environments declare as an `Option`.
+        place: The values of the options that say where nodes run, such as --hosts.
         world: The simulator's configuration.
         trace: The file for the simulator's trace.
         credentials: The credentials of servers that are already running.
@@ -73,7 +73,7 @@ class EnvironmentOptions:
             )
 
     def refuse_place(self, name: str, *takes: str) -> None:
-        """Raise `UsageError` for deployment options that do not apply to an environment.
+        """Raise `UsageError` for options, such as --hosts, that an environment does not accept.
 
         Args:
             name: The environment's name.
@@ -169,7 +169,8 @@ class Environment(Protocol):
         ...
 
     def control_address(self, process: str) -> Address:
-        """Return the address at which the harness itself reaches a process, free of link faults."""
+        """Return the address for the harness's admin connections, which link faults do not
+        affect."""
         ...
 
     async def open(self) -> None:
@@ -192,7 +193,7 @@ class Environment(Protocol):
         ...
 
     async def helpers_ended(self) -> list[str]:
-        """Return the harness's own auxiliary processes that exited unexpectedly."""
+        """Return the harness's own processes, such as the fault proxy, that exited unexpectedly."""
         ...
 
     async def close(self) -> None:
@@ -230,7 +231,7 @@ class CanStart(Environment, Protocol):
     """An environment that starts the target's processes, rather than using running servers."""
 
     def declare(self, process: str, host: str) -> None:
-        """Declare an auxiliary process. Call this before `open`.
+        """Declare a process other than a node, such as a Sentinel. Call this before `open`.
 
         Args:
             host: The node whose host the process shares, or the name of a separate host.
@@ -357,7 +358,7 @@ class CanRevive(Environment, Protocol):
 
 @runtime_checkable
 class CanAdopt(CanRevive, Protocol):
-    """An environment that can add running auxiliary processes to the system under test."""
+    """An environment that can add running processes, such as Sentinels, to the target."""
 
     def adopt(self, process: str) -> None:
         """Add a running process to the target. Call it before `open`.
@@ -372,7 +373,7 @@ class HasMonitors(CanAdopt, Protocol):
     """An environment that has discovered failover monitors, such as Sentinels.
 
     Attributes:
-        monitors: The names by which a database may adopt these processes; empty if there are none.
+        monitors: The names of these processes, for `CanAdopt.adopt`; empty if there are none.
     """
 
     monitors: Sequence[str]
@@ -415,7 +416,9 @@ class CanCorruptFiles(CanKill, CanStart, Protocol):
         ...
 
 
-TAIL_BYTES = 256  # the size of a file's tail for `CanCorruptFiles`: one to three small log records
+# Corruption at the end of a file hits its last `TAIL_BYTES`, which hold one to three small log
+# records.
+TAIL_BYTES = 256
 
 
 def newest_segment(name: str, names: Iterable[str]) -> str:
@@ -464,14 +467,17 @@ class CanFailDisks(Environment, Protocol):
 
 @runtime_checkable
 class Preloads(Environment, Protocol):
-    """Supports disk and clock faults only if its processes preload a library."""
+    """An environment whose disk and clock faults need an LD_PRELOAD library in its processes."""
 
     def preload(self) -> None:
-        """Load the library into all processes. Raises `UsageError`. Call it before `open`."""
+        """Load the LD_PRELOAD library into all processes.
+
+        Raises `UsageError`. Call it before `open`.
+        """
         ...
 
     async def check_preloaded(self) -> None:
-        """Raise `UsageError` if a running node does not use the library."""
+        """Raise `UsageError` if a running node has not loaded the LD_PRELOAD library."""
         ...
 
 
@@ -540,8 +546,9 @@ class Network(Protocol):
     async def stats(self) -> dict[tuple[str, str], dict[str, int]]:
         """Return the available counters for each directed pair of processes.
 
-        `passed`, `held_total`, `held_now`, `delayed` and `dropped` count bytes, and `lost` counts
-        segments. Where the kernel cuts a link, `held_total` counts the bytes that it dropped.
+        The counters `passed`, `held_total`, `held_now`, `delayed` and `dropped` count bytes, and
+        `lost` counts segments. Where firewall rules block a link, `held_total` counts the bytes
+        that it dropped.
         """
         ...
 
@@ -636,7 +643,7 @@ class ServesApplications(Environment, Protocol):
         ...
 
     async def follow(self, primary: str) -> None:
-        """Forward the applications' address for `PRIMARY` to the process `primary`."""
+        """Route the applications' address for the current primary to the process `primary`."""
         ...
 
     async def heard(self) -> TrafficCounts:
@@ -678,7 +685,7 @@ class CleanupRegistry(Protocol):
 
 @runtime_checkable
 class Guarded(Environment, Protocol):
-    """Has a guard process that undoes faults if the harness is killed before healing them."""
+    """An environment with a cleanup process, which undoes faults if the harness is killed."""
 
     @property
     def guard(self) -> CleanupRegistry: ...

@@ -1,4 +1,4 @@
-"""The base of all real-time environments: the clock, the fault proxy and the guard."""
+"""The base of all real-time environments: clock, fault proxy and cleanup process."""
 
 from __future__ import annotations
 
@@ -96,8 +96,8 @@ class RealTimeEnvironment:
     def admit(self, record: Path | None, *, tls: bool = False) -> None:
         self.admits, self._recording_path = True, record
         self.trusted = self._logs.parent.absolute() / "tls" if tls else None
-        # Applications all use the first client host. Drop the others, so that no fault is wasted on
-        # an unused host.
+        # Applications all connect through the links of the first client host. Drop the other client
+        # hosts, so that no fault is wasted on unused links.
         self.client_hosts = self.client_hosts[:1]
 
     def public_address(self, process: str) -> Address:
@@ -118,11 +118,12 @@ class RealTimeEnvironment:
         await self.proxy.end_recording()
 
     async def guard_group(self, pid: int, *, guard: bool) -> None:
-        # The group has no process name, so the proxy treats its connections as an application's.
+        # Register the process group without a name, so that the fault proxy treats its connections
+        # as an application's rather than a node's.
         await self.proxy.guard("", pid, guard=guard)
 
     async def open_helpers(self) -> None:
-        """Clean up after earlier runs, and start the guard and the proxy."""
+        """Clean up after earlier runs, and start the cleanup process and the fault proxy."""
         self._logs.mkdir(parents=True, exist_ok=True)
         await asyncio.to_thread(clean_earlier_runs)
         await self.guard.open()
@@ -134,7 +135,7 @@ class RealTimeEnvironment:
             await self.proxy.record(self._recording_path.absolute())
 
     async def delete_data_at_exit(self) -> None:
-        """Have the guard delete the local data directories when the harness exits or is killed."""
+        """Have the local data directories deleted when the harness exits or is killed."""
         await self.guard.register("data", ["rm", "-rf", "--", str(self._run_dir / "data")])
 
     async def link(self, process: str, *, sources: Sequence[str] = CLIENT_HOSTS) -> None:

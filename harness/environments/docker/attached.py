@@ -72,7 +72,8 @@ class AttachedContainers(ContainerEnvironment):
             self._discover(labels, options.first_port, options.credentials)
         self._readable_logs: dict[str, None] = {}  # processes whose logs the engine can read
         self._started_at_unix_s = 0
-        # The Unix time of each exit whose log length is not yet known, by index in `exits`.
+        # The Unix time of each container exit, by its index in `exits`, until `logs` has counted
+        # the lines that were logged before that exit.
         self._exited_at: dict[int, float] = {}
         # The settings with which to reconnect each disconnected node.
         self._network_settings: dict[str, dict[str, Any]] = {}
@@ -122,14 +123,15 @@ class AttachedContainers(ContainerEnvironment):
     def preload(self) -> None:
         super().preload()
         for process in self._containers:
-            # raises UsageError if the container lacks the library
+            # Raises `UsageError` if the container lacks the LD_PRELOAD library for disk and clock
+            # faults.
             self.machine(process)
 
     def known_as(self, process: str) -> Collection[str]:
         return names_of(self._containers[process])
 
     def _ip_addresses(self, node: str) -> tuple[str, ...]:
-        """Return a container's IP addresses, starting with the one on the common network."""
+        """Return a container's IP addresses, first the one on the network that all nodes share."""
         networks = self._containers[node].attrs["NetworkSettings"]["Networks"]
         ordered = [networks[self._network_name], *networks.values()]
         found = [s[kind] for s in ordered for kind in ("IPAddress", "GlobalIPv6Address") if s[kind]]
@@ -146,10 +148,11 @@ class AttachedContainers(ContainerEnvironment):
         await self.guard.register("containers", clean)
         await self.network.detect_delay_support(LocalShell(*root_prefix()), sys.executable)
         for node in self.processes if self._preloads else ():
-            # The command `calm` turns off the library's disk and clock faults.
+            # The command `calm` makes the LD_PRELOAD library turn off its disk and clock faults.
             reset = [*root_prefix(), "sh", "-c", self.machine(node).script("calm")]
             await self.guard.register(f"disk and clocks of {node}", reset)
-            # Start a new journal, because other programs may have written to the directory.
+            # Make the LD_PRELOAD library start a new journal of file operations, because other
+            # programs may have written to the data directory.
             await self.machine(node).send_command("begin")
         for node in self.processes:
             await self.link(node)

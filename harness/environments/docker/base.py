@@ -75,6 +75,6 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
     async def stop(self) -> None:
         with contextlib.suppress(EnvironmentFailed):
             await self.logs()
-        await self.close_helpers()  # the guard removes or restores the containers
+        await self.close_helpers()  # the cleanup process removes or restores the containers
         await asyncio.to_thread(self._exit_watcher.close)
         self._client.close()

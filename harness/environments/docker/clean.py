@@ -42,9 +42,10 @@ def remove_run(client: Any, run: str) -> int:
 
 
 def abandoned_runs(client: Any) -> list[str]:
-    """Return the runs that left containers or networks behind and have no live guard.
+    """Return the runs that left containers or networks behind and have no live cleanup process.
 
-    Runs of other users and machines are skipped, because their guards cannot be seen from here.
+    Runs of other users and machines are skipped, because their cleanup processes cannot be seen
+    from here.
     """
     live_journals = live_journal_text()
     found: dict[str, None] = {}

@@ -61,7 +61,8 @@ class DockerEnvironment(ContainerEnvironment):
         self._server: Path | None = None
         self._image = ""
         self._process_names: dict[str, str] = {}  # by container id
-        self._earlier_logs: dict[str, str] = {}  # logs of earlier containers, by process
+        # By process: the logs of the containers that it had before it was restarted.
+        self._earlier_logs: dict[str, str] = {}
         self._exit_index: dict[str, int] = {}  # index in `exits`, by container id
         self._log_lines: dict[str, int] = {}  # log length at the last read, by container id
         self._docker_network: Any = None
@@ -222,7 +223,7 @@ class DockerEnvironment(ContainerEnvironment):
         return "" if container is None else tail(await _read_log(container), lines)
 
     async def _whole_log(self, process: str, container: Any) -> str:
-        """Return the log of a process, including its earlier containers."""
+        """Return the log of a process, including the containers that it had before restarts."""
         text = self._earlier_logs.get(process, "") + await _read_log(container)
         self._log_lines[container.id] = count_lines(text)
         return text

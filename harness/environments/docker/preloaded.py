@@ -1,6 +1,7 @@
-"""Disk and clock faults for existing containers, whose owner must preload the library.
+"""Disk and clock faults for existing containers, through an LD_PRELOAD library.
 
-The harness reaches a container's data through the path of its volume on this machine.
+The containers' owner must configure them to preload the library. The harness reaches a container's
+data through the path of its volume on this machine.
 """
 
 from __future__ import annotations
@@ -18,9 +19,10 @@ PATH_IN_CONTAINER = f"/{NAME}"
 
 
 def controller_for_container(container: Any) -> DiskClockController:
-    """Return the handle for a container's disk and clocks.
+    """Return the controller that injects disk and clock faults into a container.
 
-    Raises `UsageError`, with the Compose settings to add, if the container lacks the library.
+    Raises `UsageError`, with the Compose settings to add, if the container does not preload the
+    harness's fault injection library.
     """
     config = container.attrs["Config"]
     variables = dict(each.partition("=")[::2] for each in config["Env"] or ())

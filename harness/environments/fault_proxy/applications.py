@@ -26,10 +26,11 @@ MAX_RECORDED_BYTES: Final = 8 << 30
 class ApplicationPorts:
     """Implements the fault proxy's commands for applications under test.
 
-    Applications connect through the links of a client host, so they are subject to its faults.
+    Applications connect through the links of one of the harness's client hosts, so faults on those
+    links affect them too.
 
     Args:
-        traffic: The native core, which forwards and records the bytes.
+        traffic: The C++ object that forwards and records the bytes.
         links: The proxy's links, by source and sink.
         port: Opens a port for connections to a process, and returns its number.
     """
@@ -45,22 +46,24 @@ class ApplicationPorts:
         self._open_port = port
         self._rewriters: list[Rewriter] = []
         self.secured: TlsTerminator | None = None  # set if applications must use TLS
-        self._primary_port: Port | None = None  # the port that follows the primary
+        # the proxy port that always forwards to the current primary
+        self._primary_port: Port | None = None
         self._primary: Pair | None = None  # the link to the current primary
         self._recording_path: str | None = None  # the recording to delete if the harness is killed
 
     async def do_public(self, source: str, sink: str, hosts: Sequence[str]) -> int:
-        """Open a port on which applications reach `sink` through the link of `source`; return it.
+        """Open a port on which applications reach the process `sink`, and return its number.
 
-        The traffic is recorded. `hosts` are the names under which other servers know `sink`.
-        Replies that contain those names are rewritten to point to the new port.
+        The traffic is recorded, and is subject to the faults of the link from `source` to `sink`.
+        `hosts` are the names under which other servers know `sink`. Replies that contain those
+        names are rewritten to point to the new port.
         """
         link = self._links[source, sink]
         port = await self._open_port(sink, partial(self._accept, (source, sink)))
         if not self._rewriters:
             self._rewriters = rewriters()
             # Avoid a bound method: the garbage collector cannot free a reference cycle through the
-            # native object.
+            # C++ object `_traffic`.
             self._traffic.rename(partial(_rewrite_reply, self._rewriters))
         known = {each: None for host in hosts for each in (host, *await resolve_host(host))}
         for rewriter in self._rewriters:
@@ -68,7 +71,7 @@ class ApplicationPorts:
         return port
 
     async def do_follow(self, source: str, sink: str) -> int:
-        """Forward the port that follows the primary to `sink`, and return the port's number.
+        """Point the applications' port for the current primary at `sink`; return its number.
 
         Connections to the former primary are reset, as by a managed database with one endpoint.
         """
@@ -125,7 +128,7 @@ class ApplicationPorts:
         return self._traffic.heard()
 
     async def do_origins(self) -> list[str]:
-        """Return the local addresses of all connections that were opened for links."""
+        """Return the source addresses of all connections that the proxy has opened to servers."""
         return sorted(set().union(*(link.origins for link in self._links.values())))
 
     async def do_end_recording(self) -> str | None:

@@ -104,7 +104,7 @@ class ProxyControl:
             sources: Processes that are registered with `guard`, so that the proxy can identify
                 them.
             to: The address on which `sink` listens.
-            outside: The client host whose link carries the connections of applications.
+            outside: The client host as which connections from applications are treated.
         """
         destination = {"host": to[0], "port": to[1], "port_name": port_name}
         return int(
@@ -116,8 +116,8 @@ class ProxyControl:
     async def open_application_port(self, source: str, sink: str, hosts: Sequence[str]) -> int:
         """Open a local port on which applications reach `sink`, and return it.
 
-        Their traffic uses the link of `source` and is recorded. `hosts` are the names under which
-        other servers know `sink`.
+        Their traffic is recorded, and is subject to the faults of the link from `source` to `sink`.
+        `hosts` are the names under which other servers know `sink`.
         """
         return int(await self.send_command("public", source=source, sink=sink, hosts=hosts))
 
@@ -138,7 +138,7 @@ class ProxyControl:
         await self.send_command("record", path=str(path), **limits)
 
     async def follow(self, source: str, sink: str) -> int:
-        """Forward the port that follows the primary to `sink`, and return the port's number."""
+        """Point the applications' port for the current primary at `sink`; return its number."""
         return int(await self.send_command("follow", source=source, sink=sink))
 
     async def heard(self) -> TrafficCounts:
@@ -172,7 +172,8 @@ class ProxyControl:
     ) -> None:
         """Register a process group to be killed when the harness exits, or unregister it.
 
-        With the `marker` of a `ProcessTree`, the whole tree is killed.
+        With `marker`, the RLIMIT_LOCKS value that tags a `ProcessTree`, all descendants are killed
+        too.
         """
         await self.send_command("guard", process=process, pid=pid, guard=guard, marker=marker)
 

@@ -1,4 +1,4 @@
-"""Accepts and opens the fault proxy's connections, then hands them to the native core."""
+"""Opens the fault proxy's connections, then hands them to the C++ forwarding code."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from harness.native._core import Traffic
 BACKLOG: Final = 512
 ACCEPT_RETRY_S: Final = 1.0
 AddressInfo = tuple[int, int, int, str, Any]  # a result of `socket.getaddrinfo`
-Pair = tuple[str, str]  # source and sink
+Pair = tuple[str, str]  # the names of the source and the destination process
 AcceptHandler = Callable[[socket.socket], Awaitable[None]]
 
 
@@ -27,7 +27,7 @@ class Flow:
     """One direction of the traffic between two processes.
 
     Attributes:
-        number: The flow's id in the native core.
+        number: The flow's id in the C++ forwarding code.
         cut: Whether a partition blocks the flow.
     """
 
@@ -139,7 +139,7 @@ class Link:
             self._traffic.connect(connection, upstream.detach())
 
     async def _wait_for_healing(self) -> bool:
-        """Wait until neither direction is cut. Return whether it was necessary to wait."""
+        """Wait until no partition blocks either direction. Return whether waiting was necessary."""
         waited = False
         while self.there.cut or self.back.cut:
             waited = True

@@ -5,19 +5,19 @@ harness has exited for any reason, the proxy kills the processes that are regist
 exits. As a separate process it takes no time from the clients' event loop.
 
 A link (a, b) is all connections that a has opened to b. They carry two directed flows, (a, b) and
-(b, a). A cut flow holds its bytes while the connection stays open, as in a network partition: after
-healing they arrive in order, even if the sender has closed meanwhile. A connection attempted during
-a cut is established once the cut heals.
+(b, a). A blocked flow holds its bytes while the connection stays open, as in a network partition:
+after healing they arrive in order, even if the sender has closed meanwhile. A connection attempted
+during a partition is established once the partition heals.
 
-For example, the replica n2 connects to the primary n1, which uses the link (n2, n1). Cutting the
+For example, the replica n2 connects to the primary n1, which uses the link (n2, n1). Blocking the
 flow (n1, n2) holds back the replication stream, while n2's acknowledgements still reach n1.
 
-Python accepts connections and identifies the caller. The native core copies, holds and records the
-bytes (`harness/native/proxy/traffic.hpp`), at a fraction of asyncio's cost for each request.
+Python accepts connections and identifies the connecting process. C++ code copies, holds and records
+the bytes (`harness/native/proxy/traffic.hpp`), at a fraction of asyncio's cost for each request.
 
 A port of the proxy belongs to one link, or is shared by all peers of a process; then the owner of
-the socket identifies the caller. A named port has its own links, such as (a/peer, b/peer), and a
-fault on (a, b) applies to these too.
+the client socket identifies the link. A server's additional port, such as `peer`, has its own
+links, such as (a/peer, b/peer), and a fault on (a, b) applies to these too.
 """
 
 from __future__ import annotations
@@ -45,13 +45,13 @@ CALLER_POLL_S = 0.005
 
 
 class Proxy:
-    """Holds the fault proxy's links and flows, and executes its commands (`do_*` methods)."""
+    """Holds the fault proxy's state, and executes the harness's commands (`do_*` methods)."""
 
     def __init__(self, seed: int) -> None:
         self.traffic = Traffic(seed)
         self.flows: dict[Pair, Flow] = {}
         self.links: dict[Pair, Link] = {}
-        self.ports: dict[str, list[Port]] = {}  # by sink
+        self.ports: dict[str, list[Port]] = {}  # by destination process
         self.port_names: dict[str, None] = {CLIENT: None}
         self.guarded: dict[int, str] = {}  # process names by process group id
         self.trees: dict[int, ProcessTree] = {}  # the servers' process trees, by group id
@@ -83,7 +83,7 @@ class Proxy:
     async def do_link(
         self, source: str, sink: str, host: str, port: int, port_name: str = CLIENT
     ) -> int:
-        """Create a link; return the port on which `source` reaches `sink`."""
+        """Open a proxy port through which `source` reaches `sink`, and return its number."""
         return await self._open_port(
             sink, self._add_link((source, sink), port_name, (host, port)).accept
         )
@@ -91,10 +91,10 @@ class Proxy:
     async def do_common(
         self, sources: Sequence[str], sink: str, host: str, port: int, port_name: str, outside: str
     ) -> int:
-        """Create links, and return the port that all `sources` share to reach `sink`.
+        """Open one proxy port through which all `sources` reach `sink`, and return its number.
 
-        `outside` is the source whose link carries, and records, the connections of applications. If
-        it is empty, applications are refused.
+        Connections from applications are recorded, and treated as coming from the client host
+        `outside`. If `outside` is empty, they are refused.
         """
         for source in sources:
             self._add_link((source, sink), port_name, (host, port))
@@ -105,7 +105,10 @@ class Proxy:
     async def _accept_on_shared_port(
         self, sink: str, port_name: str, application_host: str, sock: socket
     ) -> None:
-        """Route a connection on a shared port to its caller's link, or else close it."""
+        """Forward a connection on a port that several processes share, or else close it.
+
+        The process that opened the connection determines which link's faults apply.
+        """
         try:
             ends = sock.getpeername(), sock.getsockname()
         except OSError:  # the connection was reset meanwhile
@@ -125,13 +128,13 @@ class Proxy:
             await link.accept(sock, recorded_as=sink, secured=self.programs.secured)
 
     def _flows_on_all_ports(self, pair: Pair) -> list[Pair]:
-        """Return the existing flows from one process to another."""
+        """Return the (source, destination) names of the traffic between two processes, per port."""
         return [
             each for name in self.port_names if (each := link_end_names(pair, name)) in self.flows
         ]
 
     async def do_cut(self, flows: list[Pair]) -> None:
-        """Block exactly these flows, and unblock all other flows."""
+        """Block exactly these (source, destination) pairs, and unblock all others."""
         wanted = {each for pair in flows for each in self._flows_on_all_ports(pair)}
         for pair, flow in self.flows.items():
             flow.cut = pair in wanted
@@ -179,7 +182,10 @@ class Proxy:
                 self.traffic.drop(flow.number)
 
     async def do_stats(self) -> list[tuple[str, str, dict[str, int]]]:
-        """Return the counters of each flow. A pair of processes includes all its named ports."""
+        """Return the traffic counters of each (source, destination) pair.
+
+        The counters of a pair of processes include the traffic on all their ports.
+        """
         stats = {pair: self.traffic.stats(flow.number) for pair, flow in self.flows.items()}
         totals = []
         for pair in stats:
@@ -188,7 +194,10 @@ class Proxy:
         return totals
 
     async def do_starting(self, begins: bool) -> None:
-        """Mark the beginning or end of a process start; meanwhile unknown callers must wait."""
+        """Mark the beginning or end of a process start.
+
+        In between, connections from unidentified processes must wait.
+        """
         self.starting += 1 if begins else -1
 
     async def do_guard(
@@ -196,7 +205,8 @@ class Proxy:
     ) -> None:
         """Register a process group to be killed when the harness exits, or unregister it.
 
-        With the `marker` of a `ProcessTree`, the whole tree is killed.
+        With `marker`, the RLIMIT_LOCKS value that tags a `ProcessTree`, all descendants are killed
+        too.
         """
         self.guarded.pop(pid, None)
         self.trees.pop(pid, None)
@@ -214,7 +224,7 @@ class Proxy:
 
 
 async def serve(seed: int) -> None:
-    """Execute the commands from stdin until it ends, then kill the guarded process groups."""
+    """Execute the commands from stdin until it ends, then kill the registered process groups."""
     loop = asyncio.get_running_loop()
     proxy = Proxy(seed)
     reader = asyncio.StreamReader(limit=1 << 20)

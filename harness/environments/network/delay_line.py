@@ -4,9 +4,9 @@
 
 The script runs as root on the sending host and uses only the standard library. A routing rule sends
 packets that carry MARK to the TUN device NAME. A background process reads them there, and sends
-them through a raw socket when they are due. LINES is JSON: a list of `Delay`s, an empty list to
-stop the process, or null to change nothing. The script prints the bytes that each delay has handled
-since it was configured.
+them through a raw socket when they are due. LINES is JSON: a list of `shaping.Delay` settings, one
+per destination, an empty list to stop the process, or null to change nothing. The script prints the
+bytes that each delay has handled since it was configured.
 
 If the process dies, its device and route disappear and packets take their normal route. The process
 exits when its device is deleted, or when no other device except loopback is left. A TCP proxy would
@@ -33,7 +33,7 @@ from typing import Any
 PROCESS_NAME = "harness-delay"  # the background process's name in /proc/PID/comm
 TUNSETIFF, TUN_WITHOUT_HEADER = 0x400454CA, 0x1001
 MAX_QUEUED_PACKETS = 10_000  # further packets are dropped, as by a router
-MAX_BACKLOG_S = 2.0  # the longest that a packet waits for a throttled line
+MAX_BACKLOG_S = 2.0  # the longest that a packet waits under a bandwidth limit
 MAX_REORDER_S = 0.02  # the maximum extra delay of a reordered packet
 TCP = 6
 
@@ -44,7 +44,7 @@ class DelayLine:
     Attributes:
         settings: The fields of a `shaping.Delay`.
         bytes: The bytes delayed so far; if packets are reordered, only the affected packets count.
-        free_at: When a throttled line will have sent its backlog.
+        free_at: When the packets that wait under the bandwidth limit will all have been sent.
         due: When the last packet is due.
     """
 
@@ -142,7 +142,7 @@ class Delayer:
 
 
 def serve(delayer: Delayer, listener: socket.socket) -> None:
-    """Forward packets and accept new settings, until no delay is left."""
+    """Forward packets and accept new settings, until the settings no longer delay any packets."""
     last_check = time.monotonic()
     while True:
         watched = [delayer.device, listener.fileno()]

@@ -33,7 +33,7 @@ class Location:
         zone: The name of the network namespace or host that holds the process's firewall rules.
         shell: Runs scripts in that namespace or on that host.
         end: Identifies the process's packets.
-        ports: The numbers of its named ports, other than the client port.
+        ports: The numbers of its ports other than the client port, by name.
     """
 
     zone: str
@@ -42,6 +42,7 @@ class Location:
     ports: Mapping[str, int] = field(default_factory=dict)
 
     def on_port(self, port: str) -> Endpoint:
+        """Return the `Endpoint` that matches the process's traffic on one of its named ports."""
         return replace(self.end, listens=(self.ports[port],))
 
 
@@ -53,14 +54,15 @@ class _NamespaceState:
     text: str = ""
     dirty: bool = False  # the last script failed, so the kernel's state is unknown
     delays: tuple[tuple[Pair, Delay], ...] = ()
-    uses_delay_line: bool = False  # whether `delay_line` applies the delays, rather than netem
+    # Whether the user-space script `delay_line` delays the packets, rather than netem.
+    uses_delay_line: bool = False
     saved_counts: dict[str, int] = field(
         default_factory=dict
-    )  # the totals of counters that no longer exist
+    )  # the last totals of packet counters that no longer exist in the kernel
 
 
 class KernelNetwork:
-    """Implements `Network`: the fault proxy handles client links, the kernel node links.
+    """Injects link faults: for clients in the fault proxy, between nodes in the kernel.
 
     Args:
         table: The name of the nftables table for the run's firewall rules.
@@ -69,7 +71,7 @@ class KernelNetwork:
     def __init__(self, proxy: ProxyControl, client_hosts: Sequence[str], table: str) -> None:
         self.why_not_nodes: str | None = None
         self._has_netem = True
-        self._python = ""  # the interpreter for `delay_line`
+        self._python = ""  # the interpreter for the user-space delay script `delay_line`
         self._delay_line_error: str | None = None
         self._proxy = proxy
         self._clients = frozenset(client_hosts)
@@ -86,7 +88,7 @@ class KernelNetwork:
     async def detect_delay_support(
         self, shell: Shell, python: str, kernel: str = "this kernel"
     ) -> None:
-        """Detect whether netem or `delay_line` can delay packets on a machine.
+        """Detect whether netem, or else the script `delay_line`, can delay packets on a machine.
 
         Args:
             shell: A root shell on the machine.
@@ -205,7 +207,7 @@ class KernelNetwork:
         """Drop a share of the segments between two processes.
 
         Client links are exempt, because the proxy's connections to the servers cannot be told apart
-        from the harness's control connections.
+        from the harness's admin connections.
         """
         if source in self._clients or sink in self._clients:
             return
@@ -237,7 +239,7 @@ class KernelNetwork:
         return found
 
     async def _counter_totals(self, zone: _NamespaceState) -> dict[str, int]:
-        """Return a namespace's byte and packet counts by counter name, including saved totals."""
+        """Return a namespace's byte and packet counts by name, including removed counters."""
         try:
             return await self._read_counts(zone)
         except NamespaceGone:
@@ -258,7 +260,7 @@ class KernelNetwork:
         return total
 
     async def _delayed_bytes(self, zone: _NamespaceState) -> dict[int, int]:
-        """Return the bytes that each delay has sent, by its 1-based index."""
+        """Return the bytes that each delay rule of a namespace has handled, by 1-based index."""
         if not zone.uses_delay_line:
             return shaping.parse_sent_bytes(await zone.shell.run(shaping.class_statistics_script()))
         output = await zone.shell.run(shaping.delay_line_script(self._table, self._python, None))
@@ -321,7 +323,7 @@ class KernelNetwork:
             return
         rules = self._firewall_rules(name)
         text = firewall.ruleset(self._table, rules, dict.fromkeys(r.counter for r in rules))
-        # The flag stays set if a script below fails, so that the next update installs everything
+        # `zone.dirty` stays set if a script below fails, so that the next update installs all rules
         # again.
         dirty, zone.dirty = zone.dirty, True
         if dirty or (text != zone.text and (rules or zone.text)):
@@ -335,7 +337,8 @@ class KernelNetwork:
         zone.dirty = False
 
     async def _apply_delays(self, zone: _NamespaceState, delays: Sequence[Delay]) -> None:
-        # Reordering and duplication always use `delay_line`: `netem_script` does not set them up.
+        # Reordering and duplication always use the user-space script `delay_line`, because
+        # `netem_script` does not set them up.
         uses_delay_line = bool(delays) and (
             not self._has_netem or any(each.garbled for each in delays)
         )
@@ -348,6 +351,9 @@ class KernelNetwork:
             await zone.shell.run(shaping.netem_script(self._table, delays))
 
     async def _counts_with_delays(self, zone: _NamespaceState) -> dict[str, int]:
-        """Return the saved totals plus the byte counts of the delays about to be replaced."""
+        """Return a namespace's saved counter totals, plus the bytes that its delay rules handled.
+
+        This preserves the counts when the delay rules are replaced.
+        """
         delays_only = replace(zone, text="")
         return await self._counter_totals(delays_only)

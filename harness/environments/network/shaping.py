@@ -1,8 +1,8 @@
-"""Generates the scripts that delay packets between nodes, with netem or else with `delay_line`.
+"""Generates scripts that delay packets between nodes, with netem or in user space.
 
-For netem, an htb qdisc is added to the network device, with one class for each delay. nftables
-assigns packets to a class by setting their priority; all other packets pass undelayed. A device
-that already has a custom qdisc is left alone.
+The user-space fallback is the script `delay_line`. For netem, an htb qdisc is added to the network
+device, with one class for each delay. nftables assigns packets to a class by setting their
+priority; all other packets pass undelayed. A device that already has a custom qdisc is left alone.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ async def netem_error(shell: Shell, kernel: str = "this kernel") -> str | None:
 
 
 async def delay_line_error(shell: Shell, python: str) -> str | None:
-    """Return why `delay_line` is unusable on the machine of a root shell; None if it works."""
+    """Return why user-space delays are unusable on a root shell's machine; None if they work."""
     probe = (
         f"{shlex.quote(python)} -c 'import sys; assert sys.version_info >= (3, 7), sys.version' && "
         "unshare --net sh -c 'ip tuntap add dev t mode tun && ip rule add fwmark 1 table 1'"
@@ -114,7 +114,7 @@ def _output_rule_commands(table: str, sink: Endpoint, action: str) -> list[str]:
 
 
 def _device_and_mark(table: str) -> tuple[str, int]:
-    """Return the name of a run's TUN device, and the mark that routes packets to it.
+    """Return the name of a run's TUN device, and the firewall mark that routes packets to it.
 
     The mark is also the number of the routing table.
     """
@@ -126,7 +126,8 @@ def _device_and_mark(table: str) -> tuple[str, int]:
 def delay_line_script(table: str, python: str, delays: Sequence[Delay] | None) -> str:
     """Return a script that configures `delay_line` with exactly these delays; None keeps them.
 
-    The script's last line of output is a JSON list of the bytes that each previous delay handled.
+    `delay_line` is the process that delays packets in user space. The script's last line of output
+    is a JSON list of the bytes that each previous delay handled.
     """
     device, mark = _device_and_mark(table)
     settings = json.dumps(None if delays is None else [asdict(each) for each in delays])
@@ -142,7 +143,7 @@ def delay_line_script(table: str, python: str, delays: Sequence[Delay] | None) -
 
 
 def stop_script(table: str) -> str:
-    """Return a script that removes the run's qdiscs, its delay line, and their rules."""
+    """Return a script that removes the run's qdiscs, its user-space delays, and their rules."""
     device, mark = _device_and_mark(table)
     return (
         f"nft delete chain inet {table} output 2>/dev/null || true\n"

@@ -1,8 +1,9 @@
-"""Finds changes to a data directory that bypassed the preloaded library.
+"""Finds changes to a data directory that bypassed the LD_PRELOAD library for disk faults.
 
 The library reports the calls that it intercepts but cannot track. All other changes show as a
-difference between the directory and the journal; the module `journal` describes its format. The
-comparison allows for a process that was killed between a call and the call's journal line.
+difference between the directory and the library's journal of file operations, whose format the
+module `journal` describes. The comparison allows for a process that was killed between a call and
+the call's journal line.
 """
 
 from __future__ import annotations
@@ -13,7 +14,8 @@ from typing import Final, NamedTuple
 
 from harness.environments.preload.control import STATE_DIR
 
-# In the order of `enum Bypass` in machine.h.
+# The ways in which a server can change files without the LD_PRELOAD library noticing, in the order
+# of `enum Bypass` in machine.h.
 BYPASSES: Final = (
     "the server synced a file with a direct system call that bypasses libc",
     "the server changed a data file with a direct system call that bypasses libc",
@@ -25,7 +27,8 @@ UNOBSERVED_SYNCS_REASON: Final = (
     "no fsync call was observed, and this kernel cannot report system calls that bypass libc"
 )
 MAX_REASONS: Final = 3
-_IGNORED_FOLDERS: Final = frozenset({STATE_DIR, "lost+found"})  # the library skips these folders
+# The LD_PRELOAD library does not track files in these folders.
+_IGNORED_FOLDERS: Final = frozenset({STATE_DIR, "lost+found"})
 
 
 class FileStat(NamedTuple):
@@ -43,10 +46,12 @@ class FileStat(NamedTuple):
 
 @dataclass
 class Audit:
-    """Tracks which files a data directory should contain, according to the journal.
+    """Tracks which files a data directory should contain, given its recorded operations.
+
+    The LD_PRELOAD library records the file operations of a server in a journal.
 
     Attributes:
-        found: Descriptions of the bypasses that the journal itself reports.
+        found: Descriptions of the calls that the library saw but could not track.
         allowed: Every pair of a name and an inode that the journal has mentioned.
         expected: The inode of each name, if all recorded changes took place.
         untouched: The initial state of each file that was not written through the library, by
@@ -62,7 +67,7 @@ class Audit:
     _changed: list[str] = field(default_factory=list)
 
     def apply_line(self, kind: str, values: Sequence[int], names: Sequence[str]) -> None:
-        """Apply one journal line. The module `journal` explains the letters in `kind`."""
+        """Apply one recorded file operation. The module `journal` explains `kind`."""
         self.has_writes |= kind in "CO"
         if kind == "Z":
             self.found.append(BYPASSES[values[0]])
@@ -99,9 +104,9 @@ class Audit:
     def bypass_reasons(
         self, listed: Mapping[str, FileStat], durable: Mapping[int, int], ignored: Collection[str]
     ) -> tuple[str, ...]:
-        """Return up to `MAX_REASONS` signs that writes bypassed the library.
+        """Return up to `MAX_REASONS` signs that writes bypassed the LD_PRELOAD library.
 
-        The result is empty if the journal explains all files.
+        The result is empty if the recorded file operations explain all files.
 
         Args:
             listed: The files that the directory contains, by name.

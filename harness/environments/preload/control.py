@@ -1,4 +1,4 @@
-"""Locates the preloaded library, and sends commands to it."""
+"""Locates the LD_PRELOAD library for disk and clock faults, and sends commands to it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.native import _core
 
 NAME: Final = "libharness-preload.so"
-STATE_DIR: Final = ".harness"  # the library's subdirectory in each data directory
+STATE_DIR: Final = ".harness"  # the LD_PRELOAD library's subdirectory in each data directory
 DATA, CLOCK = "HARNESS_DATA", "HARNESS_CLOCK"
 
 
@@ -28,10 +28,11 @@ def library_path() -> Path:
 
 
 class Counters(NamedTuple):
-    """The library's counters for a data directory.
+    """The LD_PRELOAD library's counters for a data directory.
 
     Attributes:
-        unrecorded: The number of lines that could not be written to the journal.
+        unrecorded: The number of file operations that could not be written to the library's
+            journal.
         unwatched: 1 if the kernel refused to report the server's direct system calls.
         wall_ns: How far the wall clock is ahead.
         monotonic_ns: How far the monotonic clock is ahead.
@@ -65,11 +66,12 @@ class DiskClockController:
     clock: str | None = None
 
     def variables(self) -> dict[str, str]:
-        """Return the environment variables that configure the library for this process."""
+        """Return the environment variables that configure the LD_PRELOAD library for this
+        process."""
         return {DATA: self.data} | ({} if self.clock is None else {CLOCK: self.clock})
 
     def script(self, order: str, value: int = 0) -> str:
-        """Return a script that sends a command to the library, see start.c.
+        """Return a script that sends a command to the LD_PRELOAD library, see start.c.
 
         The library's path is relative, because the loader splits LD_PRELOAD at spaces and colons.
         """
@@ -82,9 +84,9 @@ class DiskClockController:
         )
 
     async def send_command(self, order: str = "tell", value: int = 0) -> Counters:
-        """Send a command to the library, and return its counters. Raises `EnvironmentFailed`.
+        """Send a command to the LD_PRELOAD library, and return its counters.
 
-        The default command, `tell`, changes nothing.
+        The default command, `tell`, changes nothing. Raises `EnvironmentFailed`.
         """
         output = (await self.shell.run(self.script(order, value))).strip()
         first, *numbers = output.rpartition("\n")[2].split() or [""]

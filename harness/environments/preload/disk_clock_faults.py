@@ -1,4 +1,4 @@
-"""Implements disk and clock faults for environments whose processes preload the library."""
+"""Implements disk and clock faults for environments, through an LD_PRELOAD library."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ FILE_SYSTEM_OPTION, FILE_SYSTEMS = "file-system", ("ext4", "xfs")
 class Preloading:
     """A mixin that gives an environment disk and clock faults.
 
-    The library and each host's clock file are stored next to the data directories. Nothing is
-    loaded unless `preload` was called.
+    The LD_PRELOAD library that injects them, and a file with each host's clock state, are stored
+    next to the data directories. Nothing is loaded unless `preload` was called.
     """
 
     options: Mapping[str, str] = {
@@ -38,7 +38,8 @@ class Preloading:
     given: EnvironmentOptions
     _preloads = False
     _power_losses = 0
-    _harness_files: frozenset[str] = frozenset()  # the files that `ProcessSpec`s have written
+    # The files that the harness itself has written to data directories, from `ProcessSpec.files`.
+    _harness_files: frozenset[str] = frozenset()
 
     def data_dir(self, process: str) -> str:
         raise NotImplementedError
@@ -54,7 +55,7 @@ class Preloading:
         return LocalShell()
 
     def machine(self, process: str) -> DiskClockController:
-        """Return the handle for the disk and clocks of a process."""
+        """Return the controller that injects disk and clock faults into a process."""
         data = self.data_dir(process)
         shared_dir = f"{os.path.dirname(data)}/{STATE_DIR}"
         clock = f"{shared_dir}/clocks-{self.processes[process]}"
@@ -85,7 +86,7 @@ class Preloading:
         self._preloads = True
 
     async def install_library(self) -> None:
-        """Copy the library to every host. Call this at the end of `open`."""
+        """Copy the LD_PRELOAD library to every host. Call this at the end of `open`."""
         if not self._preloads:
             return
         content = base64.encodebytes(control.library_path().read_bytes()).decode()
@@ -100,7 +101,10 @@ class Preloading:
             await machine.send_command()
 
     def preloaded(self, spec: ProcessSpec, others: str = "") -> ProcessSpec:
-        """Return `spec` with the library in LD_PRELOAD. `others` is the inherited LD_PRELOAD."""
+        """Return `spec` with the fault injection library added to LD_PRELOAD.
+
+        `others` is the inherited value of LD_PRELOAD.
+        """
         if not self._preloads:
             return spec
         self._harness_files |= set(spec.files)
@@ -113,8 +117,8 @@ class Preloading:
 
     async def check_preloaded(self) -> None:
         for process in self.nodes if self._preloads else ():
-            # The library counts calls of `listen`, so a running server that uses it has at least
-            # one.
+            # The LD_PRELOAD library counts calls of `listen`, so the count is at least one for a
+            # running server that has loaded it.
             if not (await self.machine(process).send_command()).listens:
                 raise UsageError(
                     f"{process} does not use the library that injects disk and clock faults: its "

@@ -1,7 +1,8 @@
-"""Parses the preloaded library's journal to determine which changes are durable.
+"""Determines which file changes are durable, from the journal of the LD_PRELOAD library.
 
-Each line has a letter, a sequence number taken before the call began, and the fields below. Names
-are hexadecimal and relative to the data directory; a file created with O_TMPFILE has none.
+The journal lists a server's file operations. Each line has a letter, a sequence number taken before
+the call began, and the fields below. Names are hexadecimal and relative to the data directory; a
+file created with O_TMPFILE has none.
 
     S inode size: a file was synced
     F inode size: a file's sync failed
@@ -55,7 +56,8 @@ class Overwrite(NamedTuple):
     Attributes:
         number: The sequence number of its journal line.
         size: The file's size before the change.
-        at: The offset of the old bytes in the file `before`.
+        at: The offset of the old bytes in `before`, the file in which the LD_PRELOAD library saves
+            them.
         cuts: Whether the change was a truncation.
     """
 
@@ -111,12 +113,12 @@ class DurableFileState:
 
 @dataclass
 class PageCache:
-    """The state of a data directory's page cache, according to the journal.
+    """The state of a data directory's page cache, given its recorded file operations.
 
     Attributes:
         files: The state of each file, by inode.
         names: The directory changes that are not durable yet, in order.
-        is_known: Whether the journal has listed the initial files.
+        is_known: Whether the recording lists the files that existed at its start.
         audit: The expected contents of the directory, for detecting unrecorded changes.
     """
 
@@ -138,7 +140,7 @@ class PageCache:
 
 
 def replay_journal(journal: str, *, renames_write: bool = True) -> PageCache:
-    """Return the state of the page cache after replaying a journal.
+    """Return the state of the page cache after replaying a journal of file operations.
 
     Args:
         renames_write: Whether renaming a file over another writes its data first, as on ext4.
@@ -201,7 +203,8 @@ def _apply_content_change(
         file.holes = [(first, min(end, page)) for first, end in file.holes if first < page]
     else:
         (size,) = values
-        # An append has made the last page of a hole dirty again.
+        # A hole is a byte range that a failed sync dropped. An append has made the last page of a
+        # hole dirty again, so this sync writes that page.
         file.holes = [(a, b // PAGE_BYTES * PAGE_BYTES if size > b else b) for a, b in file.holes]
         file.synced, file.as_of = size, number
         file.overwrites.clear()

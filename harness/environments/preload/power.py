@@ -4,8 +4,9 @@ A random prefix of the unsynced directory changes survives, as does a random pre
 overwrites. Appended data is cut at a sector boundary. For example, a file of 1,300 bytes, of which
 100 were synced, is left with 100, 512, 1,024 or 1,300 bytes.
 
-If anything bypassed the library, the journal may lack a sync, and undoing a write could destroy
-durable data. In that case nothing is undone, and `Loss.bypassed` gives the reasons.
+The changes are known from the journal of the LD_PRELOAD library. If anything bypassed that library,
+the journal may lack a sync, and undoing a write could destroy durable data. In that case nothing is
+undone, and `Loss.bypassed` gives the reasons.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ class Loss(NamedTuple):
         script: The shell script that discards it.
         bytes: The number of appended or overwritten bytes lost.
         names: The number of directory changes lost.
-        bypassed: Why nothing is undone, if the journal is incomplete.
+        bypassed: Why nothing is undone, if some file operations were not recorded.
     """
 
     script: str
@@ -54,7 +55,10 @@ class Loss(NamedTuple):
 
 
 def inspect_script(data: str) -> str:
-    """Return a script that prints the journal and lists the files, with hexadecimal names."""
+    """Return a script that prints a data directory's recorded file operations and files.
+
+    File names are printed in hexadecimal.
+    """
     return (
         f"set -e\ncd {shlex.quote(data)}\n"
         f"[ ! -e {STATE_DIR}/journal ] || awk '{_COMPACT_JOURNAL}' {STATE_DIR}/journal\n"
@@ -66,7 +70,7 @@ def inspect_script(data: str) -> str:
 def parse_inspection(
     output: str, *, renames_write: bool = True
 ) -> tuple[PageCache, dict[str, FileStat]]:
-    """Parse the output of `inspect_script` into the cache state and the files by name."""
+    """Parse the output of `inspect_script` into the page cache's state and the files by name."""
     lines, _, listing = output.partition("FILES\n")
     files = {}
     for *numbers, names in map(str.split, listing.splitlines()):
@@ -97,7 +101,8 @@ def plan_power_loss(
 ) -> Loss:
     """Choose at random which unsynced changes a power loss discards.
 
-    The returned script also deletes the journal, so that the library starts a new one.
+    The returned script also deletes the journal of file operations, so that the LD_PRELOAD library
+    starts a new one.
 
     Args:
         data: The path of the data directory.
@@ -157,7 +162,7 @@ def _undo_change(change: DirectoryChange, files: dict[str, FileStat]) -> list[st
         lines.append(f"rm {_quote_path(new)}" if old is None else _move_command(new, old))
         if old is not None:
             files[old] = moved
-    # The library saves a file that was unlinked or replaced, so that it can be restored.
+    # The LD_PRELOAD library saves a file that was unlinked or replaced, so that it can be restored.
     saved_path = f"{STATE_DIR}/kept/{number}"
     if freed is not None and saved_path in files and freed not in files:
         files[freed] = files.pop(saved_path)

@@ -43,7 +43,8 @@ class Hosts:
         Args:
             name: The environment's name, for error messages.
             tag: Distinguishes this run from other runs on the hosts.
-            lost: Collects the names of watchdogs that clean up before the run has ended.
+            lost: Collects the names of the hosts' cleanup watchdogs that fire before the run has
+                ended.
         """
         if options.place.hosts is None:
             raise UsageError(f"--env {name} requires --hosts [user@]host[:port],…")
@@ -54,7 +55,8 @@ class Hosts:
                         for i, login in enumerate(logins, 1)}  # fmt: skip
         self.network = network
         self.addresses: dict[str, tuple[str, ...]] = {}  # the SSH address comes first
-        # A script prefix that aborts the script if the watchdog has already cleaned up.
+        # A script prefix that aborts the script if the host's cleanup watchdog has already undone
+        # the run's changes.
         self.unless_undone = scripts.abort_if_cleaned_up(self.folder)
         self._shells = {
             node: _FirewallShell(host, self.unless_undone) for node, host in self.by_node.items()
@@ -65,7 +67,10 @@ class Hosts:
         self._opened: dict[str, HostConnection] = {}  # hosts on which the run's folder exists
 
     async def open(self, undo_more: str = "true") -> None:
-        """Connect, and install the watchdogs. `undo_more` is an additional cleanup script."""
+        """Connect, and install on each host a watchdog that cleans up if the harness disappears.
+
+        `undo_more` is an additional cleanup script.
+        """
         hosts = list(self.by_node.values())
         await run_concurrently(host.open for host in hosts)
         if len({host.address for host in hosts}) < len(hosts):
@@ -125,18 +130,22 @@ class Hosts:
             await asyncio.sleep(scripts.HEARTBEAT_INTERVAL_S)
 
     def user_shell(self, node: str) -> Shell:
-        """Return a user shell that refuses to run scripts once the watchdog has cleaned up."""
+        """Return a shell of the login user that refuses scripts once the host was cleaned up."""
         return _WatchdogCheckedShell(self.by_node[node].user, self.unless_undone)
 
     async def register_process(
         self, process: str, node: str, end: Endpoint, ports: Mapping[str, int]
     ) -> None:
-        """Register a process with the network. `ports` are its named ports, see `Location`."""
+        """Register where a process runs, so that link faults can be applied to it.
+
+        `ports` has the numbers of its ports other than the client port, by name.
+        """
         placed = Location(zone=node, shell=self._shells[node], end=end, ports=ports)
         await self.network.register_location(process, placed)
 
     async def close(self) -> None:
-        """Undo all changes on the hosts. If that fails, the watchdog does it later."""
+        """Undo all changes on the hosts. If that fails, each host's cleanup watchdog does it
+        later."""
         for task in self._heartbeats:
             task.cancel()
         await asyncio.gather(*self._heartbeats, return_exceptions=True)

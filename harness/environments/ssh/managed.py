@@ -58,7 +58,8 @@ class SshEnvironment(OnRealNetwork, Preloading):
         self._versions: dict[str, str] = {}  # the server's version, by node
         self._uploads_package = False  # whether this package is to be uploaded
         self._ports: dict[str, int] = {}
-        self._uses_source_ports: dict[str, None] = {}  # processes that use their own source ports
+        # The processes that connect from the source port range that `dials_from` assigned to them.
+        self._uses_source_ports: dict[str, None] = {}
         self._states: dict[str, str] = {}  # the state of each process at the last poll
         self._polled_at: dict[str, float] = {}  # the time of each process's last poll
         self._start_counts: dict[str, int] = {}  # how often each process was started
@@ -247,7 +248,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
         for line in (await self._hosts.by_node[node].user.run(script)).splitlines():
             process, state, *code = line.split()
             if code and int(code[0]) != self._start_counts[process]:
-                continue  # the exit of an earlier start
+                continue  # this exit is from before the process was last restarted
             self._polled_at[process] = time.monotonic()
             ended = state in ("dead", "Z", "X")
             self._states[process] = "dead" if ended else "paused" if state in "Tt" else "running"

@@ -1,8 +1,8 @@
 """POSIX sh functions that find and signal all descendants of a server on a remote host.
 
 They are the counterpart of `harness.environments.process_tree`, which explains how a marker
-identifies the descendants. Each function takes a pid, a marker and the control group of a systemd
-service; any of these may be empty.
+identifies the descendants. Each function takes a pid, a marker (the RLIMIT_LOCKS value that the
+descendants inherit) and the control group of a systemd service; any of these may be empty.
 """
 
 from __future__ import annotations
