@@ -42,8 +42,10 @@ class Format(NamedTuple):
             Returns the history and warnings. Raises `HistoryError`.
         keyed: Whether values are always [key, value].
         timed: Whether the file gives the real-time order of operations.
-        dialect: The syntax for the native scanner; None if it does not support the format.
-        parse: Like `read`, but takes all `ReaderOptions` and also returns the file's `Layout`.
+        dialect: The syntax for the fast C++ parser; None if that parser does not support the
+            format.
+        parse: Like `read`, but takes all `ReaderOptions` and also returns a `Layout`, which says
+            how the file was interpreted.
         source: Returns the records of a file, if the format has named fields.
     """
 
@@ -173,8 +175,8 @@ _SYNTAX: Final = {name: name for name in FORMATS} | {"jsonl": "json", "kv": "edn
 def format_of(path: Path, name: str | None) -> Format:
     """Return `detect_format`'s result, refined from the first lines of the file.
 
-    `keyed` and `timed` are set from the first lines of a table. For other files, only `read_files`
-    knows them for certain.
+    Whether operations have keys (`keyed`) and a real-time order (`timed`) is determined from the
+    first lines of a table. For other files, only `read_files` knows that for certain.
 
     Raises:
         UsageError: The format is unknown, or a table lacks a required column.

@@ -56,7 +56,8 @@ class _CacheEntry(msgspec.Struct):
         of: The CRC-64 of the history file.
         how: The parser's options, and a hash of its code.
         columns: The numeric columns, little-endian.
-        differed: The index of the marker `DIFFERED` in `values`, or -1 if it is absent.
+        differed: The index in `values` of `DIFFERED`, the placeholder for the unknown value that a
+            failed compare-and-set saw; -1 if it is absent.
     """
 
     version: int
@@ -79,7 +80,7 @@ def cache_folder() -> Path:
 
 
 def cache_path_for(history: Path) -> Path:
-    """Return the path of the cached columns of a history, whether or not they exist."""
+    """Return the path of the cache file for a history file, whether or not it exists."""
     return _cache_file(_checksum(history))
 
 
@@ -99,7 +100,7 @@ def _parser_hash() -> str:
 
 
 def load(history: Path, how: list[Any]) -> tuple[Columns, Layout] | None:
-    """Return the cached columns and layout of a history file; None on a cache miss.
+    """Return a history file's cached operations and how it was interpreted; None on a miss.
 
     Args:
         how: The parser's options, which must equal the options that were passed to `save`.
@@ -138,11 +139,12 @@ def load(history: Path, how: list[Any]) -> tuple[Columns, Layout] | None:
 
 
 def save(history: Path, how: list[Any], columns: Columns, layout: Layout) -> None:
-    """Cache the columns of a history file. Write errors are ignored."""
+    """Cache the parsed operations of a history file. Write errors are ignored."""
     values: list[Any] = list(columns.values)
     if any("Decimal(" in repr(value) for value in values if type(value) not in (int, str)):
         return  # MessagePack would turn decimals into strings.
-    # MessagePack cannot encode the marker `DIFFERED`, so its index is stored instead.
+    # MessagePack cannot encode `DIFFERED`, the placeholder for the unknown value that a failed
+    # compare-and-set saw, so its index is stored instead.
     differed = next((i for i, value in enumerate(values) if value is DIFFERED), -1)
     if differed >= 0:
         values[differed] = None

@@ -46,7 +46,10 @@ def translate(source: RecordSource) -> None:
 
 
 class _Translator:
-    """Translates etcd requests, and collects in `unchecked` the features that it drops."""
+    """Translates etcd requests to transactions.
+
+    `unchecked` collects the etcd features, such as leases, that the translation omits.
+    """
 
     def __init__(self) -> None:
         self.unchecked: set[str] = set()

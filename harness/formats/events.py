@@ -65,8 +65,8 @@ def add_in_time_order(assembly: HistoryBuilder, found: Sequence[Interval]) -> No
         for number, op in enumerate(ops)
         for time, completes in ((op.start, False), (op.end, True))
     )
-    # Overlapping operations of a process get different lanes, and each lane becomes a separate
-    # process. Maps process -> lane -> end time.
+    # A process may have only one operation in flight, so its overlapping operations get different
+    # numbers (lanes), and each lane becomes a separate process. Maps process -> lane -> end time.
     busy_lanes: dict[int | str, dict[int, float]] = {}
     lane_of: dict[int, int] = {}
     for _, group in groupby(events, key=lambda event: event.time):
@@ -119,8 +119,8 @@ class _Event(NamedTuple):
     """An invocation or a completion.
 
     Attributes:
-        run: The number of the event's sorted run: a stretch of lines with non-decreasing
-            timestamps.
+        run: Identifies the stretch of consecutive lines with non-decreasing timestamps that
+            contains the event.
     """
 
     time: float
@@ -237,8 +237,9 @@ def _has_ambiguous_ties(ordered: Sequence[_Event]) -> bool:
     """Return whether sorting left the order of two processes' events ambiguous.
 
     That is the case if a completion and an invocation of another process have the same timestamp,
-    but come from different sorted runs of lines. Their line order then shows only which log came
-    first. Trusting it could order two overlapping operations, and cause a false positive.
+    but come from different stretches of time-ordered lines, as in concatenated logs. Their line
+    order then shows only which log came first. Trusting it could order two overlapping operations,
+    and cause a false positive.
     """
     for _, group in groupby(ordered, key=attrgetter("time")):
         tied = list(group)

@@ -1,9 +1,9 @@
 """Writes histories as tables, or as the EDN and JSON that Jepsen, Knossos and Elle read.
 
-The harness records more than these tools (and elle-cli) do: the group of a transaction's keys, the
-value that a compare-and-set saw, the result of a write. Operations are converted to the shapes that
-the tools know, so that their checkers accept the file. The rest goes into the field `returned`,
-which those tools ignore and the harness's readers use.
+The harness records more than these tools (and elle-cli) do: which independent set of keys a
+transaction uses, the value that a compare-and-set saw, the result of a write. Operations are
+converted to the shapes that the tools know, so that their checkers accept the file. The rest goes
+into the field `returned`, which those tools ignore and the harness's readers use.
 """
 
 from __future__ import annotations
@@ -20,7 +20,8 @@ from harness.formats.completions import is_transaction
 from harness.history import NEMESIS, History, Op, Pair
 from harness.history.operations import OpType
 
-# Marks an event without a `returned` field; None would be a result of nil.
+# The value of `ExportedEvent.returned` for an operation without an additional result. None cannot
+# be used, because it stands for a result of nil.
 NOTHING: Final = object()
 
 
@@ -110,7 +111,10 @@ def _split_key(value: Any, keyed: bool) -> tuple[list[Any], Any]:
 
 
 def _prefix_keys_with_group(steps: Any, group: list[Any]) -> Any:
-    """Rename each key of a transaction to `group/key`, so that keys of groups are distinct."""
+    """Rename each key of a transaction to `group/key`.
+
+    A group is an independent set of keys. Different groups may use the same key names.
+    """
     if not group or not is_transaction(steps):
         return steps
     return [[what, f"{group[0]}/{key}", *value] for what, key, *value in steps]

@@ -10,7 +10,8 @@ from typing import Any, Final, NamedTuple
 
 from harness.history.operations import OpType
 
-# The field names that imply each role, in order of preference.
+# For each meaning (role) that a field can have, the field names that imply it, in order of
+# preference.
 ROLES: Final = {
     "process": ("process", "client", "session", "worker", "thread", "connection", "proc", "pid",
                 "sid"),
@@ -38,8 +39,8 @@ TIMES: Final = ("time", "start", "end", "duration")
 _ROLE_OF: Final = {
     name: (role, rank) for role, names in ROLES.items() for rank, name in enumerate(names)
 }
-# The roles whose names may be followed by each suffix, as in `client_id` and `started_at`. `op_id`,
-# for example, does not hold the operation.
+# For each suffix of a field name, the meanings (roles) whose names may carry it, as in `client_id`
+# and `started_at`. `op_id`, for example, does not hold the operation.
 _SUFFIXES: Final = {
     "id": ("process", "key", "transaction"),
     **dict.fromkeys(("at", "time", "ts", "timestamp"), ("start", "end")),
@@ -62,7 +63,8 @@ METADATA: Final = frozenset({
     "retries", "attempt", "attempts",
 })  # fmt: skip
 FREE_TEXT: Final = frozenset({"comment", "note", "remark", "description"})
-# Words that suggest a role but are too ambiguous to assign it. The user is asked to choose.
+# Words in a field's name that hint at its meaning, but are too ambiguous to decide it. The user is
+# asked to choose.
 _SUGGESTIVE_WORDS: Final = {
     "key": {"key", "account", "item", "register", "entity", "resource", "document", "doc", "var",
             "variable", "location", "pk", "row", "object", "path", "table", "bucket", "db",
@@ -99,7 +101,10 @@ STEPS: Final = {
 
 
 class RoleMatch(NamedTuple):
-    """The role of a field name, and its rank among the names of that role (0 is the best)."""
+    """The meaning (role) that a field name implies, such as `key`, and the name's rank.
+
+    Among the names with the same meaning, rank 0 is preferred.
+    """
 
     role: str
     rank: int
@@ -117,7 +122,7 @@ def unit_of(name: str) -> int | None:
 
 
 def recognize_role(name: str) -> RoleMatch | None:
-    """Return the role that a field's name implies, or None.
+    """Return the meaning that a field's name implies, such as `process` or `key`, or None.
 
     A dotted name such as `Input.Key` refers to a field within an object.
     """

@@ -23,7 +23,8 @@ from harness.formats.layout import FieldOptions, Record, RecordSource
 from harness.formats.scalars import parse_timestamp
 from harness.history.operations import NEMESIS
 
-SAMPLE_RECORDS: Final = 4000  # The number of records whose contents are inspected to assign roles.
+# The number of records whose contents are inspected to decide what each field means.
+SAMPLE_RECORDS: Final = 4000
 JEPSEN_FIELDS: Final = frozenset({"type", "process", "f", "value", "time", "error"})
 JEPSEN_EXCEPTION: Final = "exception"  # the stack trace of an operation whose client threw
 _ROLE_ALIASES: Final = {"operation": "f", "op": "f", "client": "process", "outcome": "status"}
@@ -32,7 +33,7 @@ _EVENT_TYPES: Final = field_names.INVOCATIONS | field_names.COMPLETIONS | {"ok",
 
 
 class FieldMap:
-    """Maps roles, such as `process` and `key`, to the fields of one file.
+    """Records which fields of a history file have which role, such as `process` or `key`.
 
     The constructor raises `HistoryError` for an invalid --field option.
 
@@ -91,7 +92,7 @@ class FieldMap:
 
     @property
     def is_jepsen(self) -> bool:
-        """Whether only Jepsen's own fields are used, each in its usual role."""
+        """Whether only Jepsen's own fields are used, each with its usual meaning."""
         if self.source.is_table or self.operations or self.outcomes or not self.has_events:
             return False
         return all(
@@ -129,7 +130,7 @@ class FieldMap:
 
     @cached_property
     def units(self) -> dict[str, int]:
-        """The unit of each time field in nanoseconds, by role.
+        """The unit of each time field in nanoseconds, by role (such as `start` or `end`).
 
         A field without a unit inherits one: with `start_ms` and `end`, both are in milliseconds.
         """
@@ -160,7 +161,7 @@ class FieldMap:
         return f"fields used: {', '.join(used)}; ignored: {', '.join(self.ignored) or 'none'}"
 
     def require_roles(self) -> None:
-        """Raise `HistoryError` if the file lacks a field for a required role."""
+        """Raise `HistoryError` if the file lacks a required field, such as the operation's name."""
         roles = self.roles
         lacks_times_and_steps = roles.keys().isdisjoint(("start", "end", "transaction", "steps"))
         # Jepsen's histories have Elle's defaults for a missing :f or :process.
@@ -189,7 +190,9 @@ class FieldMap:
     # --- contents
 
     def read(self, record: Record, role: str) -> Any:
-        """Return the value of a role in a record. Raises ValueError if it is malformed.
+        """Return the value of the record's field that has a role, such as `key`.
+
+        Raises ValueError if the value is malformed.
 
         If several fields have the role and more than one is set, the values are joined with `/` for
         a key, process or transaction, and otherwise returned as a list.
@@ -217,7 +220,10 @@ class FieldMap:
         return "invoke" if word in field_names.INVOCATIONS else field_names.OUTCOMES.get(word, word)
 
     def sample(self, role: str) -> Iterator[Any]:
-        """Yield the values of a role in the first records, without nil and malformed values."""
+        """Yield the first records' values of the field with a role, such as `key`.
+
+        Nil and malformed values are skipped.
+        """
         for record in islice(self.source.records, SAMPLE_RECORDS if role in self.roles else 0):
             value = self.read_or_none(record, role)
             if value is not None:
@@ -233,7 +239,7 @@ class FieldMap:
     # --- assigning roles
 
     def _parse_field_option(self, name: str, role: str) -> tuple[str, str]:
-        """Return the field and the role of a --field option, given in either order."""
+        """Return the field name and its meaning (role) from a --field option, in either order."""
         known = {columns.lower(): columns for columns in self.source.names} | {
             n: n for n in self.source.names
         }
@@ -285,7 +291,7 @@ class FieldMap:
         )
 
     def _is_guessed(self, role: str) -> bool:
-        """Return whether a role was inferred from a field's name, not assigned by the user."""
+        """Return whether the field for a role such as `key` was chosen by name, not by the user."""
         return role in self.roles and role not in self.given
 
     def _drop_guessed_roles(self, *roles: str) -> None:
@@ -323,7 +329,10 @@ class FieldMap:
             self._reassign_role("type", "status")
 
     def _correct_step_and_result_roles(self) -> None:
-        """Correct the guessed roles `steps`, `transaction` and `result` from the contents."""
+        """Correct the fields that were taken for `steps`, `transaction` or `result` by name alone.
+
+        The fields' contents decide what they mean.
+        """
         if self._is_guessed("steps") and not all(type(v) is list for v in self.sample("steps")):
             self._drop_guessed_roles("steps")
         if self._is_guessed("transaction") and type(next(self.sample("transaction"), 0)) is list:
@@ -340,10 +349,11 @@ class FieldMap:
                 self._reassign_role("result", "status")
 
     def _correct_event_roles(self) -> None:
-        """Drop the guessed roles that a file of invocations and completions does not need.
+        """Ignore redundant fields in a file of invocations and completions.
 
-        Jepsen tests add custom fields to events, under any name. Such a field keeps its role only
-        if it supplies information that Jepsen's standard fields lack.
+        Jepsen tests add custom fields to events, under any name. A meaning that was guessed from
+        such a name is kept only if the field supplies information that Jepsen's standard fields
+        lack.
         """
         self._drop_guessed_roles("start", "end", "duration")
         if any(True for _ in self.sample("value")):
@@ -417,13 +427,16 @@ class FieldMap:
 
 
 def parse_role(word: str) -> str | None:
-    """Parse the role in a --field option, resolving aliases. Return None if it is unknown."""
+    """Parse the meaning (role) that a --field option assigns to a field.
+
+    Aliases are resolved. Returns None for an unknown role.
+    """
     word = word.lower()
     return word if word in ROLES or word == IGNORE else _ROLE_ALIASES.get(word)
 
 
 def role_display_name(role: str) -> str:
-    """Return the name of a role in messages."""
+    """Return the name under which messages refer to a field's meaning (role)."""
     return "operation" if role == "f" else role
 
 

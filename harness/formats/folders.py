@@ -15,9 +15,9 @@ from harness.history.compressed import strip_compression_suffix
 
 # These files mark the folder of a Jepsen run, in which only `history.*` is a history.
 _JEPSEN_RUN_FILES: Final = frozenset({"jepsen.log", "results.edn", "test.fressian", "test.jepsen"})
-# The state files of hunts, matrices, self-tests and benchmarks. Each has a field that distinguishes
-# it from a history with the same name, and patterns for the other files that the same command
-# writes.
+# The files in which `harness hunt`, `matrix`, `selftest` and benchmarks store their state. Each has
+# a field that distinguishes it from a history with the same name, and patterns for the other files
+# that the same command writes.
 _STATE_FILES: Final[Mapping[str, tuple[str, tuple[str, ...]]]] = {
     "hunt.json": ("asked", ("runs.jsonl", "index.html", "*/again.txt", "*/test_*")),
     "matrix.json": ("matrices", ("failed.json", "index.html")),
@@ -35,8 +35,8 @@ def find_history_files(folder: Path, format_name: str | None = None) -> list[Pat
     """Search a folder recursively for histories, in sorted order.
 
     The result has the folder of each harness run, one history per Jepsen run, and every other file
-    in a known format (or every other file, if `format_name` is set). State files of hunts,
-    matrices, self-tests and benchmarks are skipped.
+    in a known format (or every other file, if `format_name` is set). The state files of `harness
+    hunt`, `matrix`, `selftest` and benchmarks are skipped.
     """
     found: list[Path] = []
     state_files: set[Path] = set()
@@ -60,7 +60,7 @@ def find_history_files(folder: Path, format_name: str | None = None) -> list[Pat
 
 
 def _state_files(folder: Path, names: Sequence[str]) -> Iterator[Path]:
-    """Yield the state files of hunts and similar commands in a folder.
+    """Yield the files in which `harness hunt` and similar commands store their state.
 
     Args:
         names: The names of the files in the folder.

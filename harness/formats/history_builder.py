@@ -51,7 +51,8 @@ class HistoryBuilder:
         self._has_invocations = invoked
         self._ops: list[Op | None] = []
         self._in_flight: dict[int | str, tuple[Line, int]] = {}  # process: (line, position)
-        # The dequeue invocations that replace each drain, by the drain's position.
+        # A queue's `drain` operation is replaced with one dequeue per element. These are the
+        # invocations of the dequeues, by the drain's position in the history.
         self._drained: dict[int, list[Op]] = {}
         self._fractional_times: dict[int, float] = {}  # by position
         self._warnings: list[str] = []
@@ -145,7 +146,7 @@ class HistoryBuilder:
         return history, layout.warnings
 
     def build(self) -> ParsedHistory:
-        """Return the history, and a layout with the notes and warnings about the file."""
+        """Return the history, with notes and warnings about how the file was interpreted."""
         if self._fractional_times:
             self._to_nanoseconds()
         ops = self._ops

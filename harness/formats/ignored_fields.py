@@ -1,9 +1,9 @@
 """Examines the ignored fields of a history file for any that could change the verdict.
 
-A field is suspect if its name or its contents fit a role that no other field fills. The reader does
-not guess. It returns each such interpretation as an `AlternativeMapping`, and the verdict is
-unknown if checking the alternative gives a different result. An irrelevant field thus requires no
-action from the user.
+A field is suspect if its name or its contents fit a role, such as key or outcome, that no other
+field has. The reader does not guess. It returns each such interpretation as an
+`AlternativeMapping`, and the verdict is unknown if checking the alternative gives a different
+result. An irrelevant field thus requires no action from the user.
 
 For example, a table has no key column, but an ignored column `account`. Read as one register, the
 history is invalid; with `account` as the key, it is valid. The verdict is unknown, and the user is
@@ -87,7 +87,7 @@ def find_alternative_mappings(fields: FieldMap) -> tuple[list[AlternativeMapping
 
 
 def _field_options(fields: FieldMap, name: str, role: str) -> tuple[tuple[str, str], ...]:
-    """Return the --field pairs that assign `role` to the field `name`.
+    """Return the --field pairs that give the field `name` a meaning (`role`), such as `key`.
 
     A new key field is combined with the existing key fields.
     """
@@ -142,10 +142,10 @@ def _scalars_in(value: Any) -> Iterator[str]:
 
 
 class _IgnoredField:
-    """Tests which roles an ignored field could have.
+    """Tests whether an ignored field could be the key, the result, the status and so on.
 
-    Each `fits_ROLE` method returns whether the field could have that role. Its parameter `named` is
-    whether the field's name suggests the role.
+    Each `fits_ROLE` method returns whether the field could have the meaning ROLE. Its parameter
+    `named` is whether the field's name suggests that meaning.
 
     Attributes:
         values: For each operation, the field's value in the last record that has one.
@@ -172,7 +172,7 @@ class _IgnoredField:
         return [str(self._fields.read_or_none(op.first, role)) for op in self._operations]
 
     def _read_result(self, op: _Operation) -> Any:
-        """Return the result of a completed read, according to the fields that have roles."""
+        """Return the result of a completed read, according to the fields that are not ignored."""
         result = self._fields.read_or_none(op.last, "result")
         return self._fields.read_or_none(op.last, "value") if result is None else result
 
@@ -199,7 +199,8 @@ class _IgnoredField:
             return False
         keys = list(zip(self._values_of_role("key"), map(normalize_word, self.values), strict=True))
         if len(set(keys)) == len({key for key, _ in keys}):
-            return False  # the field would not split any existing key
+            # using this field as a key would not separate the operations of any existing key
+            return False
         if named:
             return True
         if (

@@ -27,7 +27,7 @@ from harness.history.files import gc_disabled
 from harness.history.strict_bool import with_strict_bools
 from harness.native import _core
 
-# Nested documents: finding the records within a document, and the fields within a record.
+# The names under which a nested JSON or EDN document may hold its list of operations.
 
 _HISTORY_FIELD_NAMES: Final = (
     "history",
@@ -181,9 +181,9 @@ def json_source(path: Path, options: FieldOptions = NO_OPTIONS) -> RecordSource:
 
 
 def _parse_edn_natively(data: bytes) -> list[tuple[int, Any]] | None:
-    """Return (line number, map) pairs of an EDN text, using the much faster native parser.
+    """Return (line number, map) pairs of an EDN text, using the much faster C++ parser.
 
-    Returns None unless the native parser supports the text and each map is on its own line.
+    Returns None unless the C++ parser supports the text and each map is on its own line.
     """
     translated = _core.edn_lines(data)
     if translated is None:

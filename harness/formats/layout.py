@@ -84,7 +84,7 @@ class Layout(msgspec.Struct, kw_only=True):
         notes: Messages about the interpretation: the fields used and ignored, sorting, merging.
         warnings: Messages about possible mistakes in the file.
         unrecognized: The ignored fields whose names the reader does not know.
-        alternatives: Other plausible interpretations of the file.
+        alternatives: Other plausible assignments of meanings to the file's fields.
         unproven: If set, the reason why a violation in this history could be a false positive.
         unchecked: Features that the file records but no model checks. If there are any, the verdict
             is never valid.
@@ -103,7 +103,7 @@ class Layout(msgspec.Struct, kw_only=True):
 
 
 class ParsedHistory(NamedTuple):
-    """A history, with the `Layout` of the file from which it was read."""
+    """A history, with a description of how its file was interpreted."""
 
     history: History
     layout: Layout
@@ -115,7 +115,7 @@ def _unchanged(value: Any) -> Any:
 
 @dataclass
 class RecordSource:
-    """The raw records of a table, JSON or EDN file, before their fields are assigned roles.
+    """The raw records of a table, JSON or EDN file, before their fields are interpreted.
 
     Attributes:
         records: One mapping from field names to contents for each row or object.

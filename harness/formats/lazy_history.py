@@ -1,8 +1,8 @@
 """Histories whose operations are decoded on demand.
 
-The native core scans the file and builds columns or transactions directly. Only the operations that
-a verdict shows become Python objects. Unusual or invalid files fall back to the Python reader of
-their format.
+C++ code scans the file and directly builds the checkers' input: arrays of operations, or
+transactions. Only the operations that a verdict shows become Python objects. Unusual or invalid
+files fall back to the Python reader of their format.
 """
 
 from __future__ import annotations
@@ -41,10 +41,10 @@ _json_decoder = msgspec.json.Decoder()
 
 
 class Dialect(NamedTuple):
-    """The syntax that the native scanner expects.
+    """The syntax of a history file, for the C++ parser.
 
     Attributes:
-        own: Whether the history is in the harness's native format.
+        own: Whether the history is in the harness's own format.
         edn: Whether the history is in EDN rather than JSON.
         sessions: Whether the history lists transactions by session, in Plume's format.
     """
@@ -87,16 +87,17 @@ class LazyHistory(Sequence[Pair], ABC):
         """Return whether any operation is a transaction, that is, a list of steps.
 
         Args:
-            grouped: Whether values are [group, steps] pairs.
+            grouped: Whether values are [group, steps] pairs, where a group is an independent set of
+                keys.
         """
 
     @abstractmethod
     def transactions(
         self, *, grouped: bool, timed: bool, initial: Any
     ) -> _core.Transactions | None:
-        """Return the transactions in native form, for `isolation.checker.Levels`.
+        """Return the transactions in the C++ representation that the isolation checker uses.
 
-        Returns None if the native core does not support one of the values.
+        Returns None if the C++ code does not support one of the values.
         """
 
 
@@ -184,7 +185,8 @@ class LazyEventHistory(LazyHistory):
 
     def _decode_op(self, event: bytes, index: int) -> Op:
         fields = _json_decoder.decode(event)
-        # Other tools may use the names of the harness's additional fields with another meaning.
+        # Keep only the fields that were recognized: another tool may use the name of one of the
+        # harness's additional fields with another meaning.
         if self._fields is not None:
             fields = {name: fields[name] for name in self._fields if name in fields}
             if fields.get("error") is not None:
@@ -199,7 +201,7 @@ class LazyEventHistory(LazyHistory):
 
     @property
     def by_index(self) -> Mapping[int, Pair]:
-        """The pairs by the index of their invocation."""
+        """Each invocation with its completion, by the index of the invocation."""
         return _PairsByIndex(self)
 
     def transactions(
@@ -212,9 +214,9 @@ class LazyEventHistory(LazyHistory):
             return None
 
     def columns(self, *, keyed: bool, primary: bool) -> Columns | None:
-        """Build the same columns as `harness.history.columns.columns_of`, in native code.
+        """Return the operations as parallel arrays, like `history.columns.columns_of` but in C++.
 
-        Returns None if the native scanner does not support a value.
+        Returns None if the C++ parser does not support a value.
         """
         try:
             found = self.text.columns(keyed, primary)
@@ -245,7 +247,10 @@ class _PairsByIndex(Mapping[int, Pair]):
 
 
 def _decode_values(numbers: list[Any], others: Sequence[tuple[int, str]]) -> list[Any]:
-    """Complete the native scanner's table of values with `others`: (index, JSON) pairs."""
+    """Complete the C++ parser's table of distinct values with those that it left undecoded.
+
+    `others` has the index and the JSON text of each such value.
+    """
     numbers[0] = None
     for at, text in others:
         numbers[at] = freeze(with_strict_bools(_json_decoder.decode(text)))
@@ -253,7 +258,7 @@ def _decode_values(numbers: list[Any], others: Sequence[tuple[int, str]]) -> lis
 
 
 def scan(path: Path, dialect: Dialect, *, drops_nil: bool, keyed: bool) -> LazyHistory | None:
-    """Scan a history file with the native parser. Return None if it needs the Python reader.
+    """Scan a history file with the C++ parser. Return None if it needs the Python reader.
 
     Raises `HistoryError` if the file is unreadable or has an oversized line.
     """

@@ -1,8 +1,7 @@
 """Turns the records of tables and of JSON and EDN files into a history.
 
-All three formats share these steps: the module `fields` assigns a role to each field,
-`ignored_fields` examines the fields that have no role, and `events` orders the records by real
-time.
+All three formats share these steps: the module `fields` decides what each field means,
+`ignored_fields` examines the remaining fields, and `events` orders the records by real time.
 """
 
 from __future__ import annotations
@@ -181,7 +180,7 @@ def _options_for(
 
 
 def add_fields_to_layout(fields: FieldMap, layout: Layout) -> None:
-    """Record in `layout` how the file's fields were interpreted, and the alternatives."""
+    """Record in `layout` how the file's fields were interpreted, and other plausible readings."""
     source = fields.source
     alternatives, warnings = ignored_fields.find_alternative_mappings(fields)
     layout.keyed, layout.timed = fields.keyed, fields.timed

@@ -1,4 +1,4 @@
-"""Reads one record through the roles of its fields, and reports ambiguous outcomes and results."""
+"""Reads an operation from a history file's record, and reports ambiguous outcomes."""
 
 from __future__ import annotations
 
@@ -304,7 +304,9 @@ def report_unclear_outcomes(
         _report_errors_and_empty_statuses(assembly, rows)
     if fields.roles.keys().isdisjoint(("status", "result")):
         return []
-    unclear: dict[tuple[str, str], bool] = {}  # by field and word: whether it occurs in an update
+    # Ambiguous outcomes, by (field name, value in the file): whether the value occurs in an
+    # operation that writes.
+    unclear: dict[tuple[str, str], bool] = {}
     unchecked = None
     for row in rows:
         if row.succeeded is False and row.outcome == "info" and row.error is None:

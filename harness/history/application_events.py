@@ -14,7 +14,7 @@ VERIFIED: Final = "verified"
 
 
 class Verified(msgspec.Struct, frozen=True, kw_only=True):
-    """A summary of the recorded operations that the streaming check found correct.
+    """A summary of the recorded operations that were verified while reading the recording.
 
     For a large recording, the history keeps only a sample of these operations, whose completions
     have `how=VERIFIED`.
@@ -45,14 +45,16 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
         idle: The number of connections that never wrote.
         asked: The counts of the most frequent commands without keys.
         written: The number of keys with acknowledged writes.
-        unknown: By command, the number of keys changed in ways that the model does not support.
+        unknown: By command, the number of keys changed in ways that the checker's model of Redis
+            does not support.
         lost: By reason, the number of connections that were not recorded to their end. The history
             has no operations after the first such loss.
         scripts: The source of each script, by SHA-1.
         empty: The database was initially empty.
         before: By database, the accessed keys that already existed, in Latin-1; None if unknown.
         whole: The history covers all traffic.
-        verified: The operations checked while streaming; None if the history has all operations.
+        verified: A summary of the operations that were verified while reading the recording, of
+            which the history keeps only a sample; None if the history has all operations.
     """
 
     NAME: ClassVar[str] = "traffic"
@@ -144,8 +146,8 @@ class ReplayedReply(msgspec.Struct, frozen=True):
 
     Attributes:
         index: The index of the operation's invocation in the history.
-        outcome: `confirmed` if the server agrees with the model against the recording, and
-            `model-defect` if it agrees with the recording against the model.
+        outcome: `confirmed` if the server agrees with the checker's model of Redis against the
+            recording, and `model-defect` if it agrees with the recording against the model.
         reply: The server's reply, encoded like the replies in a history.
     """
 
@@ -159,7 +161,8 @@ class Replayed(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         operations: The number of operations that were sent to the server.
-        replies: The replies to the counterexamples, and to operations that show a model defect.
+        replies: The replies to the counterexamples, and to operations that show a defect in the
+            checker's model of Redis.
         skipped: Why the replay was impossible or ended early.
     """
 

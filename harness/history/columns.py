@@ -2,7 +2,7 @@
 
     columns = columns_of(history.pairs(), independent=True)
 
-Values are stored as indices into a table of distinct values, so the native core works only on
+Values are stored as indices into a table of distinct values, so the C++ checkers work only on
 numbers. A list of two or three scalars, such as the [old, new] of a compare-and-set, uses one index
 for each element (the columns `a`, `b` and `c`). Any other value uses the single index `a`.
 """
@@ -18,9 +18,13 @@ from typing import Any, Final
 from harness.history.operations import Op, Pair
 from harness.history.strict_bool import Truth
 
-OPEN: Final = (1 << 63) - 1  # `Columns.ret` of an operation whose outcome is unknown
-WHOLE: Final = 0  # `Columns.shape` of a value that is stored in column `a` alone
-_SPLIT_LENGTHS: Final = (2, 3)  # the lengths of lists that are split over `a`, `b`, `c`
+# the completion position (`Columns.ret`) of an operation whose outcome is unknown
+OPEN: Final = (1 << 63) - 1
+# The `Columns.shape` of a value that is stored as one item in `Columns.a`, rather than split into
+# its elements.
+WHOLE: Final = 0
+# Lists of these lengths are stored element by element, in `Columns.a`, `b` and `c`.
+_SPLIT_LENGTHS: Final = (2, 3)
 _SCALAR_TYPES: Final = (int, str, type(None), bool, float, Truth)
 
 
@@ -47,7 +51,8 @@ class Columns:
         ret: The position of the completion, or OPEN if the outcome is unknown.
         key: An index into `keys`. The array is empty if the history has no keys.
         f: An index into `names`.
-        shape: How many of `a`, `b` and `c` form the value, or WHOLE. Each indexes `values`.
+        shape: How many of the arrays `a`, `b` and `c` hold the elements of a list value; WHOLE if
+            `a` holds the entire value. Their items are indices into `values`.
         values: The distinct values, with None first and lists converted to tuples.
     """
 
@@ -112,7 +117,7 @@ def columns_of(
     independent: bool = False,
     observe_differed: bool = False,
 ) -> Columns:
-    """Return the columns of the operations that did not fail.
+    """Return the operations that did not fail as parallel arrays, one row per operation.
 
     Args:
         independent: Whether values are [key, value] pairs. Raises ValueError for other values.
@@ -133,7 +138,7 @@ def columns_of(
 
 
 class _ColumnBuilder:
-    """Appends operations to columns."""
+    """Appends operations to the parallel arrays of a `Columns`."""
 
     def __init__(self, columns: Columns, independent: bool) -> None:
         self._columns = columns
@@ -195,7 +200,10 @@ def split_key_value(op: Op, value: Any) -> tuple[Any, Any]:
 
 
 def rows_by_key(columns: Columns) -> Sequence[Sequence[int]]:
-    """Return the row numbers of each key, in order. Without keys, all rows form one group."""
+    """Return the row numbers of each key's operations, in order.
+
+    Without keys, the result is one list of all rows.
+    """
     if not columns.key:
         return [range(len(columns))] if len(columns) else []
     rows: list[list[int]] = [[] for _ in columns.keys]

@@ -11,13 +11,16 @@ from typing import Any, Final, Literal
 
 import msgspec
 
-# These keys share a hash slot. Each scenario maps them to key names that no other scenario uses.
+# The keys of a multi-connection scenario, which share a hash slot. Each scenario maps them to key
+# names that no other scenario uses.
 KEYS: Final = ("{d}a", "{d}b", "{d}c")
 OTHER_SLOT_KEY: Final = "{e}a"  # a key in a different hash slot, which is never written
 # Connection names. "r" connects to a replica of the shard and sends READONLY; "x" connects to any
 # node but the primary, without READONLY. Other names connect to the current primary on first use.
 REPLICA, STRANGER = "r", "x"
-PAUSE, MOVE = "pause", "move"  # pseudo connections: sleep, or wait for a new primary
+# Connection names that mark a step as an instruction to the client: sleep, or wait for a new
+# primary.
+PAUSE, MOVE = "pause", "move"
 HANG_UP: Final = "hang up"  # pseudo command: the client closes the connection
 AWAIT_REPLY: Final = -1  # value of `Step.then_ms`: wait for the reply before the next step
 REFUSED: Final = "REFUSED"  # replaces the code of any error that means "not executed"
@@ -66,8 +69,8 @@ class Transcript(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         began_ms: The start time on the servers' clock.
         took: The duration in µs.
         several: The cluster had several shards.
-        demoted: A node replied to ROLE that it is a replica. In that role it need not refuse
-            clients.
+        demoted: A node replied to ROLE that it is a replica. Such a node is not required to reject
+            the commands of clients.
         outlived: The first step that got a reply on a connection that had already reported the
             cluster as down.
     """

@@ -77,7 +77,8 @@ class Settled(msgspec.Struct, frozen=True, kw_only=True):
         waited_ms: How long the harness waited.
         stalled_ms: The part of that wait during which the harness could not run.
         usual_ms: The reconnection delay that the settings of external servers allow.
-        unfinished: The harness could not complete an action of its own.
+        unfinished: The database did not recover, but the harness had also been unable to heal a
+            fault.
     """
 
     NAME: ClassVar[str] = "settle"
@@ -201,7 +202,8 @@ class Digests(msgspec.Struct, frozen=True, kw_only=True):
         differing: Descriptions of differences between log replicas.
         entries: The number of the last entry.
         trimmed: The number of the last entry trimmed from all log replicas.
-        snapshots: The digest of each snapshot, and that of a replay up to its position.
+        snapshots: The digest of each snapshot, and that of a replay of the log up to the snapshot's
+            position.
         moved_wrong: Examples of slot migrations to this shard that altered writes.
         unlike: The number of keys that differ from the replay, by compared node or snapshot.
         keys: Examples of those keys.
@@ -249,7 +251,7 @@ class SlotsSeen(msgspec.Struct, frozen=True, kw_only=True):
         moving: The migrations still in progress.
         unowned: The number of slots without an owner.
         strays: By primary, the number of keys in other shards' slots; None if it did not reply.
-        after_ms: The time since the first query.
+        after_ms: The time since the harness first queried the nodes for their slots.
         by_hand: The migrations that the harness drove and left unfinished, although no node
             refused.
         changes: The number of primary changes during the queries.
@@ -273,7 +275,7 @@ class RoutesSeen(msgspec.Struct, frozen=True, kw_only=True):
         silent: The nodes that did not reply.
         wrong: Descriptions of some replies that were still incorrect.
         count: The number of incorrect replies.
-        after_ms: The time since the first query.
+        after_ms: The time since the harness first queried the nodes for this information.
         unsteady: No reply stayed incorrect, but primaries changed more than once in the second half
             of the time allowed for agreement.
     """
@@ -324,7 +326,8 @@ class SlotsRepaired(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         since: When the problem began, in ns.
         until: When it was repaired, in ns.
-        known: The slots had an owner, which `node` did not learn despite receiving its messages.
+        known: The slots did have an owner, but `node` never learned of it although it received the
+            owner's messages.
     """
 
     NAME: ClassVar[str] = "repaired"
@@ -343,7 +346,8 @@ class ReplicasCompared(msgspec.Struct, frozen=True, kw_only=True):
         held: The number of those keys that the primary had.
         replicas: The replicas compared.
         looks: The number of comparison rounds.
-        differences: The differences that persisted in the last rounds, as many as fit in a line.
+        differences: The differences that persisted in the last rounds, as many as fit in a line of
+            the history file.
         count: The total number of such differences.
         groups: The number of stream consumer groups on the primary.
         consumers: An example of the `consumers_count` streams whose consumers differ.
@@ -420,8 +424,9 @@ class LagSeen(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class ClocksSeen(msgspec.Struct, frozen=True, kw_only=True):
-    """The minimum and maximum offset in ns of each node's wall clock from the run's time, while
-    clients were active.
+    """The minimum and maximum offset of each node's wall clock from the history's clock.
+
+    The offsets are in ns, and cover the time during which clients were active.
     """
 
     NAME: ClassVar[str] = "clocks"
@@ -571,7 +576,8 @@ def _with_trigger_time(
 ) -> Event[FaultBegan]:
     """Return a fault's start event, moved to the time of its trigger if it waited for one.
 
-    Such a fault reports the trigger when it is healed, in the field `struck` of its effect.
+    Such a fault reports when its trigger fired only in its end event, in
+    `FaultEnded.effect["struck"]`.
     """
     struck = end.what.effect.get("struck") if end else None
     if not isinstance(struck, dict) or "after_ms" not in struck:
@@ -667,7 +673,7 @@ def read(pairs: Iterable[Pair]) -> Events:
 
 
 def _decode_event(p: Pair) -> EventPayload | None:
-    """Decode the event in a pair of nemesis operations.
+    """Decode the event in an invocation of the nemesis and its completion.
 
     Returns None if the event's name is unknown, or if its data was not completely recorded.
     """

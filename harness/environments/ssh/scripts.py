@@ -32,7 +32,8 @@ EXTEND_PATH = "PATH=$PATH:/usr/local/sbin:/usr/sbin:/sbin\n"
 def create_run_folder(folder: str) -> str:
     """Return a script that creates the run's folder, which must not exist yet.
 
-    A background job removes the folder if the harness is killed before the watchdog starts.
+    A background job removes the folder if the harness is killed before the host's cleanup watchdog
+    starts.
     """
     remove_if_abandoned = (
         f"for i in $(seq {HEARTBEAT_TIMEOUT_S}); do sleep 1; "
@@ -45,12 +46,15 @@ def create_run_folder(folder: str) -> str:
 
 
 def write_heartbeat(folder: str, number: int) -> str:
-    """Return a script that writes a heartbeat, and fails if the watchdog has cleaned up."""
+    """Return a script that writes the harness's heartbeat for the host's cleanup watchdog.
+
+    The script fails if the watchdog has already cleaned up.
+    """
     return f"[ -e {folder}/beat ] && echo {number} > {folder}/beat\n"
 
 
 def abort_if_cleaned_up(folder: str) -> str:
-    """Return a script prefix that aborts if the watchdog has already cleaned up.
+    """Return a script prefix that aborts if the host's watchdog has already undone the run.
 
     Nothing would undo further changes to the host.
     """
@@ -84,7 +88,8 @@ def clean_up_run(folder: str, table: str, more: str = "true") -> str:
         '  tree_signal KILL "$pid" "$(cat "${file%.pid}.marker")"\n'
         "done\n"
         '[ -z "$failed" ] || return 1\n'
-        # Retry, because NAME.keep writes each killed process's exit to the folder a moment later.
+        # Retry, because the wrapper script of each killed process writes the exit code to the
+        # folder a moment later.
         f"for i in $(seq 100); do rm -rf {folder} && sleep 0.05; [ -e {folder} ] || break; done\n"
         "}\n"
         "undo\n"
@@ -109,9 +114,9 @@ def watchdog(folder: str) -> str:
 
 
 def install_watchdog(folder: str, undo_text: str) -> str:
-    """Return a script that writes undo.sh and starts the watchdog.
+    """Return a script that writes the cleanup script undo.sh and starts the watchdog.
 
-    The watchdog outlives the SSH connection.
+    The watchdog runs undo.sh when the harness's heartbeats stop. It outlives the SSH connection.
     """
     text = ["set -e", "umask 077", _write_file(f"{folder}/watchdog.sh", watchdog(folder).encode())]
     # systemd may kill a session's processes at logout (KillUserProcesses), but not those in a
@@ -127,11 +132,11 @@ def install_watchdog(folder: str, undo_text: str) -> str:
 
 
 def clean_up_earlier_runs(uid: str) -> str:
-    """Return a script that cleans up after earlier runs whose watchdog is gone.
+    """Return a script that cleans up after earlier runs whose cleanup watchdog is gone.
 
     That happens after a reboot, for example. Anyone can create folders in /var/tmp, so only folders
-    that the user `uid` alone can write to are considered. A folder that has no undo.sh after a
-    minute is from a run that never began.
+    that the user `uid` alone can write to are considered. A folder that has no cleanup script
+    (undo.sh) after a minute is from a run that never began.
     """
     running = "^([^ ]*/)?sh $folder/watchdog.sh"  # systemd-run uses the shell's full path
     return (
@@ -206,15 +211,18 @@ mv {base}.new {base}.code
 
 
 def _tree_arguments(base: str) -> str:
-    """Return the arguments of the `tree_` functions that select a process and its descendants."""
+    """Return the shell arguments that identify a process and its descendants.
+
+    They are for the `tree_*` shell functions in the module `process_tree`.
+    """
     return f'"$(cat {base}.pid)" "$(cat {base}.marker)"'
 
 
 def print_states(folder: str, processes: Sequence[str]) -> str:
     """Return a script that prints the name and state of each process, one per line.
 
-    The state is the kernel's state letter, or `dead` followed by the content of NAME.code. It is Z
-    while the exit is being recorded.
+    The state is the kernel's state letter, or `dead` followed by the recorded exit (the content of
+    the file NAME.code). It is Z while the exit is being recorded.
     """
     return (
         f"{FUNCTIONS}cd {folder} || exit 1\n"
