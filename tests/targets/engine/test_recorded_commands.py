@@ -199,8 +199,7 @@ def test_correct_replies_are_accepted(server, templates):
             assert accepted, "\n".join([f"seed {seed}", *session.log])
             if (
                 templates is STREAM_TEMPLATES
-                # reads must not modify values, which the linearizability search shares between states
-            ):
+            ):  # reads must not modify values, as the checker shares them between model states
                 assert before == {key: FrozenValue(value) for key, value in held.items()}, command
             for key in list(session.keyspace.unknown):
                 assert session.send(f"DEL {key.decode()}")
