@@ -19,11 +19,13 @@ from harness.registry import load_built_in
 
 Tag = Literal[
     "lasting",  # the fault stays active until it is healed
-    "deferred",  # waits for a trigger; `FaultBegan.did` names a node only if the trigger fired
+    # The fault waits for a trigger, such as a failpoint. Its start event names a node only if the
+    # trigger fired.
+    "deferred",
     "kills",  # kills processes, which may explain a loss of data
-    "restarts",  # only kills and restarts the nodes that `FaultBegan.did` names
+    "restarts",  # only kills and restarts the nodes that the fault's start event names
     "down",  # the affected nodes stay down until the fault is healed
-    "paused",  # the node that `FaultBegan.did` names cannot reply until the fault is healed
+    "paused",  # the node that the fault's start event names cannot reply until it is healed
     "clock",  # changes a clock
     "holds-writes",  # a server delays write commands while the fault is active
     "hands-over",  # servers transfer a shard or slots, and may delay write commands meanwhile

@@ -36,9 +36,8 @@ TARGETS: Final[Mapping[str, str]] = {
     "targets.vanilla:Valkey": "valkey",
     "targets.redis_model:RedisModel": "redis-model",
     "targets.memorydb_py:MemoryDB": "memorydb",
-    # The guarantees of each target, by format number, for runs whose test.json does not store them.
 }
-# What the targets of each format promised, which test.json did not say yet.
+# The guarantees of each target, by format number, for runs whose test.json does not store them.
 PROMISES: Final[Mapping[int, Mapping[str, tuple[str, ...]]]] = {
     1: {
         "memorydb": ("log", "replica-prefixes"),
@@ -62,9 +61,11 @@ HARMS: Final[Mapping[str, Sequence[str]]] = {
     "move-slots": ("slots",),
     "slow-disk": ("disks",),
 }
-# The minimum successful operations in format 1, for workloads that have since gained operations.
+# The number of successful operations, by kind, that a run of format 1 required. Only workloads that
+# have since gained kinds of operation are listed.
 MINIMUM: Final[Mapping[str, Mapping[str, int]]] = {"rw-register": {"read": 10, "txn": 20}}
-# Maps patterns of old key names to the current names, for queues, lists and register groups.
+# Maps patterns of old key names to the current names, for the keys of queues, lists and register
+# transactions.
 KEYS: Final[Mapping[re.Pattern[str], str]] = {
     re.compile(r"^h:([ql]\d+)$"): r"h:{\1}",
     re.compile(r"^h:t\{"): "h:w{",
@@ -181,8 +182,8 @@ def _replay_arguments(fault: str, did: Data) -> Data:
 def _grudge_between_hosts(did: Data) -> dict[str, list[str]]:
     """Return the grudge of a format 1 partition: for each host, the hosts whose packets it drops.
 
-    Individual processes are omitted, because a host was partitioned with all its processes. The
-    kinds `log`, `acks` and `az` keep their recorded grudge.
+    Individual processes are omitted, because a host was partitioned with all its processes.
+    Partitions of the kinds `log`, `acks` and `az` keep their recorded grudge.
     """
     if did["kind"] in ("log", "acks", "az"):
         return dict(did["grudge"])
@@ -220,7 +221,10 @@ def upgrade_events(history: History) -> None:
 
 
 def _upgrade_fault_value(f: str, value: Data) -> Data:
-    """Nest the flat details of a format 1 fault under `did` or `effect`."""
+    """Convert the value of a format 1 fault event, whose details were not nested.
+
+    The details of an injection move under the key `did`, and those of a healing under `effect`.
+    """
     if f.startswith(STOP):
         rest = {name: each for name, each in value.items() if name != "effective"}
         return {"effective": value.get("effective", False), "effect": rest}
@@ -230,7 +234,7 @@ def _upgrade_fault_value(f: str, value: Data) -> Data:
 
 
 def _upgrade_log(op: Op) -> None:
-    """Wrap the log entries of format 1 in an object, and update their key names."""
+    """Wrap the transaction log entries of a format 1 event in an object, and update key names."""
     try:
         found = msgspec.convert(op.value, list[LogEntry])
     except msgspec.ValidationError:
@@ -240,10 +244,10 @@ def _upgrade_log(op: Op) -> None:
 
 
 def _upgrade_log_commands(effects: list[list[str]]) -> Iterator[list[str]]:
-    """Yield the commands of a format 1 log entry as the current workloads would write them.
+    """Yield the commands of a format 1 transaction log entry in their current form.
 
-    Those workloads store a list's last value in a separate key with each append, so a SET of that
-    key is added after each RPUSH.
+    The current workloads store a list's last value in a separate key with each append, so a SET of
+    that key is added after each RPUSH.
     """
     for command, *arguments in effects:
         for form, name in KEYS.items():

@@ -17,7 +17,8 @@ def client_name(process: object) -> str:
 def key_names(op: Op) -> list[str]:
     """Return the display names of the keys that an operation uses.
 
-    Examples: `8`, or `2/x` for the key x of a transaction on key group 2.
+    Examples: `8`, or `2/x` for the key x of a transaction that uses the independent set of keys
+    number 2.
     """
     if not isinstance(op.value, list) or len(op.value) != 2 or isinstance(op.value[0], list | dict):
         return []

@@ -109,9 +109,10 @@ class Promise(msgspec.Struct, frozen=True):
 
 
 class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
-    """The definitions that a run used, stored so that later code changes cannot alter its verdict.
+    """The properties of a run's target, workload and faults at the time of the run.
 
-    In runs of earlier releases, None or a missing entry in `harms` means the current definition.
+    They are stored so that later code changes cannot alter the run's verdict. In runs of earlier
+    releases, None or a missing entry in `harms` means the current definition.
 
     Attributes:
         classes: The target, environment and workload, as `module:Class`.
@@ -121,7 +122,8 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
         claims: The workload's checks.
         invariants: Whether processes checked internal invariants.
         under: The target's declared guarantee under each kind of fault.
-        protocol: The plug-in that supplied the workload's binding; empty for the target's `Client`.
+        protocol: The protocol plug-in, such as `redis`, that turned the workload's operations into
+            commands; empty if the target's own `Client` did.
     """
 
     classes: dict[str, str] = {}
@@ -132,7 +134,8 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     invariants: bool = False
     under: dict[str, Promise] = {}
     protocol: str = "redis"  # earlier releases supported only the Redis protocol
-    # The optional probes that the database does not implement; see `Probes.unchecked`.
+    # The optional inspections, such as comparing replicas, that the database's class does not
+    # implement; see `Probes.unchecked`.
     unchecked: list[str] = []
 
 
@@ -162,7 +165,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         prefix: The prefix of every key.
         nodes: The node names; empty for the default n1, n2, and so on.
         remedies: Advice on target options that would prevent the damage from the faults.
-        asked: The definitions that the names in `spec` resolved to.
+        asked: The properties of the target, workload and faults that `spec` names.
         found: The servers' topology and settings; None until they have started.
         clients_began: Time zero of the history, in ISO 8601, in the machine's time zone and on the
             clock of the logs. A simulated clock starts in 1970.
@@ -221,7 +224,7 @@ class Verdict(msgspec.Struct, kw_only=True):
         valid: True, False or unknown.
         why: The reason, in one sentence.
         evidence: Supporting data, as JSON.
-        judged: False for measurements, which never make a run invalid.
+        judged: False for a check that only measures, and never makes a run invalid.
         headline: A short summary if the check did not pass; None in earlier releases.
     """
 
@@ -328,9 +331,10 @@ class Results(msgspec.Struct, kw_only=True):
     """The content of results.json.
 
     Attributes:
-        valid: The worst verdict of all checks, excluding measurements.
-        expect: The verdict that the spec expects.
-        bug_hits: A lower bound on the triggers of the deliberate bug; None if absent or unknown.
+        valid: The worst verdict of all checks, excluding those that only measure.
+        expect: The verdict that the run's configuration expects.
+        bug_hits: A lower bound on how often the bug enabled by --bug was triggered; None if there
+            is no such bug or the count is unknown.
         by_settings: The target's persistence settings may explain the violation.
         tested: The run's coverage; None if no run was checked, and in earlier releases.
         headline: The result in a short sentence; None in earlier releases.

@@ -76,7 +76,7 @@ class Recorded:
 
     @cached_property
     def by_index(self) -> dict[int, Pair]:
-        """The pairs by the index of their invocation."""
+        """Each invocation with its completion, by the index of the invocation."""
         return {p.invoke.index: p for p in self.pairs}
 
     @cached_property
@@ -113,14 +113,14 @@ class Recorded:
 
     @cached_property
     def primary_pairs(self) -> list[Pair]:
-        """The operations that checks of the primary examine; see `on_primary`."""
+        """The operations that count as served by the primary; see `on_primary`."""
         return [p for p in self.pairs if self.on_primary(p)]
 
     def on_primary(self, pair: Pair) -> bool:
         """Return whether an operation counts as served by the primary.
 
-        It must have been routed to the primary. Unless the target is fenced, the node that replied
-        must also not have reported the role `replica`.
+        It must have been routed to the primary. Unless the target guarantees that replicas refuse
+        such operations, the node that replied must also not have reported the role `replica`.
         """
         if pair.invoke.node is not None:
             return False
@@ -175,12 +175,12 @@ class Recorded:
         primary: bool = False,
         observe_differed: bool = False,
     ) -> Columns:
-        """Return the operations that did not fail, in columnar form. The result is cached.
+        """Return the operations that did not fail, as parallel arrays. The result is cached.
 
         See `columns_of` for the other arguments, and for when ValueError is raised.
 
         Args:
-            primary: Include only the operations in `primary_pairs`.
+            primary: Include only the operations that count as served by the primary.
         """
         cache_key = independent, primary, observe_differed
         if cache_key not in self._columns:

@@ -38,7 +38,8 @@ from harness.history.files import LINE_BYTES_MAX, HistoryWriter
 from harness.history.operations import NEMESIS, Op
 
 FLUSH_EVERY_S = 0.05
-# Line limit for operations merged by `Recorder.release`. Redis accepts values of up to 512 MB.
+# The line limit for operations recorded in other processes, such as an application's. Redis accepts
+# values of up to 512 MB.
 MAX_APPLICATION_LINE_BYTES = 1 << 30
 # In a transaction log entry that is too long for a history line, longer arguments are abbreviated.
 MAX_LOGGED_ARG_CHARS = 60
@@ -121,7 +122,7 @@ class Recorder:
             self(done)
 
     def note_log(self, log: Sequence[LogEntry], digests: Sequence[Digests], time: int) -> None:
-        """Record the entries and digests of a transaction log audit.
+        """Record a transaction log's entries, and the results of comparing it with nodes' data.
 
         The entries are split over several events, so that each line stays below `LINE_BYTES_MAX`.
         """

@@ -48,7 +48,10 @@ def decoded_call(text: str) -> ScriptCall:
 
 
 def call_number(command: Sequence[Any]) -> int | None:
-    """Return the `n` of a script call marked `#<n>`; None for unmarked calls and other commands."""
+    """Return the number `n` in a recorded script call such as `FCALL order#7`.
+
+    Returns None for a call without `#<n>`, and for other commands.
+    """
     if command[0] not in SCRIPT_CALL_COMMANDS or len(command) < 2 or type(command[1]) is not str:
         return None
     _, mark, number = command[1].rpartition("#")
@@ -56,8 +59,10 @@ def call_number(command: Sequence[Any]) -> int | None:
 
 
 def may_raise(code: bytes, sources: Iterable[bytes], arguments: Iterable[bytes]) -> bool:
-    """Return whether one of a script's strings or arguments begins with an error code, so that an
-    error with that code may be the script's own."""
+    """Return whether a script itself could have raised an error with this error code.
+
+    That is assumed if one of its string literals or arguments begins with the code.
+    """
     code_pattern = rb"-?%b\b" % re.escape(code)
     return any(re.search(rb"""["'\[]""" + code_pattern, source) for source in sources) or any(
         re.match(code_pattern, argument) for argument in arguments
@@ -65,7 +70,7 @@ def may_raise(code: bytes, sources: Iterable[bytes], arguments: Iterable[bytes])
 
 
 def strip_call_numbers(words: Sequence[Any]) -> Sequence[Any]:
-    """Return a command or transaction without the `#<n>` marks of its script calls."""
+    """Return a command or transaction without the `#<n>` that numbers each script call."""
     if words[0] == "EXEC" and len(words) == 3:
         return [*words[:2], [*map(strip_call_numbers, words[2])]]
     if call_number(words) is None:

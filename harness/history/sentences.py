@@ -129,7 +129,8 @@ def _describe_clock_offset(ms: float) -> str:
     return f"its clock was {format_duration_ms(abs(ms))} {'ahead' if ms > 0 else 'behind'}"
 
 
-# Effect fields that are omitted, because the sentence about the injection already covers them.
+# The fields of `FaultEnded.effect` that the description of a fault's effect omits, because the
+# sentence about the injection already covers them.
 _ALREADY_DESCRIBED: Final = (
     "node",
     "nodes",

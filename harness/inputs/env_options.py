@@ -22,7 +22,7 @@ class Option(msgspec.Struct, frozen=True, kw_only=True):
     """A command-line option that an environment declares.
 
     Attributes:
-        name: The field name in `Place` and in test.json.
+        name: The name under which the value is stored, in `placement.Place` and in test.json.
         flag: The flag; by default `--` and the name.
         metavar: The placeholder for the value in the help.
         kind: Free text, comma-separated names, or a switch without a value.
@@ -30,7 +30,7 @@ class Option(msgspec.Struct, frozen=True, kw_only=True):
         environments: The environments that accept the option.
         means: Maps the requested environment ("" for none) to the one that this option selects.
             Options apply in order of declaration.
-        node: If each name in the value is a node, the noun for such a node.
+        node: If the value lists the nodes, what messages call one of them, such as a host.
         example: A value for `harness list`, if the environment requires one.
         looked_at: The help text in `harness doctor`, if that command accepts the option.
     """

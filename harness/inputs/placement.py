@@ -1,7 +1,7 @@
 """The values of the environments' options, such as container names and SSH hosts.
 
-`Place` is generated at import, with one field per declared option, and is stored in test.json.
-Unlike a dictionary, it rejects misspelt names.
+The class `Place`, which holds them, is generated at import, with one field per declared option, and
+is stored in test.json. Unlike a dictionary, it rejects misspelt names.
 """
 
 from __future__ import annotations
@@ -93,17 +93,20 @@ class Place(_Declared):  # type: ignore[misc]  # its fields are those that are d
 
 
 def options_set_in(place: Place) -> list[Option]:
-    """Return the declarations of the options that are set in `place`."""
+    """Return the declarations of the environment options that have a value in `place`."""
     return [option for option in DECLARED_OPTIONS if getattr(place, option.name)]
 
 
 def node_naming_option(place: Place) -> Option | None:
-    """Return the option in `place` whose value lists the nodes, or None."""
+    """Return the environment option that is set and lists the nodes, such as --hosts, or None."""
     return next((option for option in options_set_in(place) if option.node), None)
 
 
 def named_node_count(place: Place) -> int | None:
-    """Return the number of nodes that an option in `place` lists; None if no option lists nodes."""
+    """Return the number of nodes that an option such as --hosts lists.
+
+    Returns None if no such option is set.
+    """
     option = node_naming_option(place)
     return None if option is None else len(getattr(place, option.name).split(","))
 

@@ -1,8 +1,8 @@
-"""Finds the fault or promotion that most likely explains a violation, for the headline.
+"""Finds the fault or promotion that most likely explains a violation.
 
-A fault or a promotion is named only if it falls within the counterexample. That shows order in
-time, and does not prove causation. The preferred explanation is a promotion, then a killed node,
-then any other fault, such as a partition.
+A fault or a promotion is named in the run's summary only if it falls within the counterexample.
+That shows order in time, and does not prove causation. The preferred explanation is a promotion,
+then a killed node, then any other fault, such as a partition.
 """
 
 from __future__ import annotations
@@ -108,11 +108,13 @@ def _explaining_promotion(
             (since, new)
             for since, new in promotions.between(acked_by, begin, end)
             if new != acked_by
-            or since > begin + PROMOTION_DETECTION_DELAY_NS  # otherwise already the primary
+            # otherwise the node was already the primary at `begin`
+            or since > begin + PROMOTION_DETECTION_DELAY_NS
             # The harness sees a promotion late, but a reply of the new primary proves it.
             if since <= span[1] or new == exposed_by
         ]
-        if len(new_terms) > 1:  # the history does not show which term caused the violation
+        # The history does not show which of these failovers or restarts caused the violation.
+        if len(new_terms) > 1:
             times = f"{len(new_terms)} failovers or restarts"
             return Cause(f"after {times} of the primary", new_terms[0][0])
         # The same node restarted. The fault that restarted it is the more informative cause.

@@ -25,7 +25,8 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
         if rank == "lost" and guarantees and all(guarantee.binds for guarantee in guarantees):
             yield "this data loss is not expected: it violates the target's guarantee"
         return
-    # With a write concern or --max-loss, the user has already specified the acceptable loss.
+    # With a write concern (WAIT or WAITAOF after each write) or --max-loss, the user has already
+    # specified the acceptable loss.
     if rank != "lost" or spec.write_concern != "none" or spec.max_loss_s is not None:
         return
     if "waited" in results.claims and results.claims["waited"].valid is False:

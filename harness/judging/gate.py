@@ -79,7 +79,7 @@ def read_baseline(path: Path) -> list[KnownFailure]:
 
 @dataclass(frozen=True, kw_only=True)
 class Outcome:
-    """The result of a run after the baseline is applied.
+    """The result of a run after the baseline, a list of known failures, is applied.
 
     Attributes:
         code: The exit code.
@@ -99,7 +99,7 @@ class Outcome:
 
     @property
     def notes(self) -> list[str]:
-        """One sentence for each baseline entry that the user should know about."""
+        """One sentence for each listed known failure that the user should be told about."""
         notes = [
             f"the check {claim} failed, which the baseline allows"
             + (f": {known.why}" if known.why else "")

@@ -27,15 +27,16 @@ from harness.violations.wording import node_of, subject
 
 MAX_HEADLINE_CHARS: Final = 200
 INCONCLUSIVE: Final = "Inconclusive"
-MAX_FAULT_KINDS: Final = 3  # the most fault kinds that the headline of a valid run names
+# the most kinds of fault that the one-sentence summary of a valid run names
+MAX_FAULT_KINDS: Final = 3
 OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is its cause
 _CLAUSE_END: Final = re.compile(r"[;:,] ")
 
 
 def with_headlines(results: Results, recorded: Recorded) -> Results:
-    """Return the results with violations, a run headline, and headlines for failed checks.
+    """Return the results with their violations and one-sentence summaries (headlines) added.
 
-    Checks with an unknown verdict get a headline too.
+    The run gets a headline, and so does each check that failed or whose verdict is unknown.
     """
     claims = dict(results.claims)
     why = results.why
@@ -64,16 +65,17 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
 
 
 def _cite_worst_violation(why: str, found: Sequence[Violation]) -> str:
-    """Return a check's reason, changed to cite the same counterexample as its headline.
+    """Return the reason for a check's verdict, changed to cite its most severe violation.
 
-    A checker cites the first violation that it found, whereas `found` begins with the most severe.
+    A checker cites the first violation that it found, whereas `found` begins with the most severe,
+    which the check's headline cites too.
     """
     endings = [each.sentence for each in found if each.sentence and why.endswith(each.sentence)]
     return why.removesuffix(max(endings, key=len)) + found[0].sentence if endings else why
 
 
 def _with_size_of_loss(headline: str, worst: Violation, results: Results) -> str:
-    """Append the number of lost writes, if a check counted them.
+    """Append the number of lost writes to a run's summary, if a check counted them.
 
     If the result is too long, the details of the counterexample are dropped.
     """
@@ -91,7 +93,10 @@ def _with_size_of_loss(headline: str, worst: Violation, results: Results) -> str
 
 
 def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdict]) -> str:
-    """Return a run's headline. `worst_headline` describes its most severe violation, if any."""
+    """Return a run's result in one sentence.
+
+    `worst_headline` describes its most severe violation, if any.
+    """
     if results.valid is False:
         with_caveat = f"{worst_headline}; the persistence settings may explain this"
         return (
@@ -103,7 +108,8 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
         inconclusive = (each.headline for each in claims.values() if each.headline)
         return next(inconclusive, INCONCLUSIVE)
     clean = _valid_run_headline(results.tested)
-    # With a write concern, linearizability is measured but does not decide the verdict.
+    # If writes are acknowledged with WAIT or WAITAOF, linearizability is measured but does not
+    # decide the verdict.
     if {"acknowledged", "linearizable"} <= claims.keys() and claims["linearizable"].valid is False:
         return f"{clean}. The history is not linearizable, which WAIT does not guarantee"
     return clean
@@ -131,13 +137,13 @@ def _is_partition(fault: str) -> bool:
 
 
 def violation_headline(violation: Violation, recorded: Recorded) -> str:
-    """Return a violation as a headline."""
+    """Return a one-sentence summary of a violation and its likely cause."""
     cause = _cause_clause(violation, recorded)
     if not violation.heading:
         return _headline_from_sentence(violation, cause)
     heading, summary = violation.heading, violation.summary or violation.sentence
     if violation.id == "availability":
-        summary = summary.partition("; ")[0]  # the longest outage
+        summary = summary.partition("; ")[0]  # the first clause describes the longest outage
     return _first_that_fits(
         [f"{heading}{cause}: {summary}", f"{heading}: {summary}", f"{heading}{cause}"]
     )
@@ -180,12 +186,12 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
 
 
 def _headline_from_sentence(violation: Violation, cause: str) -> str:
-    """Return the headline for a violation type that has no heading template.
+    """Summarize a violation whose type has no predefined heading, using the checker's message.
 
     Example: `On key 4, an element was read that was never added: …`.
 
     Args:
-        cause: The clause from `_cause_clause`.
+        cause: The likely cause, as a clause such as ` after n2 was promoted`.
     """
     type = violation.type
     if not type.one:  # a user-defined check

@@ -85,7 +85,10 @@ def _severity(claim: Verdict) -> int:
 
 
 def _counts_by_type(claim: Verdict) -> list[tuple[ViolationType, int]]:
-    """Return a check's number of violations per type. Earlier releases counted by kind."""
+    """Return a check's number of violations per type.
+
+    Results of earlier releases identify a type by a descriptive text instead of its id.
+    """
     if "violations_by_id" not in claim.evidence:
         return [(type_of(kind), n) for kind, n in claim.evidence.get("violations", {}).items()]
     kinds = {each["id"]: each["kind"] for each in claim.evidence["findings"]}
@@ -102,7 +105,7 @@ def _longest_outage(results: Results) -> Iterator[str]:
 
 
 def _counts_from_evidence(claim: Verdict) -> Iterator[_ImpactSentence]:
-    """Yield sentences for the counts in a failed check's evidence."""
+    """Yield sentences that report the numbers in a failed check's result, such as lost writes."""
     evidence = claim.evidence
     if evidence.get("lost") and evidence.get("acknowledged"):
         lost, total = evidence["lost"], evidence["acknowledged"]

@@ -59,7 +59,8 @@ from harness.spec import ALL, Spec
 from harness.violations.titles import title
 from harness.workloads.base import Scripted, Workload
 
-# What each optional probe of a database checks; see `harness.db.Probes.unchecked`.
+# What each optional inspection of a database, such as comparing its replicas, checks; see
+# `harness.db.Probes.unchecked`.
 PROBE_SUBJECTS = {
     "compare_replicas": "replica divergence",
     "await_writes": "writes after recovery",
@@ -97,8 +98,8 @@ def judge(
     guarantees = (record.asked or ResolvedSpec()).under
     claims = apply_guarantees(claims, guarantees, recorded, workload_checkers)
     valid = worst(v.valid for v in claims.values() if v.judged)
-    # The first decisive check leads the explanation. Missing coverage is often the reason that
-    # other checks are unknown.
+    # The explanation starts with the first check that has the run's verdict. Put `coverage` first
+    # if it is unknown: a run that tested too little is often why other checks are unknown.
     if valid == claims["coverage"].valid == UNKNOWN:
         claims = {"coverage": claims["coverage"], **claims}
     if claims["crashes"].valid is False:  # a crash often causes the other violations
@@ -120,8 +121,8 @@ def judge(
     bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
     caveats = [*barely_tested(scope, record), *unaffected_clocks(recorded)]
     low_availability = low_availability_warning(checked["availability"], faults=bool(record.faults))
-    # A scripted workload blocks its few clients on purpose, so low availability does not weaken its
-    # result.
+    # A workload that is a fixed script blocks its few clients on purpose, so low availability does
+    # not weaken its result.
     caveats += (
         [] if low_availability is None or isinstance(workload, Scripted) else [low_availability]
     )
@@ -140,7 +141,11 @@ def judge(
 def _true_time_checker(
     workload_checkers: Mapping[str, Checker], recorded: Recorded
 ) -> dict[str, Checker]:
-    """Return the `true-time` measurement if the workload uses expiry and faults changed clocks."""
+    """Return the check `true-time` if the workload uses expiry and faults changed clocks.
+
+    It repeats the expiry check without allowing for the clock faults, and does not affect the
+    verdict.
+    """
     checker = workload_checkers.get("ttl") or workload_checkers.get("exclusive")
     return (
         {"true-time": WithoutClockTolerance(checker)}
@@ -265,11 +270,12 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
 def _workload_checkers(
     workload: Workload, recorded: Recorded, record: RunRecord
 ) -> dict[str, Checker]:
-    """Return the workload's checkers, adapted to the write concern.
+    """Return the workload's checkers, adapted to the acknowledgements that writes require.
 
-    On a target that is not fenced, a reply may depend on a write that is not yet acknowledged. With
-    a write concern, such replies are excluded from the checks that decide the verdict, and
-    linearizability of the full history is only measured.
+    Unless the target guarantees that only its current primary serves operations, a reply may depend
+    on a write that is not yet acknowledged. With a write concern (WAIT or WAITAOF after each
+    write), such replies are excluded from the checks that decide the verdict, and linearizability
+    of the full history is only measured.
     """
     checkers = workload.claims()
     linearizable = checkers.get("linearizable")
@@ -290,7 +296,7 @@ def _has_consumer_groups(recorded: Recorded) -> bool:
 
 
 def _faults_that_harm(resource: str, record: RunRecord) -> list[str]:
-    """Return the planned fault kinds that can damage `resource`; see `ResolvedSpec.harms`."""
+    """Return the planned fault kinds that can damage `resource`: `disks`, `memory` or `slots`."""
     harms = record.asked.harms if record.asked is not None else {}
     return [kind for kind in record.faults if resource in harms.get(kind, ())]
 

@@ -107,8 +107,9 @@ def endpoints(violation: Violation, recorded: Recorded) -> tuple[Pair, Pair] | N
     others = [pair for pair in pairs if pair is not exposing] or [exposing]
     if violation.witness is None:
         return others[0], exposing
-    # A counterexample from a search may have many operations. Prefer the last successful one on
-    # another node, then the last one before the most recent fault.
+    # A counterexample from a search for a linearization may have many operations. To choose the
+    # violation's first operation, prefer the last successful one on another node than the incorrect
+    # reply, then the last one before the most recent fault.
     before = [pair for pair in others if pair.invoke.index < violation.wrong] or others[:1]
     faults = [began.index for began, _ in recorded.events.faults() if began.happened]
     last_fault_index = max(
@@ -186,9 +187,10 @@ def loss_window(
 
 
 def value_presence(value: Any, first: Pair, *, removed: bool = False) -> Presence:
-    """Return the presence test for a value that `first` wrote, read or, if `removed`, removed.
+    """Return a function that tests whether a reply still reflects the operation `first`.
 
-    If `value` is None, the test is for the last value that `first` wrote or read.
+    The test is for a value that `first` wrote, read or, if `removed`, removed. If `value` is None,
+    the test is for the last value that `first` wrote or read.
     """
     accessed = [*accesses(first.invoke.f, in_group(*first.value))] if _is_keyed(first) else []
     if value is None and accessed:
@@ -215,10 +217,10 @@ def value_presence(value: Any, first: Pair, *, removed: bool = False) -> Presenc
 
 
 def element_presence(value: Any, first: Pair) -> Presence:
-    """Return the presence test for an element that `first` pushed and no client popped.
+    """Return a function that tests whether a reply shows an element to be still in its queue.
 
-    The element is gone once a pop finds the queue empty, or returns an element that was pushed
-    later.
+    `first` pushed the element, and no client popped it. The element is gone once a pop finds the
+    queue empty, or returns an element that was pushed later.
     """
     pushed = first.invoke.index if first.done is None else first.done.index
     later = set()
@@ -235,7 +237,7 @@ def element_presence(value: Any, first: Pair) -> Presence:
 
 
 def sum_presence(minimum: int | None) -> Presence:
-    """Return a presence test that is true while a counter is at least `minimum`."""
+    """Return a function that tests whether a reply shows a counter to be at least `minimum`."""
 
     def presence(pair: Pair) -> bool | None:
         value = pair.value[1]

@@ -29,7 +29,8 @@ from harness.models.transactions import in_group
 from harness.violations import RANKS, TYPES, Rank, ViolationType, type_of
 from harness.violations.wording import node_of, render, subject
 
-# The type that replaces a stale read's type if the run shows that the value is permanently lost.
+# Maps each violation type for a stale read to the type to report instead if the run shows that the
+# value is permanently lost.
 _LOSS_TYPE_BY_STALE_TYPE: Final = {
     "stale-read": "lost-write",
     "non-monotonic-read": "lost-write",
@@ -51,9 +52,11 @@ class Violation(msgspec.Struct, frozen=True, kw_only=True):
     """A violation found by a check. `ViolationRecord` and `Finding` document the shared fields.
 
     Attributes:
-        operations: The counterexample in time order; empty if only events show the violation.
-        finding: The stored finding, for a checker that reports findings.
-        witness: The stored counterexample, for a checker that searches for an order.
+        operations: The counterexample in time order; empty if no client operation shows the
+            violation, as for a crash.
+        finding: The checker's stored explanation, if it lists its violations individually.
+        witness: The stored counterexample, for a checker that searches for a legal order of the
+            operations.
     """
 
     claim: str
@@ -108,7 +111,10 @@ def violations(results: Results, recorded: Recorded) -> list[Violation]:
 
 
 def with_diagnoses(claim: Verdict, found: Sequence[Violation]) -> Verdict:
-    """Return a verdict whose stored counterexamples carry the diagnoses in `found`."""
+    """Return a verdict whose counterexamples are annotated with the anomalies that they show.
+
+    The annotations (diagnoses) are taken from the matching violations in `found`.
+    """
     if "witnesses" not in claim.evidence:
         return claim
     diagnoses = {
@@ -124,7 +130,7 @@ def with_diagnoses(claim: Verdict, found: Sequence[Violation]) -> Verdict:
 
 
 def _sort_key(violation: Violation) -> tuple[int, bool, int, int]:
-    """Sort by rank, then prefer specific, small and short counterexamples."""
+    """Sort by severity, then prefer specific, small and short counterexamples."""
     # A counter's total alone does not show which increments were lost.
     vague = not violation.operations or (
         violation.id == "increments-lost" and violation.value is None
@@ -153,7 +159,7 @@ def _with_location(violation: Violation, recorded: Recorded) -> Violation:
 
 
 def _explains_failed_check(name: str, claims: Mapping[str, Verdict]) -> bool:
-    """Return whether the anomalies of a measurement also explain a failed decisive check.
+    """Return whether an informational check's anomalies explain another check's failure.
 
     This applies to `isolation`: transactions that are not isolated are not linearizable either.
     """
@@ -195,7 +201,7 @@ def _longest_outage(evidence: Mapping[str, Any]) -> tuple[int | None, int | None
 
 
 def _violation_from_finding(claim: str, finding: Finding, *, has_losses: bool) -> Violation:
-    """Convert a checker's finding to a violation.
+    """Convert a violation as a checker stored it (`Finding`) to a `Violation`.
 
     Args:
         has_losses: The check reported lost writes. A violation type that is not in `TYPES` then
@@ -253,11 +259,12 @@ def _violation_from_witness(
 
 
 def _refine_diagnosis(diagnosis: Diagnosis, recorded: Recorded) -> tuple[Diagnosis, str]:
-    """Refine a diagnosis with the run's events. Return it with its `ViolationRecord.kind`.
+    """Refine the classification of an anomaly, using the run's faults and failovers.
 
-    A checker sees only operations, so it cannot distinguish a stale read from a lost write. A value
-    that no later read returned is lost if a final read lacks it, or if a primary that was promoted
-    or restarted in the meantime lacks it.
+    Returns the refined `Diagnosis`, and the text for `ViolationRecord.kind`. A checker sees only
+    operations, so it cannot distinguish a stale read from a lost write. A value that no later read
+    returned is lost if a final read lacks it, or if a primary that was promoted or restarted in the
+    meantime lacks it.
     """
     type = type_of("", diagnosis.id)
     if not type.missing or diagnosis.first is None or diagnosis.wrong is None:
@@ -321,7 +328,10 @@ def _violation_from_diagnosis(
 
 
 def _describe_pair(pair: Pair) -> str:
-    """Describe a recorded operation. A transaction's value may start with its key group."""
+    """Describe a recorded operation.
+
+    A transaction's value may start with the number of the independent set of keys that it uses.
+    """
     value = pair.value
     if isinstance(value, list) and len(value) == 2 and not is_transaction(value):
         value = in_group(*value)

@@ -33,10 +33,16 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, runtime_chec
 from harness.history.columns import Marker
 
 INCONSISTENT: Final = Marker("INCONSISTENT")  # the operation is not legal in the state
-ANY: Final = Marker("ANY")  # as a required state: the operation is legal in every state
-KEEP: Final = Marker("KEEP")  # as a resulting state: the operation leaves the state unchanged
-REMOVED: Final = Marker("GONE")  # result of `Projectable.without`: drop the whole operation
-BOUND: Final = Marker("BOUND")  # result of `Projectable.without`: the value cannot be dropped alone
+# In `Versioned.versions`, as the state that an operation requires: any state will do.
+ANY: Final = Marker("ANY")
+# In `Versioned.versions`, as the state that an operation installs: the state is unchanged.
+KEEP: Final = Marker("KEEP")
+# Returned by `Projectable.without`, which removes values from an operation to minimize a
+# counterexample: drop the whole operation.
+REMOVED: Final = Marker("GONE")
+# Also returned by `Projectable.without`: the values cannot be removed from this operation on their
+# own.
+BOUND: Final = Marker("BOUND")
 
 
 class AllBut(NamedTuple):
@@ -61,7 +67,7 @@ class Model(Protocol):
             default is True.
         beyond: Optional. The operations that this model adds to a simpler one.
         cost: Optional. The cost of a step relative to a register's. A higher cost reduces the
-            effort spent on shrinking.
+            effort spent on minimizing counterexamples.
         cumulative: Optional. True if every state depends on all earlier operations, so that a
             counterexample must keep the acknowledged ones to be convincing.
     """
@@ -109,7 +115,7 @@ class Versioned(Protocol):
         ...
 
 
-# Roles of operations on a register, as in native/linearizability/encoding.hpp.
+# The kinds of operation on a register, numbered as in native/linearizability/encoding.hpp.
 READ, WRITE, CAS = range(3)
 
 
@@ -117,7 +123,8 @@ READ, WRITE, CAS = range(3)
 class Registers(Protocol):
     """A single register, whose state is None or a written value.
 
-    `roles` maps operation names to READ, WRITE or CAS. The native code derives `versions` from it.
+    `roles` maps operation names to READ, WRITE or CAS. From it, the C++ checker derives `versions`:
+    the state that each operation requires and installs.
     """
 
     roles: Mapping[str, int]
@@ -125,7 +132,7 @@ class Registers(Protocol):
     def versions(self, f: str, value: Any, known: bool) -> tuple[Any, Any]: ...
 
 
-# Roles of operations on containers, as in native/linearizability/insertions.hpp.
+# The kinds of operation on a container, numbered as in native/linearizability/insertions.hpp.
 INSERT, REMOVE = range(2)
 # Which value a container removes next, as in native/linearizability/containers.hpp.
 FIRST, LAST, LEAST = range(3)
@@ -133,7 +140,9 @@ FIRST, LAST, LEAST = range(3)
 
 @runtime_checkable
 class Container(Protocol):
-    """A queue, stack or priority queue. With unique values, it is decided without calling `step`.
+    """A queue, stack or priority queue.
+
+    With unique values, its histories are checked without calling `step`.
 
     The value of a removal is the removed element, or None if the container was empty.
 
@@ -148,7 +157,11 @@ class Container(Protocol):
 
 @runtime_checkable
 class StringModel(Protocol):
-    """A model of one string: operations for which `versions` returns None append to it."""
+    """A model of one string that can be appended to.
+
+    The appends are the operations that `Versioned.versions` cannot describe, and for which it
+    returns None.
+    """
 
     def appended(self, f: str, value: Any) -> Any:
         """Return the string that an operation appends; any string for other operations."""
@@ -164,7 +177,7 @@ class HasRemovals(Protocol):
 
 @runtime_checkable
 class IdentifiesReads(Protocol):
-    """A model that identifies read-only operations, even where `versions` returns None."""
+    """A model that identifies read-only operations, even if they fit more than one state."""
 
     def reads(self, f: str, value: Any) -> bool: ...
 
@@ -216,7 +229,11 @@ class Partitionable(Protocol):
     part_model: Model
 
     def part(self, f: str, value: Any, known: bool) -> tuple[Hashable, Any] | None:
-        """Return (part, the operation's value for `part_model`), or None if it covers all parts."""
+        """Return the independent part that an operation uses, and its value for `part_model`.
+
+        A part is, for example, one element of a set. Returns None if the operation covers all
+        parts.
+        """
         ...
 
 
@@ -235,7 +252,8 @@ class Simplifiable(Protocol):
 class Operation(Protocol):
     """An operation on one key, for protocols that analyze a whole history.
 
-    `call` and `ret` are positions in the history. `ret` is `OPEN` if the outcome is unknown.
+    `call` and `ret` are positions in the history. `ret` is `OPEN`, greater than any position, if
+    the outcome is unknown.
     """
 
     @property
@@ -264,9 +282,10 @@ class InfersIntervals(Protocol):
     """A model that infers from the history when operations of unknown outcome took effect."""
 
     def placed(self, operations: Sequence[Operation]) -> Sequence[tuple[int, int, int]] | None:
-        """Return (index, call, return) of the operations to search, in order of invocation.
+        """Return the operations to search, with inferred intervals, in order of invocation.
 
-        The history is linearizable if these operations are. Return None if nothing can be inferred.
+        Each is (its index, the position of its invocation, the position of its completion). The
+        history is linearizable if these operations are. Return None if nothing can be inferred.
         """
         ...
 
@@ -296,13 +315,17 @@ def last_read(certain: Sequence[Operation]) -> Operation | None:
 
 @runtime_checkable
 class MonotonicModel(Protocol):
-    """A model in which operations for which `versions` returns None only let the state grow.
+    """A model whose state only grows, except by operations that install a fixed state.
 
-    For example, an append-only list reaches exactly the lists of which it is a prefix.
+    The operations that let it grow are those for which `Versioned.versions` returns None. For
+    example, an append-only list reaches exactly the lists of which it is a prefix.
     """
 
     def reaches(self, state: Any, later: Any) -> bool:
-        """Return whether operations for which `versions` returns None can lead to `later`."""
+        """Return whether `state` can grow into `later`, as a list does by appends.
+
+        Only operations for which `Versioned.versions` returns None count.
+        """
         ...
 
 

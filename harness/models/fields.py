@@ -159,7 +159,7 @@ class SortedSet(_FieldMapModel):
 class _SingleFieldModel:
     """The model of one field of a hash or sorted set. The state is the field's value, or None.
 
-    Operation values have the form that `_FieldMapModel.part` returns.
+    The value of an operation omits the field's name; see `_FieldMapModel.part`.
     """
 
     recurs = True

@@ -25,11 +25,14 @@ class PerKey:
         self.default = default
 
     def __str__(self) -> str:
-        return "a value"  # completes the message "keys that begin with …"
+        # Printed in place of a single initial value, in the message "keys that begin with …".
+        return "a value"
 
     def of_group(self, group: Hashable) -> PerKey:
-        """Return the initial values of one transaction key group, whose keys are listed as
-        `GROUP/KEY`."""
+        """Return the initial values of one independent set of keys that transactions use.
+
+        The keys of such a group are listed as `GROUP/KEY`.
+        """
         return PerKey(self._groups.get(key_name(group), {}), self.default)
 
     @cached_property
@@ -37,7 +40,8 @@ class PerKey:
         groups: dict[str, dict[str, Hashable]] = {}
         for name, value in self.values.items():
             group, _, key = name.partition("/")
-            # The model uses the bare key, and its counterexamples use the full name.
+            # Store the value under both names: the model looks up `KEY`, and counterexamples
+            # `GROUP/KEY`.
             groups.setdefault(group, {}).update({key: value, name: value})
         return groups
 

@@ -48,8 +48,8 @@ class ElementBounds:
         out_lo, out_hi: The positions between which it left.
         at_lo, at_hi: The bounds of its rank among all elements that entered, counted from 1.
         length: The length of the queue after it entered, or None if that is unknown.
-        sure: Whether it certainly entered. If not, its upper bounds are OPEN, so that it does not
-            constrain other elements.
+        sure: Whether it certainly entered. If not, its upper bounds are infinite (`OPEN`), so that
+            it does not constrain other elements.
     """
 
     __slots__ = ("at_hi", "at_lo", "in_hi", "in_lo", "length", "out_hi", "out_lo", "sure")
@@ -74,7 +74,8 @@ class ElementBounds:
 
 
 Bound = Callable[[ElementBounds], int]
-# Pairs of (upper, lower) bounds. Element a entered before b if upper(a) < lower(b) for any pair.
+# Pairs of (upper, lower) bounds on an element's time of entry, time of removal, and rank in the
+# order of entry. Element a entered the queue before b if upper(a) < lower(b) for any pair.
 ORDERS: Final[Sequence[tuple[Bound, Bound]]] = (
     (lambda s: s.in_hi, lambda s: s.in_lo),
     (lambda s: s.out_hi, lambda s: s.out_lo),
@@ -107,7 +108,10 @@ class _SuffixMin:
 
 
 def tighten_bounds(stays: Sequence[ElementBounds]) -> None:
-    """Tighten the bounds until they reach a fixed point, or for at most `MAX_ROUNDS` rounds."""
+    """Narrow the bounds on when, and in which order, each element entered and left the queue.
+
+    This repeats until a fixed point is reached, or for at most `MAX_ROUNDS` rounds.
+    """
     for s in stays:
         if s.sure:
             s.at_hi = min(s.at_hi, len(stays))
@@ -123,7 +127,7 @@ def tighten_bounds(stays: Sequence[ElementBounds]) -> None:
 
 
 def _tighten_by_counting(stays: Sequence[ElementBounds]) -> None:
-    """Bound each rank by counting the elements that must, or may, precede it.
+    """Bound each element's rank in push order by counting those that must, or may, precede it.
 
     For a push that returned a length, rank = length + the number of elements that had left.
     """
@@ -159,7 +163,8 @@ def _tighten_by_fifo_order(stays: Sequence[ElementBounds], hi: Bound, lo: Bound)
 def _tighten_by_lengths(stays: Sequence[ElementBounds]) -> None:
     """Order pushes against pops, using the queue lengths that pushes returned.
 
-    When an element was pushed, exactly the elements with ranks up to (its rank - length) had left.
+    An element's rank is its position in the order of pushes. When an element was pushed, exactly
+    the elements with ranks up to (its rank - length) had left.
     """
     # (element, minimum and maximum number of elements that had left when it was pushed)
     with_length = [
@@ -171,13 +176,13 @@ def _tighten_by_lengths(stays: Sequence[ElementBounds]) -> None:
     before = _PrefixMax((max_popped, s.in_lo) for s, _, max_popped in with_length)
     late = _PrefixMax((s.in_hi, min_popped) for s, min_popped, _ in with_length)
     early = _SuffixMin((s.in_lo, max_popped) for s, _, max_popped in with_length)
-    # A push happened after the ranks up to `min_popped` left, and before any rank above
-    # `max_popped` left.
+    # Number the elements in push order. A push happened after the elements up to number
+    # `min_popped` left the queue, and before any element above number `max_popped` left.
     for s, min_popped, max_popped in with_length:
         s.in_lo = max(s.in_lo, gone.below(min_popped + 1))
         s.in_hi = min(s.in_hi, there.above(max_popped))
-    # Conversely, an element left after every push that still counted it, and before every push that
-    # no longer did.
+    # Conversely, an element left the queue after every push whose returned length still counted it,
+    # and before every push whose length no longer did.
     for s in stays:
         s.out_lo = max(s.out_lo, before.below(s.at_lo))
         s.at_lo = max(s.at_lo, 1 + late.below(s.out_lo))
@@ -187,7 +192,7 @@ def _tighten_by_lengths(stays: Sequence[ElementBounds]) -> None:
 
 
 def _tighten_by_ranks(stays: Sequence[ElementBounds]) -> None:
-    """Apply the pigeonhole principle to the ranks.
+    """Apply the pigeonhole principle to the elements' ranks (their positions in push order).
 
     If n elements must have ranks up to n, no other element has such a rank. If only n elements can
     have those ranks, they must take them.
@@ -289,7 +294,7 @@ class _PushConstraints:
     """The constraints that a history with unique elements puts on the order of its pushes.
 
     Attributes:
-        stays: The bounds of each element.
+        stays: For each element, bounds on when it entered and left the queue.
         bits: The bit that represents each element in the bit sets.
         before: For each element, the elements that must have entered before it.
         ahead: For each element, the elements that must not have entered before it.
@@ -361,7 +366,7 @@ def _returned_elements(e: Operation) -> tuple[Any, ...]:
 def _element_bounds(
     operations: Sequence[Operation], certain: Sequence[Operation], last: Operation | None
 ) -> dict[Any, ElementBounds]:
-    """Return the tightened bounds of each pushed element.
+    """Return for each pushed element the bounds on when it entered and left the queue.
 
     Args:
         certain: The operations whose outcome is known.
@@ -387,7 +392,7 @@ def _element_bounds(
 
 
 class _PruningQueue:
-    """A `ListQueue` with unique elements that rejects pushes which contradict the constraints.
+    """A `ListQueue` with unique elements that rejects push orders which the history rules out.
 
     A state is (the id of the sequence of all pushed elements, the number of popped elements).
 
@@ -400,7 +405,7 @@ class _PruningQueue:
     def __init__(self, constraints: _PushConstraints) -> None:
         self._constraints = constraints
         self._sequences: list[tuple[Any, ...]] = [()]
-        self._entered = [0]  # the elements of each sequence, as bits
+        self._entered = [0]  # for each sequence of pushed elements, the bit set of its elements
         self._sequence_ids: dict[tuple[int, Any], int] = {}
         self.bytes_kept = 0
 
@@ -441,7 +446,7 @@ class _PruningQueue:
         return f == "read"
 
     def _intern_extended_sequence(self, sequence_id: int, element: Any, bit: int) -> int:
-        """Return the id of a sequence with one element appended, storing it on first use."""
+        """Return the id of a sequence of pushed elements plus one more, storing it on first use."""
         extended_id = self._sequence_ids.get((sequence_id, element))
         if extended_id is None:
             extended_id = self._sequence_ids[sequence_id, element] = len(self._sequences)

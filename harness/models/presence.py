@@ -21,10 +21,11 @@ Span = tuple[int, int]  # (position of the invocation, position of the completio
 
 
 def search_intervals(operations: Sequence[Operation]) -> list[tuple[int, int, int]] | None:
-    """Return (index, call, return) of the operations to search, in order of invocation.
+    """Return the operations to search, with inferred intervals, in order of invocation.
 
-    An operation of unknown outcome gets a completion if its effect was observed, and is dropped if
-    its effect was unobservable. Returns None if an element is added or removed more than once.
+    Each is (its index, the position of its invocation, the position of its completion). An
+    operation of unknown outcome gets a completion if its effect was observed, and is dropped if its
+    effect was unobservable. Returns None if an element is added or removed more than once.
     """
     by_kind: dict[str, dict[Hashable, int]] = {"add": {}, "remove": {}}
     for i, op in enumerate(operations):
@@ -119,9 +120,10 @@ class _Observations:
         return present, absent
 
     def size_may_have_counted(self, since: int, unchanged: Iterable[Operation]) -> bool:
-        """Return whether a `size` may have counted a change after `since`.
+        """Return whether a `size` operation may have seen an addition or removal after `since`.
 
-        Each operation in `unchanged` shows that the change had not happened before its invocation.
+        `since` is a position in the history. Each operation in `unchanged` shows that the change
+        had not happened before its invocation.
         """
         last = max((o.call for o in unchanged), default=-1)
         return any(size.ret >= since and size.ret >= last for size in self._sizes)
