@@ -1,10 +1,12 @@
 """The fault proxy: a separate process that forwards, blocks or delays TCP connections.
 
-control        starts the process and sends it commands; the only part that runs in the harness
-server         executes the commands links          accepts connections and hands them to the C++
-forwarding code callers        finds the process that opened a connection applications   ports for
-external programs, and the recording of their traffic tls            terminates TLS for those
-programs, with a CA from `certificates`
+Modules:
+    control: Starts the process and sends it commands; the only part that runs in the harness.
+    server: Executes the commands.
+    links: Accepts connections and hands them to the C++ forwarding code.
+    callers: Finds the process that opened a connection.
+    applications: Ports for external programs, and the recording of their traffic.
+    tls: Terminates TLS for those programs, with a CA from `certificates`.
 """
 
 from typing import Final
