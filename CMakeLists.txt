@@ -17,7 +17,7 @@ nanobind_add_module(_core NB_STATIC NOMINSIZE
   harness/native/formats/bindings.cpp
   harness/native/isolation/bindings.cpp
   harness/native/proxy/bindings.cpp
-  harness/native/resp/front.cpp
+  harness/native/resp/fast_path.cpp
   harness/native/simulation/simulation.cpp)
 target_include_directories(_core PRIVATE harness/native)
 if(HARNESS_STRICT)

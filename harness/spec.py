@@ -12,9 +12,9 @@ import msgspec
 from harness.errors import UsageError
 from harness.inputs.addresses import PORT, parse_server_addresses
 from harness.inputs.credentials import merge_credentials
-from harness.inputs.placement import Place as Place  # re-exported for compatibility
-from harness.inputs.placement import environment_of as environment_of
-from harness.inputs.placement import named_node_count, node_naming_option
+from harness.inputs.deployment_options import Place as Place  # re-exported for compatibility
+from harness.inputs.deployment_options import environment_of as environment_of
+from harness.inputs.deployment_options import named_node_count, node_naming_option
 from harness.inputs.quantities import parse_duration_s, split_list
 
 DEFAULT_NODE_COUNT = 3

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 os.environ["HARNESS_TESTS"] = str(os.getpid())
 # A full garbage collection visits thousands of test items, so collect less often.
 gc.set_threshold(50_000, 20, 100)
-pytest_plugins = ("tests.support.deadline", "tests.support.left_out")
+pytest_plugins = ("tests.support.deadline", "tests.support.skip_summary")
 # Hypothesis uses the same examples in every run, except in exploratory (nightly) runs. Time limits
 # are off, so that a busy machine does not fail a test.
 settings.register_profile(

@@ -1,7 +1,7 @@
 """A faulty server is never reported valid by a workload that exercises its defect.
 
-Each defect is a separate target in `tests/extensions/lying.py`: a simulated Redis that violates one
-guarantee without any injected fault.
+Each defect is a separate target in `tests/extensions/faulty_servers.py`: a simulated Redis that
+violates one guarantee without any injected fault.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from harness.history.record import Plan, PlannedOperation, Results
 from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
-from tests.extensions import lying, lying_engine
+from tests.extensions import faulty_engines, faulty_servers
 from tests.support.exploration import seeds, soak
 
 WRITING_WORKLOADS = ("register", "wait", "set", "counter", "queue", "lock", "ttl", "rw-register",
@@ -24,57 +24,88 @@ WRITING_WORKLOADS = ("register", "wait", "set", "counter", "queue", "lock", "ttl
 READ_BACK_WORKLOADS = tuple(w for w in WRITING_WORKLOADS if w not in ("counter", "lock"))
 # For each defect and workload, the checks of which at least one must fail. An empty set means only
 # that the run must not be valid.
-EXPECTED_FAILURES: dict[type[lying.FaultyNode], dict[str, set[str]]] = {
-    lying.StoresNothing: {
-        "register": {"linearizable"}, "wait": {"linearizable"}, "set": {"set"},
-        "counter": {"counter"}, "queue": {"queue"}, "lock": set(), "ttl": {"ttl"},
-        "rw-register": {"linearizable"}, "replica-reads": {"linearizable"},
-        "list-append": {"linearizable"}, "bank": {"linearizable"},
-    },
-    lying.DropsWrites: {
-        "register": {"linearizable"}, "wait": {"linearizable"}, "set": {"set"},
-        "counter": {"counter"}, "queue": {"queue"}, "ttl": {"ttl"},
-        "rw-register": {"linearizable"}, "replica-reads": {"linearizable"},
-        "list-append": {"linearizable"}, "bank": {"linearizable"},
-    },
-    lying.AnswersFromACopy: {
-        "register": {"linearizable"}, "wait": {"linearizable"}, "set": {"set"},
-        "counter": {"counter"}, "ttl": {"ttl"}, "rw-register": {"linearizable"},
-        "replica-reads": {"linearizable"}, "list-append": {"linearizable"},
+EXPECTED_FAILURES: dict[type[faulty_servers.FaultyNode], dict[str, set[str]]] = {
+    faulty_servers.StoresNothing: {
+        "register": {"linearizable"},
+        "wait": {"linearizable"},
+        "set": {"set"},
+        "counter": {"counter"},
+        "queue": {"queue"},
+        "lock": set(),
+        "ttl": {"ttl"},
+        "rw-register": {"linearizable"},
+        "replica-reads": {"linearizable"},
+        "list-append": {"linearizable"},
         "bank": {"linearizable"},
     },
-    lying.ExecutesTwice: {
-        "counter": {"counter", "linearizable"}, "queue": {"queue"},
-        "replica-reads": {"linearizable", "node-values"}, "list-append": {"linearizable"},
+    faulty_servers.DropsWrites: {
+        "register": {"linearizable"},
+        "wait": {"linearizable"},
+        "set": {"set"},
+        "counter": {"counter"},
+        "queue": {"queue"},
+        "ttl": {"ttl"},
+        "rw-register": {"linearizable"},
+        "replica-reads": {"linearizable"},
+        "list-append": {"linearizable"},
+        "bank": {"linearizable"},
+    },
+    faulty_servers.AnswersFromACopy: {
+        "register": {"linearizable"},
+        "wait": {"linearizable"},
+        "set": {"set"},
+        "counter": {"counter"},
+        "ttl": {"ttl"},
+        "rw-register": {"linearizable"},
+        "replica-reads": {"linearizable"},
+        "list-append": {"linearizable"},
+        "bank": {"linearizable"},
+    },
+    faulty_servers.ExecutesTwice: {
+        "counter": {"counter", "linearizable"},
+        "queue": {"queue"},
+        "replica-reads": {"linearizable", "node-values"},
+        "list-append": {"linearizable"},
         "bank": {"transfers"},
     },
-    lying.ForgetsTimesToLive: {"ttl": {"ttl"}, "lock": {"linearizable"}},
-    lying.ExpiresEarly: {"ttl": {"ttl"}, "lock": {"exclusive", "linearizable"}},
-    lying.ReordersQueues: {"queue": {"queue"}, "replica-reads": {"linearizable"}},
-    lying.SwapsReplies: {w: {"replies", "linearizable", w} for w in WRITING_WORKLOADS},
+    faulty_servers.ForgetsTimesToLive: {"ttl": {"ttl"}, "lock": {"linearizable"}},
+    faulty_servers.ExpiresEarly: {"ttl": {"ttl"}, "lock": {"exclusive", "linearizable"}},
+    faulty_servers.ReordersQueues: {"queue": {"queue"}, "replica-reads": {"linearizable"}},
+    faulty_servers.SwapsReplies: {w: {"replies", "linearizable", w} for w in WRITING_WORKLOADS},
     # The `lock` workload is not affected: the stored owner is compared with a value that is
     # truncated in the same way. The `counter` workload stores only numbers.
-    lying.CutsLongValues: {w: {"replies"} for w in READ_BACK_WORKLOADS},
-    lying.CutsAtNul: {w: {"replies"} for w in ("register", "set", "list-append")},
-    lying.ForgetsOldKeys: {"register": {"linearizable"}},
+    faulty_servers.CutsLongValues: {w: {"replies"} for w in READ_BACK_WORKLOADS},
+    faulty_servers.CutsAtNul: {w: {"replies"} for w in ("register", "set", "list-append")},
+    faulty_servers.ForgetsOldKeys: {"register": {"linearizable"}},
     # In the `queue` workload, a replica exits when it has to rename a list that it lacks.
-    lying.DivergesAReplica: {w: {"copies"} for w in WRITING_WORKLOADS if w not in ("ttl", "queue")}
+    faulty_servers.DivergesAReplica: {
+        w: {"copies"} for w in WRITING_WORKLOADS if w not in ("ttl", "queue")
+    }
     | {"queue": set()},
     # Registers are overwritten and queues are emptied, so their replicas converge again.
-    lying.LosesAReplica: {w: {"copies"} for w in ("set", "counter", "lock", "ttl",
-                                                  "replica-reads")},
-}  # fmt: skip
+    faulty_servers.LosesAReplica: {
+        w: {"copies"} for w in ("set", "counter", "lock", "ttl", "replica-reads")
+    },
+}
 # The subset that always runs: one workload for each faulty server, and every workload at least
 # once. All pairs run nightly.
 SAMPLE = {
-    lying.StoresNothing: "set", lying.DropsWrites: "wait", lying.AnswersFromACopy: "rw-register",
-    lying.ExecutesTwice: "bank", lying.ForgetsTimesToLive: "ttl", lying.ExpiresEarly: "lock",
-    lying.ReordersQueues: "queue", lying.SwapsReplies: "counter", lying.CutsLongValues: "set",
-    lying.CutsAtNul: "list-append", lying.ForgetsOldKeys: "register",
-    lying.DivergesAReplica: "counter", lying.LosesAReplica: "replica-reads",
-}  # fmt: skip
+    faulty_servers.StoresNothing: "set",
+    faulty_servers.DropsWrites: "wait",
+    faulty_servers.AnswersFromACopy: "rw-register",
+    faulty_servers.ExecutesTwice: "bank",
+    faulty_servers.ForgetsTimesToLive: "ttl",
+    faulty_servers.ExpiresEarly: "lock",
+    faulty_servers.ReordersQueues: "queue",
+    faulty_servers.SwapsReplies: "counter",
+    faulty_servers.CutsLongValues: "set",
+    faulty_servers.CutsAtNul: "list-append",
+    faulty_servers.ForgetsOldKeys: "register",
+    faulty_servers.DivergesAReplica: "counter",
+    faulty_servers.LosesAReplica: "replica-reads",
+}
 # These servers are correct for their first 300 commands, so they need a longer run.
-LATE_FAILING_SERVERS = (lying.DropsWrites, lying.LosesAReplica)
+LATE_FAILING_SERVERS = (faulty_servers.DropsWrites, faulty_servers.LosesAReplica)
 CASES = [
     *(
         (kind, workload, 4 if kind in LATE_FAILING_SERVERS else 2)
@@ -102,10 +133,10 @@ def run_and_check(
 
 @pytest.mark.parametrize(("kind", "workload", "seconds"), CASES)
 def test_faulty_server_is_never_valid(
-    tmp_path: Path, kind: type[lying.FaultyNode], workload: str, seconds: float
+    tmp_path: Path, kind: type[faulty_servers.FaultyNode], workload: str, seconds: float
 ) -> None:
     results = run_and_check(
-        tmp_path, f"tests.extensions.lying:Target{kind.__name__}", workload, seconds
+        tmp_path, f"tests.extensions.faulty_servers:Target{kind.__name__}", workload, seconds
     )
     assert results.valid is not True, results.claims
     claims = EXPECTED_FAILURES[kind][workload]
@@ -116,19 +147,20 @@ def test_faulty_server_is_never_valid(
 
 @pytest.mark.parametrize("workload", [w if w == "lock" else soak(w) for w in WRITING_WORKLOADS])
 def test_model_without_the_defect_is_valid(tmp_path: Path, workload: str) -> None:
-    results = run_and_check(tmp_path, "tests.extensions.lying:FaultyRedisModel", workload)
+    results = run_and_check(tmp_path, "tests.extensions.faulty_servers:FaultyRedisModel", workload)
     assert results.valid is True, results.why
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
-    "kind", [lying_engine.DropsWrites, lying_engine.ForgetsTimesToLive, lying_engine.Miscounts]
+    "kind",
+    [faulty_engines.DropsWrites, faulty_engines.ForgetsTimesToLive, faulty_engines.Miscounts],
 )
 def test_random_commands_detect_a_faulty_engine(
-    tmp_path: Path, kind: type[lying_engine.LyingEngine], seed: int
+    tmp_path: Path, kind: type[faulty_engines.LyingEngine], seed: int
 ) -> None:
-    target = f"tests.extensions.lying_engine:Target{kind.__name__}"
+    target = f"tests.extensions.faulty_engines:Target{kind.__name__}"
     run = run_and_check(tmp_path, target, "commands", 8, seed=seed)
     assert (run.valid, run.claims["linearizable"].valid) == (False, False), run.why
 
@@ -144,7 +176,7 @@ def test_a_replica_with_a_different_string_is_found(tmp_path: Path, seed: int) -
         PlannedOperation(at_s=0, client=0, f="read", value=[0, [["GET", "h:{0}0"], None]]),
     ))  # fmt: skip
     for engine, valid in (("LyingEngine", True), ("Diverges", False)):
-        target = f"tests.extensions.lying_engine:Target{engine}"
+        target = f"tests.extensions.faulty_engines:Target{engine}"
         run = run_and_check(tmp_path, target, "commands", 0.5, seed=seed, plan=plan)
         assert (run.valid, run.claims["copies"].valid) == (valid, valid), run.why
 
@@ -156,12 +188,14 @@ def test_an_incomplete_intersection_is_found(tmp_path: Path) -> None:
         PlannedOperation(at_s=0, client=0, f="read", value=[0, [["SINTER", "h:{0}0"], None]]),
     ))  # fmt: skip
     for engine, violated in (("LyingEngine", False), ("Intersects", True)):
-        target = f"tests.extensions.lying_engine:Target{engine}"
+        target = f"tests.extensions.faulty_engines:Target{engine}"
         claim = run_and_check(tmp_path, target, "commands", 0.5, plan=plan).claims["linearizable"]
         assert (claim.valid is False) == violated, claim.why
 
 
 @pytest.mark.soak
 def test_random_commands_accept_a_correct_engine(tmp_path: Path) -> None:
-    results = run_and_check(tmp_path, "tests.extensions.lying_engine:TargetLyingEngine", "commands")
+    results = run_and_check(
+        tmp_path, "tests.extensions.faulty_engines:TargetLyingEngine", "commands"
+    )
     assert results.valid is True, results.why

@@ -21,7 +21,7 @@ from harness.environments.guard import clean_leftovers
 from harness.environments.protocol import CanInspectHosts
 from harness.environments.shell import require_programs
 from harness.errors import UsageError
-from harness.inputs.placement import Place, environment_of
+from harness.inputs.deployment_options import Place, environment_of
 from harness.printing import Styled, echo
 from harness.registry import load, plugins
 

@@ -19,7 +19,7 @@ from harness.db import Database, TargetOptions
 from harness.environments.protocol import CanStart, Environment, EnvironmentOptions
 from harness.errors import HarnessError, UsageError
 from harness.hunting import bugs_of
-from harness.inputs.placement import DECLARED_OPTIONS, example_deployment
+from harness.inputs.deployment_options import DECLARED_OPTIONS, example_deployment
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.printing import Styled, echo

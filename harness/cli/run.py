@@ -42,9 +42,11 @@ from harness.errors import UsageError
 from harness.history.record import Results
 from harness.inputs.addresses import parse_server_addresses
 from harness.inputs.credentials import merge_credentials
+from harness.inputs.deployment_options import Place
+from harness.inputs.deployment_options import (
+    environment_of as environment_of,  # kept for old imports
+)
 from harness.inputs.files import read_toml
-from harness.inputs.placement import Place
-from harness.inputs.placement import environment_of as environment_of  # kept for old imports
 from harness.nemesis import catalogue
 from harness.nemesis.user_command import parse_command
 from harness.results import Run, plan_run

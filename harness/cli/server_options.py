@@ -8,8 +8,8 @@ from typing import Any
 import click
 
 from harness.cli.completion import name_completer
+from harness.inputs.deployment_options import DECLARED_OPTIONS
 from harness.inputs.env_options import Option
-from harness.inputs.placement import DECLARED_OPTIONS
 
 SERVER_GROUPS = {
     "Servers": "--option --binary --command --port --bug",

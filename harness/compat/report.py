@@ -13,9 +13,9 @@ from harness.history.events import FaultBegan, FaultEnded
 from harness.history.operations import Pair
 from harness.history.record import Results
 from harness.history.recorded import Recorded
-from harness.report.axis import Axis
 from harness.report.data import Document
 from harness.report.drawings.bars import label
+from harness.report.timeline_lanes import Axis
 
 ROLES: Final = {
     "primary": "primary",

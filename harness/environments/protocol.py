@@ -21,7 +21,7 @@ from harness.errors import UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address, Host
 from harness.inputs.credentials import Credentials
-from harness.inputs.placement import Place, options_set_in
+from harness.inputs.deployment_options import Place, options_set_in
 from harness.spec import SimulatorConfig
 
 # A grudge maps a process to the processes whose packets it drops.

@@ -30,8 +30,8 @@ from harness.host import Address
 from harness.native._core import START_NS
 from harness.points import subscribe_to_marks
 from harness.simulation.disk import FSYNC_NS
+from harness.simulation.failpoints import WatchedPoints
 from harness.simulation.link import Delays
-from harness.simulation.points import WatchedPoints
 from harness.simulation.process import Process
 from harness.simulation.trace import Trace
 from harness.simulation.world import EPOCH_NS, OPERATOR

@@ -20,7 +20,7 @@ from harness.errors import HistoryError
 from harness.formats.completions import is_transaction
 from harness.formats.field_names import READS
 from harness.formats.history_builder import HistoryBuilder, Line, with_lock_owner
-from harness.formats.rows import Row
+from harness.formats.record_fields import Row
 from harness.history.operations import OpType
 
 # Operations with a start and an end time. Clocks are coarse: a database prints milliseconds, a

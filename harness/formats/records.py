@@ -26,7 +26,7 @@ from harness.formats.history_builder import (
     nil_reads_note,
 )
 from harness.formats.layout import FieldOptions, Layout, ParsedHistory, ReaderOptions, RecordSource
-from harness.formats.rows import Row, report_unclear_outcomes
+from harness.formats.record_fields import Row, report_unclear_outcomes
 from harness.history import NEMESIS, History, Op
 from harness.history.files import gc_disabled
 from harness.history.operations import OpType

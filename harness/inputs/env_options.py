@@ -2,8 +2,8 @@
 
 The declarations are a sequence of `Option` in a small module, registered in the entry point group
 `harness.options`. That module is loaded to parse the command line, before the environment and its
-libraries, so it should import nothing from `harness` except this module. `harness.inputs.placement`
-collects the declarations.
+libraries, so it should import nothing from `harness` except this module.
+`harness.inputs.deployment_options` collects the declarations.
 """
 
 from __future__ import annotations

@@ -459,7 +459,7 @@ class Sessions:
     def transactions(self) -> Transactions: ...
 
 class Front:
-    """The native fast path for a node's client sockets; see resp/front.hpp."""
+    """The native fast path for a node's client sockets; see resp/fast_path.hpp."""
 
     def __init__(
         self, values: dict[bytes, Any], expiring: dict[bytes, Any], dirty: dict[bytes, int], /

@@ -24,7 +24,7 @@
 #include "linearizability/string_append.hpp"
 #include "linearizability/subsets.hpp"
 #include "proxy/bindings.hpp"
-#include "resp/front.hpp"
+#include "resp/fast_path.hpp"
 #include "resp/load.hpp"
 #include "resp/resp.hpp"
 #include "simulation/simulation.hpp"

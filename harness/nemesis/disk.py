@@ -401,7 +401,7 @@ class Damage(Definition):
         return replica
 
 
-class LogTail:
+class NewProcessOutput:
     """The output that processes have logged since this object was created."""
 
     def __init__(self, env: Environment, before: Mapping[str, str | None]) -> None:
@@ -409,7 +409,7 @@ class LogTail:
         self._before = {process: len(text or "") for process, text in before.items()}
 
     @classmethod
-    async def of(cls, env: Environment) -> LogTail:
+    async def of(cls, env: Environment) -> NewProcessOutput:
         """Start collecting the log output of all processes of `env` from now on."""
         return cls(env, await env.logs())
 
@@ -426,7 +426,9 @@ class LostReplica:
         self.process = process
         self._system = system
         self._died = False
-        self._logs: LogTail | None = None  # log output since a bit was flipped; None before
+        self._logs: NewProcessOutput | None = (
+            None  # log output since a bit was flipped; None before
+        )
         self._may_be_unsynced = False
 
     async def kill(self, *, drop_held: bool = False) -> None:
@@ -445,7 +447,7 @@ class LostReplica:
         """
         env = self._system.env
         assert isinstance(env, CanCorruptFiles)
-        logs = await LogTail.of(env)
+        logs = await NewProcessOutput.of(env)
         file = await env.damage(self.process, place / BIT_POSITIONS - last)
         if file is None:
             raise Skipped(f"{self.process} has no data file to damage")
@@ -472,7 +474,7 @@ class LostReplica:
             effect if self._logs is None else await self._add_detection_result(effect, self._logs)
         )
 
-    async def _add_detection_result(self, effect: Effect, logs: LogTail) -> Effect:
+    async def _add_detection_result(self, effect: Effect, logs: NewProcessOutput) -> Effect:
         """Add to the fault's measured result whether the replica reported the corruption.
 
         An unreported corruption counts as no effect if the bit was in a file that was about to be
@@ -526,7 +528,7 @@ class DamageSnapshot(Definition):
             raise Skipped("no replica is running that could load a damaged snapshot")
         node = replicas[(arguments["number"] - 1) % len(replicas)]
         did = {"process": store, "node": node}
-        logs: LogTail | None = None
+        logs: NewProcessOutput | None = None
 
         async def heal() -> Effect:
             for process in (store, node):
@@ -546,14 +548,16 @@ class DamageSnapshot(Definition):
             if file is None:
                 raise Skipped("there is no snapshot to damage")
             did["file"] = file
-            logs = await LogTail.of(system.env)
+            logs = await NewProcessOutput.of(system.env)
             await system.target.restart(store)
             system.down.discard(store)
             await system.env.kill(node)
         return damaged
 
 
-async def _wait_for_snapshot_rejection(snapshot: str, logs: LogTail, env: Environment) -> bool:
+async def _wait_for_snapshot_rejection(
+    snapshot: str, logs: NewProcessOutput, env: Environment
+) -> bool:
     """Wait until a process logs that a snapshot is unusable. Return False on a timeout."""
     deadline = env.now() + DETECTION_TIMEOUT_NS
     while not any(

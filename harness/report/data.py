@@ -29,7 +29,6 @@ from harness.judging.violation_time import violation_interval
 from harness.registry import compat
 from harness.report import event_tables
 from harness.report.advice import Advice, advice
-from harness.report.axis import Axis, axis
 from harness.report.event_tables import EventRow, FaultRow
 from harness.report.evidence import Table, evidence_rows, evidence_tables
 from harness.report.explanations import ViolationGroup, explained
@@ -37,6 +36,7 @@ from harness.report.logs import Logs, logs
 from harness.report.operation_columns import Operations, operations
 from harness.report.scope import lines
 from harness.report.timeline import Timeline, timeline
+from harness.report.timeline_lanes import Axis, axis
 from harness.verdicts import VERDICT_NAMES
 
 

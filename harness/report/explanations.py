@@ -27,7 +27,7 @@ from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.report.drawings import cycle, picture
 from harness.report.drawings.bars import Operation, ValueHighlighter, operation
-from harness.report.drawings.marks import FaultMarks, Mark
+from harness.report.drawings.fault_markers import FaultMarks, Mark
 
 # Matches the prefix of a successful outcome, which explanations omit. Earlier releases stored
 # success as "answered".

@@ -23,7 +23,7 @@ from harness.environments.nodes import node_names
 from harness.errors import UsageError
 from harness.history.record import PlannedFault, ResolvedSpec, RunRecord, TargetInfo
 from harness.inputs.credentials import Credentials
-from harness.inputs.placement import node_naming_option
+from harness.inputs.deployment_options import node_naming_option
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.registry import compat, load, names

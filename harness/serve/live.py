@@ -21,11 +21,11 @@ from harness.history.files import gc_disabled
 from harness.history.operations import NEMESIS, History, Op
 from harness.history.record import Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
-from harness.report.axis import Axis
 from harness.report.data import Document, document
 from harness.report.operation_columns import Operations
 from harness.report.page import TEMPLATE, render
 from harness.report.template import render_fragment
+from harness.report.timeline_lanes import Axis
 from harness.results import Run
 from harness.running.resolving import complete_record, workload_of
 from harness.verdicts import UNKNOWN

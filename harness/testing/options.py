@@ -15,8 +15,8 @@ import msgspec
 from harness.errors import UsageError
 from harness.inputs.addresses import parse_server_addresses
 from harness.inputs.credentials import merge_credentials
+from harness.inputs.deployment_options import DECLARED_OPTIONS
 from harness.inputs.env_options import Option
-from harness.inputs.placement import DECLARED_OPTIONS
 from harness.inputs.quantities import (
     parse_byte_size,
     parse_duration_s,

@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from harness.redis.resp import Command, Error
+from targets.engine.command_table import server_command_table
 from targets.engine.commands import commands_of
 from targets.engine.cost_estimate import cheap_command_names, estimate_work
 from targets.engine.encodings import Encodings
@@ -19,7 +20,6 @@ from targets.engine.lua.scripts import may_write
 from targets.engine.protocol import NEVER_MS, Context, KeySpace, Outcome
 from targets.engine.serialization import digest, rdb, rdb_file
 from targets.engine.serialization.aof_rewrite import rewrite_commands
-from targets.engine.server_commands import server_command_table
 from targets.engine.state import State
 from targets.engine.table import CommandSpec
 from targets.engine.version import REFERENCE, Version

@@ -41,7 +41,7 @@ def parse_version(text: str) -> Version:
     return Version(kind.lower(), (int(major), int(minor)))
 
 
-def contains_version(text: str) -> bool:
+def names_server_version(text: str) -> bool:
     """Return whether a text names a version of Redis or Valkey."""
     return _VERSION_PATTERN.search(text) is not None
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from harness.host import Address
-from targets.engine.server_commands import server_command_table
+from targets.engine.command_table import server_command_table
 from targets.memorydb_py.bugs import BUGS
 from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.node.access.users import Users

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 from functools import partial
 
 from harness.host import Host
+from targets.engine.command_table import server_command_table
 from targets.engine.protocol import Engine
 from targets.engine.python import PythonEngine
-from targets.engine.server_commands import server_command_table
 from targets.engine.version import REFERENCE
 from targets.memorydb_py.log.client import LogClient
 from targets.memorydb_py.log.interface import TransactionLog

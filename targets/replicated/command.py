@@ -21,8 +21,8 @@ from harness.errors import UsageError
 from harness.history.record import TargetInfo
 from harness.inputs.addresses import format_server_address
 from targets.replicated.base import START_TIMEOUT_S
+from targets.replicated.guarantees import data_loss_reason_of_nodes, query_persistence_settings
 from targets.replicated.operator import OperatorFailover
-from targets.replicated.promises import data_loss_reason_of_nodes, query_persistence_settings
 
 PASSWORD_ENV_VAR = "HARNESS_PASSWORD"
 COMMON_PLACEHOLDERS = ("host", "port", "dir", "node")

@@ -28,17 +28,17 @@ from harness.inputs.credentials import Credentials
 from harness.inputs.suggestions import Suggestion
 from harness.redis.binaries import find_server, version_of
 from targets.control import POLL_S, ControlPath, parse_info_fields, suppress_unless_refused
-from targets.replicated import promises
+from targets.replicated import guarantees
 from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
 from targets.replicated.command import CustomCommandTarget
 from targets.replicated.discovery import discover_replicas
-from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
-from targets.replicated.promises import (
+from targets.replicated.guarantees import (
     DURABLE_OPTIONS,
     data_loss_reason,
     data_loss_reason_of_nodes,
     query_persistence_settings,
 )
+from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
 from targets.replicated.replication_state import query_replication_info
 
 
@@ -120,8 +120,8 @@ class Vanilla(OperatorFailover):
 
     name = "redis"
     kind = "redis"
-    hunting = promises.HUNTING
-    promise_under = staticmethod(promises.promise_under)
+    hunting = guarantees.HUNTING
+    promise_under = staticmethod(guarantees.promise_under)
     settings: Mapping[str, str] = {
         "upgrade-to": "comma-separated server binaries that the `upgrade` fault switches to, in "
         "order",
@@ -408,4 +408,4 @@ class Valkey(Redis):
 
     name = "valkey"
     kind = "valkey"
-    hunting = promises.VALKEY_HUNTING
+    hunting = guarantees.VALKEY_HUNTING

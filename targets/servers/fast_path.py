@@ -1,4 +1,4 @@
-"""The native fast path for client sockets (native/resp/front.hpp), as asyncio transports.
+"""The native fast path for client sockets (native/resp/fast_path.hpp), as asyncio transports.
 
 An event loop calls Python for every read and write, between system calls that leave the CPU caches
 cold, which costs more than the command itself. The fast path reads all ready sockets in one call,

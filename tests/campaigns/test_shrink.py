@@ -10,8 +10,12 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
+from harness.campaigns.shrinking.candidates import (
+    Candidate,
+    OperationRanking,
+    unexpected_violations,
+)
 from harness.campaigns.shrinking.steps import ddmin, initial_operations, minimize
-from harness.campaigns.shrinking.trials import Candidate, OperationRanking, unexpected_violations
 from harness.cli.commands import run_command
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.judging.violations import violations

@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from harness.cli.run import command as run_options
-from harness.inputs.placement import DECLARED_OPTIONS, Place, environment_of
+from harness.inputs.deployment_options import DECLARED_OPTIONS, Place, environment_of
 from harness.results import Run
 from harness.running.assembly import assemble
 from harness.spec import Spec
@@ -86,7 +86,7 @@ def test_top_level_help_does_not_import_the_spec_module() -> None:
     code = "import sys, harness.cli as c; c.run_command(['--help']); print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
     assert "harness.cli.commands" in done.stdout.split()
-    assert not {"harness.inputs.placement", "harness.spec", "harness.history"} & {
+    assert not {"harness.inputs.deployment_options", "harness.spec", "harness.history"} & {
         *done.stdout.split()
     }
 

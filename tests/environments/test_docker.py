@@ -24,9 +24,9 @@ from harness.environments.ports import LOOPBACK, PortReservations
 from harness.inputs.credentials import Credentials
 from harness.redis import discovery
 from harness.redis.binaries import find_server
-from tests.cells import SECRETS, memorydb_commands
 from tests.environments.conftest import Refused, RunResult, harness
 from tests.environments.plans import lossy_failover, sequential_fault_options
+from tests.fault_matrix import SECRETS, memorydb_commands
 from tests.support.conditions import read_history_bytes, wait_until
 from tests.support.daemon import Daemon
 from tests.support.dockerd import Engine
@@ -281,7 +281,13 @@ def test_containers_are_classified_by_their_replies(tmp_path: Path, redis_server
 
 
 def test_control_path_survives_all_partitions(engine: Engine, tmp_path: Path) -> None:
-    program = [sys.executable, "-m", "tests.environments.control_path", "docker", str(tmp_path)]
+    program = [
+        sys.executable,
+        "-m",
+        "tests.environments.admin_connections",
+        "docker",
+        str(tmp_path),
+    ]
     done = subprocess.run([*engine.prefix, *program], capture_output=True, text=True, check=False,
                           env={**os.environ, **engine.env}, timeout=100)  # fmt: skip
     assert done.stdout == "the control path is free\n", done.stderr

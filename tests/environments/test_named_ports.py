@@ -26,7 +26,7 @@ from harness.environments.protocol import (
     prepare_ports,
 )
 from harness.errors import UsageError
-from harness.inputs.placement import Place
+from harness.inputs.deployment_options import Place
 from harness.registry import load
 from tests.environments import relay
 from tests.extensions.environment import InProcess

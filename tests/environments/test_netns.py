@@ -72,7 +72,7 @@ def test_loss_kill_and_pause_have_an_effect(tmp_path: Path) -> None:
 
 
 def test_control_path_survives_all_partitions(tmp_path: Path) -> None:
-    argv = [sys.executable, "-m", "tests.environments.control_path", "netns", str(tmp_path)]
+    argv = [sys.executable, "-m", "tests.environments.admin_connections", "netns", str(tmp_path)]
     done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=100)
     assert done.stdout == "the control path is free\n", done.stderr
 

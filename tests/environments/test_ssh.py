@@ -221,7 +221,14 @@ def test_a_run_that_is_refused_starts_no_service(ssh: SshHosts, tmp_path: Path) 
 def test_control_path_survives_all_partitions(ssh: SshHosts, tmp_path: Path) -> None:
     names = ("hosts", "identity", "known_hosts")
     options = [f"{name}={value}" for name, value in zip(names, ssh.options[1::2], strict=True)]
-    argv = [sys.executable, "-m", "tests.environments.control_path", "ssh", str(tmp_path), *options]
+    argv = [
+        sys.executable,
+        "-m",
+        "tests.environments.admin_connections",
+        "ssh",
+        str(tmp_path),
+        *options,
+    ]
     done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=100)
     assert done.stdout == "the control path is free\n", done.stderr
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from harness.history.events import Evicted
-from tests.extensions.lying import TargetDropsWrites as Forgetful
+from tests.extensions.faulty_servers import TargetDropsWrites as Forgetful
 
 __all__ = ["Forgetful", "FullCache"]
 

@@ -20,7 +20,7 @@ from harness.nemesis import catalogue
 from harness.registry import load, names
 from harness.results import Run
 from harness.spec import Spec
-from targets.replicated import promises
+from targets.replicated import guarantees
 from tests.checkers.test_scope import SET_HISTORY, with_events
 from tests.conftest import require_server_binary
 from tests.support.history_builders import make_run_record
@@ -50,7 +50,7 @@ def test_a_loss_is_a_violation_and_the_guarantee_is_quoted(tmp_path: Path) -> No
 def test_without_a_guarantee_a_loss_is_measured_and_the_run_is_unknown(
     tmp_path, monkeypatch
 ) -> None:
-    monkeypatch.setitem(promises.PROMISE_BY_FAULT, "pause", Promise("it says so", binds=False))
+    monkeypatch.setitem(guarantees.PROMISE_BY_FAULT, "pause", Promise("it says so", binds=False))
     results = run_with_power_loss(tmp_path, "pause")
     assert results.valid == "unknown"
     assert results.why.startswith(
@@ -62,13 +62,13 @@ def test_without_a_guarantee_a_loss_is_measured_and_the_run_is_unknown(
 
 
 def test_a_violation_before_the_fault_still_counts(tmp_path: Path, monkeypatch) -> None:
-    monkeypatch.setitem(promises.PROMISE_BY_FAULT, "pause", Promise("it says so", binds=False))
+    monkeypatch.setitem(guarantees.PROMISE_BY_FAULT, "pause", Promise("it says so", binds=False))
     assert run_with_power_loss(tmp_path, "pause", at_s=3.4).valid is False
 
 
 def test_an_ineffective_fault_does_not_void_the_guarantee(tmp_path: Path) -> None:
     """With `appendfsync no` the server never syncs, so the `failing-sync` fault has no effect."""
-    assert not promises.PROMISE_BY_FAULT["failing-sync"].binds
+    assert not guarantees.PROMISE_BY_FAULT["failing-sync"].binds
     assert run_with_power_loss(tmp_path, "failing-sync").valid is False
 
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.inputs.placement import DECLARED_OPTIONS
+from harness.inputs.deployment_options import DECLARED_OPTIONS
 
 ROOT = Path(__file__).resolve().parents[2]
 

@@ -11,7 +11,7 @@ from harness.cli import run_command
 from harness.errors import UsageError
 from harness.history import Op, encode, read_history
 from harness.history.record import FORMAT
-from harness.judging.gate import read_baseline
+from harness.judging.baseline import read_baseline
 from harness.results import Run
 from harness.results.listing import entries
 from harness.running.plan import read_plan

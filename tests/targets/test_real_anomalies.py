@@ -18,14 +18,14 @@ from targets.memorydb_py.target import MemoryDB
 from targets.replicated.redis_model.target import RedisModel
 from targets.replicated.vanilla import Redis
 from tests.support.anomaly_scenarios import ANOMALY_SCENARIOS, AnomalyScenario, run_anomaly_scenario
-from tests.targets.memorydb_py.recipes import (
+from tests.targets.memorydb_py.anomaly_scenarios import (
     RECIPES,
     Recipe,
     a_resumed_primary_executes_no_queued_request,
     a_wait_that_times_out_loses_no_write,
     replicas_may_differ_and_the_primary_does_not,
 )
-from tests.targets.memorydb_py.recipes import play as play_recipe
+from tests.targets.memorydb_py.anomaly_scenarios import play as play_recipe
 
 pytestmark = pytest.mark.real
 # These scenarios depend on real sockets, signals or clocks. The others also run in the simulator,

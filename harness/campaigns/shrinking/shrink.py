@@ -18,14 +18,14 @@ from __future__ import annotations
 import msgspec
 
 from harness import pipeline
-from harness.campaigns.shrinking.steps import initial_operations, minimize
-from harness.campaigns.shrinking.trials import (
+from harness.campaigns.shrinking.candidates import (
     Candidate,
     CandidateRunner,
     check_simulated,
     rank,
     unexpected_violations,
 )
+from harness.campaigns.shrinking.steps import initial_operations, minimize
 from harness.errors import UsageError
 from harness.history.record import FORMAT, PlannedFault, Results, RunRecord
 from harness.judging.violations import violations

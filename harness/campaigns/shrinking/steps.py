@@ -28,7 +28,7 @@ from typing import Any, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from harness.campaigns.shrinking.trials import Candidate, CandidateRunner, OperationRanking
+from harness.campaigns.shrinking.candidates import Candidate, CandidateRunner, OperationRanking
 from harness.environments.nodes import node_names
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.spec import NONE, Spec

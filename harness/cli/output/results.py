@@ -25,7 +25,7 @@ from harness.history.sentences import format_count, join_with_and
 from harness.history.wording import label_faults
 from harness.inputs import user_errors as users_code
 from harness.inputs.files import create_folder_of
-from harness.judging.gate import Gate, Outcome, read_baseline
+from harness.judging.baseline import Gate, Outcome, read_baseline
 from harness.printing import COLOUR, command_line, display_path, echo, echo_json
 from harness.report.junit import Suite, write_junit
 from harness.report.summary import Row, append_summary

@@ -23,7 +23,7 @@ from harness.environments.shell import SCRIPT_TIMEOUT_S
 from harness.environments.ssh.config import Login, host_config
 from harness.environments.ssh.proxy_command import ProxyCommand
 from harness.errors import EnvironmentFailed, UsageError
-from harness.inputs.placement import Place
+from harness.inputs.deployment_options import Place
 
 CONNECT_TIMEOUT_S = 8.0
 UPLOAD_TIMEOUT_S = 60.0  # without any progress

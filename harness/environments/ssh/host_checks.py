@@ -9,7 +9,7 @@ from harness.environments.ssh.config import parse_hosts
 from harness.environments.ssh.connection import HostConnection
 from harness.environments.ssh.packages import PYTHON_VERSION
 from harness.errors import HarnessError
-from harness.inputs.placement import Place
+from harness.inputs.deployment_options import Place
 
 DOCTOR_HINT = "run `harness doctor --hosts …` to check SSH hosts"
 _PROBE = (

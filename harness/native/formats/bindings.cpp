@@ -11,7 +11,7 @@
 
 #include "formats/edn.hpp"
 #include "formats/operations.hpp"
-#include "formats/sessions.hpp"
+#include "formats/plume.hpp"
 #include "formats/text_steps.hpp"
 #include "formats/values.hpp"
 #include "isolation/checker.hpp"

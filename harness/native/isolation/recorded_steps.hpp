@@ -6,7 +6,7 @@
 #include <set>
 #include <string_view>
 
-#include "isolation/selects.hpp"
+#include "isolation/range_queries.hpp"
 
 namespace harness::transactions {
 

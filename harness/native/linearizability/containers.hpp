@@ -1,8 +1,8 @@
 // Checks the linearizability of queues, stacks and priority queues, one key at a time.
 #pragma once
 #include "linearizability/fifo.hpp"
-#include "linearizability/grouped.hpp"
 #include "linearizability/priority.hpp"
+#include "linearizability/rows_by_key.hpp"
 #include "linearizability/stack.hpp"
 
 namespace harness {

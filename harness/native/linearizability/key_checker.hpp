@@ -16,7 +16,7 @@
 #include <numeric>
 #include <thread>
 
-#include "linearizability/grouped.hpp"
+#include "linearizability/rows_by_key.hpp"
 #include "linearizability/search.hpp"
 #include "linearizability/threads.hpp"
 #include "linearizability/zones.hpp"

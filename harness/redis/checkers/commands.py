@@ -14,7 +14,7 @@ from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.models.base import Model
-from harness.redis.checkers.unexplained_writes import without_tainted
+from harness.redis.checkers.tainted_keys import without_tainted
 from harness.violations import TYPES
 
 SILENT_COMMAND = "LTRIM"  # replies OK whether or not it changed anything

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from markupsafe import Markup
 
-from harness.report.axis import Lane
 from harness.report.drawings.text_metrics import escape
+from harness.report.timeline_lanes import Lane
 
 WIDTH, LEFT, RIGHT = 960, 110, 12
 CHART_HEIGHT, GAP, LANE_HEIGHT = 90, 14, 20  # px

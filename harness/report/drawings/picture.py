@@ -21,7 +21,7 @@ from harness.history.names import client_name
 from harness.history.wording import timestamp_decimals
 from harness.printing import escape_unprintable
 from harness.report.drawings.bars import Operation, ValueHighlighter
-from harness.report.drawings.marks import Mark
+from harness.report.drawings.fault_markers import Mark
 from harness.report.drawings.text_metrics import escape, shortened, width
 
 LINE_HEIGHT_PX, BAR_PADDING_PX, BAR_GAP_PX = (

@@ -17,9 +17,10 @@ declare namespace data {
    *     operations: The number of operations.
    *     counts: The number of operations by function and outcome.
    *     series: Latency and throughput over time; see `performance.series`.
-   *     terms: The lost writes of a recorded application, grouped by the primary that acknowledged
-   *         them.
-   *     ladder: The consistency models that held, for each group of reads.
+   *     terms: The lost writes of an external application whose traffic was recorded, grouped by the
+   *         primary that acknowledged them.
+   *     ladder: The consistency models that held, for each source of reads, such as one node or the
+   *         primary.
    *     next: Suggested next steps.
    */
   interface Document {
@@ -64,7 +65,7 @@ declare namespace data {
    *     prefix: The prefix of every key.
    *     nodes: The node names; empty for the default n1, n2, and so on.
    *     remedies: Advice on target options that would prevent the damage from the faults.
-   *     asked: The definitions that the names in `spec` resolved to.
+   *     asked: The properties of the target, workload and faults that `spec` names.
    *     found: The servers' topology and settings; None until they have started.
    *     clients_began: Time zero of the history, in ISO 8601, in the machine's time zone and on the
    *         clock of the logs. A simulated clock starts in 1970.
@@ -108,8 +109,8 @@ declare namespace data {
    *     concurrency: The number of workers.
    *     rate: Total invocations per second; 0 for no limit.
    *     time_limit_s: The length of the phase with faults.
-   *     interval_s: The mean wait between the steps of a fault cycle. None means 1.5, or less in
-   *         short runs so that a whole cycle fits.
+   *     interval_s: The mean wait between the steps (starting or healing faults) of a fault cycle.
+   *         None means 1.5, or less in short runs so that a whole cycle fits.
    *     rest_s: The mean fault-free time before each cycle; None for the interval.
    *     storm: Start and heal faults independently instead of in cycles.
    *     timeout_s: The timeout of an operation; None for a random timeout per client.
@@ -283,9 +284,10 @@ declare namespace data {
   }
 
   /**
-   * The definitions that a run used, stored so that later code changes cannot alter its verdict.
+   * The properties of a run's target, workload and faults at the time of the run.
    *
-   * In runs of earlier releases, None or a missing entry in `harms` means the current definition.
+   * They are stored so that later code changes cannot alter the run's verdict. In runs of earlier
+   * releases, None or a missing entry in `harms` means the current definition.
    *
    * Attributes:
    *     classes: The target, environment and workload, as `module:Class`.
@@ -295,7 +297,8 @@ declare namespace data {
    *     claims: The workload's checks.
    *     invariants: Whether processes checked internal invariants.
    *     under: The target's declared guarantee under each kind of fault.
-   *     protocol: The plug-in that supplied the workload's binding; empty for the target's `Client`.
+   *     protocol: The protocol plug-in, such as `redis`, that turned the workload's operations into
+   *         commands; empty if the target's own `Client` did.
    */
   interface ResolvedSpec {
     classes: Record<string, string>;
@@ -375,8 +378,8 @@ declare namespace data {
    *
    * Attributes:
    *     judged: Whether the check counts towards the run's verdict.
-   *     evidence: The fields of the evidence, as (label, text).
-   *     tables: The fields of the evidence that are shown as tables, by label.
+   *     evidence: The details that the check reported, as (label, text).
+   *     tables: The details that are shown as tables, by label.
    */
   interface ClaimRow {
     name: string;
@@ -422,9 +425,11 @@ declare namespace data {
    * The explanation of one violation, or of a valid order of operations.
    *
    * Attributes:
-   *     before: Earlier steps, which are collapsed because the resulting state summarizes them.
+   *     before: Earlier steps, which the page collapses because the model's state after them
+   *         summarizes them.
    *     notes: Caveats about the counterexample.
-   *     others: Descriptions of other orders that also reach a dead end.
+   *     others: Descriptions of other attempted orders of the operations that no operation can
+   *         extend.
    */
   interface Explanation {
     sentence: string;
@@ -521,7 +526,7 @@ declare namespace data {
    *     kind: ww, wr, rw, process or realtime.
    *     operations: The invocation indices of both operations.
    *     key: The key on which the dependency was observed.
-   *     value: A value of `key` that shows the dependency; see `isolation.facts`.
+   *     value: A value of `key` that shows the dependency; see `isolation.dependency_facts`.
    *     later: A later value of `key` that shows it.
    *     because: The edges from which this edge was inferred.
    */
@@ -663,7 +668,7 @@ declare namespace data {
    *
    * Attributes:
    *     end: When the last operation or fault ended.
-   *     lanes: Lost writes, outages, faults by kind, and node roles, in this order.
+   *     lanes: The rows: lost writes, outages, faults by kind, and node roles, in this order.
    *     lost: The history indices of the lost writes' invocations, delta-encoded.
    */
   interface Axis {
@@ -687,10 +692,10 @@ declare namespace data {
   }
 
   /**
-   * A time interval that is drawn as a bar on a lane of the time axis.
+   * A time interval that is drawn as a bar in a row of the time axis.
    *
    * Attributes:
-   *     kind: `lost`, `outage` or `fault`. On a node's lane: `primary` (clients were routed to the
+   *     kind: `lost`, `outage` or `fault`. In a node's row: `primary` (clients were routed to the
    *         node), `claims` (it reported the primary role, but clients were not routed to it) or
    *         `restart` (an instant).
    *     sentence: The full description of the interval.

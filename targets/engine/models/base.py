@@ -11,7 +11,7 @@ from harness.models.base import INCONSISTENT
 from harness.redis.resp import to_resp2
 from targets.engine.frozen_state import UncertainExpiry
 from targets.engine.models.replies import reply_of
-from targets.engine.version import Version, contains_version, parse_version
+from targets.engine.version import Version, names_server_version, parse_version
 
 MAX_CACHED_STEPS: Final = 100_000
 WATCH: Final = "WATCH"
@@ -75,7 +75,7 @@ class EngineModel:
     def of(cls, server: str) -> Self:
         """Return the model of a server, given its name and version, such as `Valkey 9.1.2`."""
         model = cls(parse_version(server))
-        model.is_engine = bool(server) and not contains_version(server)
+        model.is_engine = bool(server) and not names_server_version(server)
         return model
 
     def _step_alternatives(self, state: Any, f: str, value: Any, known: bool) -> Any:

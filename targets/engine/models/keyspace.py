@@ -28,7 +28,7 @@ from targets.engine.models.base import UNUSED_RNG, WATCH, recorded_reply
 from targets.engine.models.commands import COMMAND_RULES, modelled_commands
 from targets.engine.models.expiry import may_have_expired_fields, run_with_expiring_fields
 from targets.engine.models.guesses import Guesses
-from targets.engine.models.listings import LISTINGS, listing_differences
+from targets.engine.models.key_listings import LISTINGS, listing_differences
 from targets.engine.models.nondeterminism import (
     destination_keys_of,
     rejects_arguments,

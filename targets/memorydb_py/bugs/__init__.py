@@ -10,8 +10,8 @@ changes the behaviour, because a run that never triggered the bug proves nothing
 """
 
 from targets.bugs import Bugs
-from targets.memorydb_py.bugs import log, moves, replies, roles, snapshots
+from targets.memorydb_py.bugs import log, replies, roles, slot_migration, snapshots
 
 BUGS = Bugs()
-for _each in (replies, roles, log, snapshots, moves):
+for _each in (replies, roles, log, snapshots, slot_migration):
     BUGS.update(_each.BUGS)

@@ -12,7 +12,7 @@ from targets.memorydb_py.log.messages import NodeHello, ReportAtRequest, Trim
 from targets.memorydb_py.log.session.azs import RemoteAz
 from targets.memorydb_py.log.session.connections import AzConnections
 from targets.memorydb_py.log.session.entry_stream import EntryStream
-from targets.memorydb_py.log.session.peers import NodeDirectory, NodePositions
+from targets.memorydb_py.log.session.node_directory import NodeDirectory, NodePositions
 from targets.memorydb_py.log.session.requests import PendingRequests
 
 

@@ -41,7 +41,7 @@ from targets.memorydb_py.log.messages import (
 from targets.memorydb_py.log.replica import RaftReplica
 from targets.memorydb_py.log.scoped_host import LogScopedHost
 from targets.memorydb_py.log.serving.feeds import EntryFeeds
-from targets.memorydb_py.log.serving.peers import AppliedPositions, NodeRegistry
+from targets.memorydb_py.log.serving.node_registry import AppliedPositions, NodeRegistry
 from targets.memorydb_py.log.serving.requests import ConditionalAppends, TailReads
 from targets.memorydb_py.log.storage.meta import UnreadableStore
 from targets.memorydb_py.log.store import Store

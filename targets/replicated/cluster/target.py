@@ -40,7 +40,7 @@ from targets.replicated.discovery import (
     discover_cluster_nodes,
     parse_cluster_nodes,
 )
-from targets.replicated.promises import CLUSTER_HUNTING
+from targets.replicated.guarantees import CLUSTER_HUNTING
 from targets.replicated.vanilla import Vanilla
 
 FAILOVER_TIMEOUT_S = 15.0

@@ -14,8 +14,8 @@ from harness.hunting import Hunting, HuntScenario, Weakness
 from harness.inputs.search_path import python_command
 from harness.inputs.suggestions import Suggestion
 from targets.bugs import ActiveBug
+from targets.replicated.guarantees import promise_under
 from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
-from targets.replicated.promises import promise_under
 from targets.replicated.redis_model.bugs import BUGS
 from targets.replicated.redis_model.commands import COMMANDS
 from targets.replicated.redis_model.node import Node

@@ -32,7 +32,7 @@ from harness.history.events import (
 from harness.history.record import Promise, ResolvedSpec, Results
 from harness.history.recorded import Recorded
 from harness.host import Host
-from harness.judging.gate import Gate, KnownFailure
+from harness.judging.baseline import Gate, KnownFailure
 from harness.results import Run
 from targets.replicated.redis_model.target import RedisModel
 from tests.support.history_builders import make_run_record

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from harness.redis.resp import Error
+from targets.engine.command_table import server_command_table
 from targets.engine.lua.interpreter import (
     MAX_MEMORY_BYTES,
     MAX_SOURCE_BYTES,
@@ -17,7 +18,6 @@ from targets.engine.lua.interpreter import (
 from targets.engine.lua.scripts import MAX_SECONDS, MAX_UNITS
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.server_commands import server_command_table
 from targets.engine.version import REFERENCE, Version
 from tests.support.exploration import EXPLORING
 

@@ -9,7 +9,7 @@ import pytest
 
 from harness.errors import EnvironmentFailed
 from targets.control import ControlPath
-from targets.replicated.promises import (
+from targets.replicated.guarantees import (
     data_loss_reason,
     data_loss_reason_of_nodes,
     query_persistence_settings,

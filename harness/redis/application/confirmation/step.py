@@ -18,7 +18,10 @@ from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.search import SearchViolations
 from harness.redis.application.confirmation.comparison import ReplayComparison, without_traces
-from harness.redis.application.confirmation.selection import counterexamples, operations_to_replay
+from harness.redis.application.confirmation.replay_operations import (
+    counterexamples,
+    operations_to_replay,
+)
 from harness.redis.application.confirmation.server import FreshServer
 from harness.redis.application.running.final_read import open_authenticated_socket
 from harness.redis.application.running.variables import credentials_of

@@ -26,7 +26,7 @@ from targets.memorydb_py.log.messages import (
 from targets.memorydb_py.log.service import IDLE_TIMEOUT_S
 from targets.memorydb_py.log.session.azs import RemoteAz
 from targets.memorydb_py.log.session.entry_stream import EntryStream
-from targets.memorydb_py.log.session.peers import NodeDirectory, NodePositions
+from targets.memorydb_py.log.session.node_directory import NodeDirectory, NodePositions
 from targets.memorydb_py.log.session.requests import PendingRequests
 from targets.memorydb_py.log.wire import Connection, keep_connected
 

@@ -11,7 +11,7 @@ import random
 import pytest
 
 from targets.engine.serialization import rdb
-from tests.redis.application.recording.conversation import Tape, bulk
+from tests.redis.application.recording.recording_builder import Tape, bulk
 from tests.redis.application.recording.test_verdicts import QUEUED, check_recording
 from tests.support.exploration import seeds
 

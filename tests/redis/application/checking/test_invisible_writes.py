@@ -11,7 +11,7 @@ from harness.redis.application.recording.values import commands_in
 from harness.redis.resp import pack
 from targets.engine.models.keyspace import command_bytes
 from targets.engine.models.recorded import RecordedCommands
-from tests.redis.application.recording.conversation import Tape
+from tests.redis.application.recording.recording_builder import Tape
 
 
 @pytest.mark.parametrize("in_transaction", [False, True])

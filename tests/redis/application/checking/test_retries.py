@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from harness.history.operations import History
 from harness.redis.application.checking.connections import retries
-from tests.redis.application.recording.conversation import Tape
+from tests.redis.application.recording.recording_builder import Tape
 
 
 @pytest.mark.parametrize("command", ["INCRBY balance 5", "EVAL x 1 balance", "NEW.WRITE balance"])

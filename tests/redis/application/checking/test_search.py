@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from harness.redis.application.checking.search import MIN_SEGMENT_OPS
-from tests.redis.application.recording.conversation import Tape, bulk
+from tests.redis.application.recording.recording_builder import Tape, bulk
 from tests.redis.application.recording.test_verdicts import QUEUED, check_recording, verdicts
 
 SAME_NODE, NEW_PRIMARY = 2, 3  # connection numbers

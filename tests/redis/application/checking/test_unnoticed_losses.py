@@ -18,7 +18,7 @@ from harness.redis.application.recording import frames
 from targets.engine.frozen_state import copy_value
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.test_checks import application
-from tests.redis.application.recording.conversation import MS
+from tests.redis.application.recording.recording_builder import MS
 from tests.redis.application.recording.test_traces import Server
 from tests.redis.application.recording.test_verdicts import check_recording
 from tests.support.exploration import seeds

@@ -10,7 +10,7 @@ from harness.redis.application.recording.reply_matching import ReplyMatcher
 from harness.redis.application.recording.sessions import Session, Watch
 from harness.redis.resp import decode, pack
 from harness.topology import slot_of
-from tests.redis.application.recording.conversation import bulk
+from tests.redis.application.recording.recording_builder import bulk
 from tests.redis.application.recording.relay import _find_reply_end
 from tests.support.exploration import amount, random_for
 from tests.support.live_redis import redis_server

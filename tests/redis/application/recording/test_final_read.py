@@ -30,7 +30,7 @@ from harness.running.assembly import TRAFFIC
 from harness.topology import SLOTS, Shard, Topology, slot_of
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.recorded import RecordedCommands
-from tests.redis.application.recording.conversation import Tape
+from tests.redis.application.recording.recording_builder import Tape
 
 KEY_TYPES = {b"a": b"string", b"l": b"list", b"gone": b"none", b"odd": b"ReJSON-RL"}
 LONG_VALUE = b"x" * 100_000

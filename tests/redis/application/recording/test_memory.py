@@ -6,7 +6,7 @@ import pytest
 
 from harness.history.files import encode, read_history
 from harness.redis.application.recording.compaction import InterningDecoder
-from tests.redis.application.recording.conversation import MS, Tape, bulk
+from tests.redis.application.recording.recording_builder import MS, Tape, bulk
 
 
 @pytest.fixture

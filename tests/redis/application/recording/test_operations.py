@@ -10,7 +10,7 @@ from harness.history.application_events import TrafficSeen
 from harness.history.events import NodeRole
 from harness.history.operations import History
 from harness.redis.application.recording import frames
-from tests.redis.application.recording.conversation import MS, Tape, bulk
+from tests.redis.application.recording.recording_builder import MS, Tape, bulk
 
 
 @pytest.fixture

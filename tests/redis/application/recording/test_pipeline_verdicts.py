@@ -7,7 +7,7 @@ import hashlib
 import pytest
 
 from harness.redis.application.recording import frames
-from tests.redis.application.recording.conversation import Tape, bulk
+from tests.redis.application.recording.recording_builder import Tape, bulk
 from tests.redis.application.recording.test_verdicts import QUEUED, verdicts
 
 OK, NIL = b"+OK\r\n", b"$-1\r\n"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.redis.application.recording.conversation import Tape, bulk
+from tests.redis.application.recording.recording_builder import Tape, bulk
 from tests.redis.application.recording.test_verdicts import QUEUED, check_recording
 
 LONG = "é" * 200

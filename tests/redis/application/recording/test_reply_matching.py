@@ -6,7 +6,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.redis.resp import pack, unpack
-from tests.redis.application.recording.conversation import Tape, bulk
+from tests.redis.application.recording.recording_builder import Tape, bulk
 from tests.support.exploration import amount
 
 PUSH = b">2\r\n$10\r\ninvalidate\r\n*-1\r\n"

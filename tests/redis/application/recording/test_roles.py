@@ -6,7 +6,7 @@ import pytest
 
 from harness.history.events import NodeRole
 from harness.history.operations import History
-from tests.redis.application.recording.conversation import MS, Tape
+from tests.redis.application.recording.recording_builder import MS, Tape
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import merged
-from tests.redis.application.recording.conversation import MS, Tape
+from tests.redis.application.recording.recording_builder import MS, Tape
 from tests.redis.application.recording.test_verdicts import check_recording
 from tests.support.exploration import amount
 

@@ -10,7 +10,7 @@ from harness.redis.application.recording.compaction import remove_long_values
 from targets.engine.history_encoding import shorten_reply_string
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.models.sequential import CommandModel
-from tests.redis.application.recording.conversation import Tape, bulk
+from tests.redis.application.recording.recording_builder import Tape, bulk
 
 LONG = "é" * 2000
 

@@ -16,7 +16,7 @@ from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.redis.application.workload import Application
 from harness.workloads.base import WorkloadOptions
-from tests.redis.application.recording.conversation import MS, Tape, bulk
+from tests.redis.application.recording.recording_builder import MS, Tape, bulk
 from tests.support.exploration import amount
 
 QUEUED = b"+QUEUED\r\n"

@@ -8,8 +8,8 @@ import shlex
 import hiredis
 import pytest
 
+from targets.engine.command_table import server_command_table
 from targets.engine.introspection.permissions import CATEGORIES, categories_of, key_flags
-from targets.engine.server_commands import server_command_table
 from targets.engine.table import find
 from targets.engine.version import REFERENCE
 from targets.memorydb_py.node.access.users import Users

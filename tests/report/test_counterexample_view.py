@@ -24,7 +24,7 @@ from harness.history.recorded import Recorded
 from harness.report.data import document
 from harness.report.drawings import picture
 from harness.report.drawings.bars import Operation
-from harness.report.drawings.marks import Mark
+from harness.report.drawings.fault_markers import Mark
 from harness.report.page import render
 from harness.report.template import rendered
 from tests.report.test_page import RECORD

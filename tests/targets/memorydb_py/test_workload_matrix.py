@@ -3,7 +3,7 @@
 A "cell" is one combination of a workload and a nemesis. `test_scenarios` reproduces the failures
 that individual seeds have found.
 
-`python -m pytest -m soak tests/targets/memorydb_py/test_cells.py` runs every cell.
+`python -m pytest -m soak tests/targets/memorydb_py/test_workload_matrix.py` runs every cell.
 """
 
 from __future__ import annotations

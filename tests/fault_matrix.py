@@ -1,6 +1,6 @@
 """Runs every fault in every environment on every target, and tabulates which faults took effect.
 
-    python -m tests.cells FOLDER [ENVIRONMENT…] > cells.md
+    python -m tests.fault_matrix FOLDER [ENVIRONMENT…] > cells.md
 
 It needs the same as CI: root, nftables, Debian's dockerd and sshd. The environments run in
 parallel, which takes about half an hour.

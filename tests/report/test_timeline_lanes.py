@@ -17,9 +17,9 @@ from harness.history import NEMESIS, History, Op
 from harness.history.events import NodeRole, Primaries, RolesSeen, operations
 from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
-from harness.report.axis import Axis, Lag, Lane, Period, axis
 from harness.report.data import document
 from harness.report.page import render
+from harness.report.timeline_lanes import Axis, Lag, Lane, Period, axis
 from harness.spec import Spec
 from tests.support.browsing import NARROW, Keys, Page
 

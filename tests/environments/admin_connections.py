@@ -1,6 +1,6 @@
 """Partitions every link of a run, and verifies that the harness's admin connections still work.
 
-    python -m tests.environments.control_path ENVIRONMENT FOLDER [OPTION=VALUE …]
+    python -m tests.environments.admin_connections ENVIRONMENT FOLDER [OPTION=VALUE …]
 
 The options are those of the environment, such as `hosts`, named like the fields of `Place`. This is
 a separate program because some environments work only inside another network namespace.

@@ -10,7 +10,7 @@ from harness.db import TargetOptions
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.simulated import SimulatedEnvironment
 from targets.memorydb_py.target import MemoryDB
-from tests.targets.memorydb_py.recipes import RECIPES, Recipe, play
+from tests.targets.memorydb_py.anomaly_scenarios import RECIPES, Recipe, play
 
 
 @pytest.mark.parametrize("recipe", RECIPES, ids=lambda r: r.__name__)

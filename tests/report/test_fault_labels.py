@@ -8,7 +8,7 @@ from harness.history import NEMESIS, History, Op
 from harness.history.events import Primaries, operations
 from harness.history.recorded import Recorded
 from harness.report.drawings.bars import operation
-from harness.report.drawings.marks import FaultMarks
+from harness.report.drawings.fault_markers import FaultMarks
 
 MS = 1_000_000
 

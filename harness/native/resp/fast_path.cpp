@@ -1,6 +1,6 @@
 // Python bindings of the native fast path, which serves a node's client sockets in C++. It needs
 // epoll, so on other platforms `_core.Front` is absent.
-#include "resp/front.hpp"
+#include "resp/fast_path.hpp"
 
 namespace nb = nanobind;
 
