@@ -147,13 +147,13 @@ def harness_database(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator
     found = find_spec("harness")
     # Do not import a user's `harness.py`: it may be a script that exits pytest.
     if found is not None and not search_path.is_installed(found.origin or ""):
-        pytest.fail(f"harness_database: {search_path.namesake('harness')}", pytrace=False)
+        pytest.fail(f"harness_database: {search_path.name_conflict_advice('harness')}", pytrace=False)
     try:
         from harness.errors import HarnessError
         from harness.testing.database import Database
         from harness.testing.options import spec_from_options
     except ImportError as e:
-        why = search_path.namesake(e.name or "harness") or e
+        why = search_path.name_conflict_advice(e.name or "harness") or e
         raise pytest.fail.Exception(f"harness_database: {why}", pytrace=False) from None
 
     options = _marker_options(request.node.get_closest_marker("harness_target"))

@@ -6,7 +6,7 @@ import functools
 import warnings
 from collections.abc import Callable, Mapping
 from types import FunctionType, MethodType
-from typing import Any
+from typing import Any, cast
 
 
 def add_old_members(cls: type, new_names: Mapping[str, str]) -> None:
@@ -59,10 +59,9 @@ class _RenamedMember:
         if instance is not None:
             warn_renamed(self._label, self._new)
         members = [vars(each)[self._new] for each in owner.__mro__ if self._new in vars(each)]
-        if members and isinstance(members[0], _OldOverride):
+        if overrides := [i for i, each in enumerate(members) if isinstance(each, _OldOverride)]:
             # An override is calling `super()`. The new name would lead back to that override.
-            member = next(each for each in members if not isinstance(each, _OldOverride))
-            return accept_old_keywords(member.__get__(instance, owner))
+            return accept_old_keywords(members[overrides[-1] + 1].__get__(instance, owner))
         if instance is None:
             return accept_old_keywords(getattr(owner, self._new, self))
         return accept_old_keywords(getattr(instance, self._new))
@@ -96,6 +95,8 @@ def accept_old_keywords(value: Any) -> Any:
 
 def _translate_keywords(function: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a function that has renamed parameters; return any other function unchanged."""
+    import inspect  # slow to import, and only old programs get here
+
     from harness.compat.old_parameters import RENAMED_PARAMETERS
 
     new_names = RENAMED_PARAMETERS.get(f"{function.__module__}:{function.__qualname__}")
@@ -110,8 +111,13 @@ def _translate_keywords(function: Callable[..., Any]) -> Callable[..., Any]:
                 keywords[new] = keywords.pop(old)
         return function(*arguments, **keywords)
 
-    call.accepts_old_keywords = True  # type: ignore[attr-defined]
-    return call
+    @functools.wraps(function)
+    async def call_async(*arguments: Any, **keywords: Any) -> Any:
+        return await call(*arguments, **keywords)
+
+    wrapper: Any = call_async if inspect.iscoroutinefunction(function) else call
+    wrapper.accepts_old_keywords = True
+    return cast(Callable[..., Any], wrapper)
 
 
 def warn_renamed(old: str, new: str) -> None:

@@ -75,7 +75,7 @@ class ScriptHost(Protocol):
         """
         ...
 
-    def is_allowed(self, command: Command) -> bool:
+    def may(self, command: Command) -> bool:
         """Return whether the client may run a command. Raises `Error` for an unknown command."""
         ...
 

@@ -90,3 +90,16 @@ def test_released_functions_and_classes_accept_their_old_keywords():
         assert pack(words=[b"a", b"1"]) == pack([b"a", b"1"])
     with pytest.warns(DeprecationWarning, match="parameter turns of ConnectionPool"):
         Switchboard(topology=None, open_to=None, turns=None)
+
+
+@pytest.mark.filterwarnings(OLD)
+def test_subclasses_can_mix_overrides_of_the_old_and_the_new_name():
+    class Child(class_with_a_renamed_method()):
+        def old_name(self):
+            return ["child", *super().old_name()]
+
+    class Grandchild(Child):
+        def new_name(self):
+            return ["grandchild", *super().new_name()]
+
+    assert Grandchild().run() == ["grandchild", "child", "current"]

@@ -227,5 +227,5 @@ class Run:
                     )
             case b"may":
                 self._check_args(args)
-                return self._caller is None or self._caller.is_allowed(args)
+                return self._caller is None or self._caller.may(args)
         return None

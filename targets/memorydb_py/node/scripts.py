@@ -103,7 +103,7 @@ class RunningScript:
         if self.ended is not None:
             raise self.ended
 
-    def is_allowed(self, command: Command) -> bool:
+    def may(self, command: Command) -> bool:
         spec = find(self._node.table, command)
         if spec is None:
             name = "server" if self._node.settings.version.kind == "valkey" else "redis"

@@ -121,11 +121,11 @@ class Tracker:
         """The position that a reply revealing the whole keyspace must wait for."""
         return self._pending[-1][0] if self._pending else 0
 
-    def commit(self, n: int) -> None:
-        """Mark the entries up to `n` as committed, and clean the keys that they changed."""
-        self.committed = n
+    def commit(self, position: int) -> None:
+        """Mark the entries up to `position` as committed, and clean the keys that they changed."""
+        self.committed = position
         pending, dirty = self._pending, self.dirty
-        while pending and pending[0][0] <= n:
+        while pending and pending[0][0] <= position:
             at, keys = pending.popleft()
             for key in keys:
                 # A key that a later entry has changed again stays dirty.
