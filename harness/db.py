@@ -303,8 +303,8 @@ class Database:
         if stale and (self._polling is None or self._polling.done()):
             self._polling = asyncio.create_task(self._poll_leaders())
         # A second node that claims to be the leader indicates a split brain.
-        primary, rival, *_ = *self._leaders, None, None
-        return Topology((Shard(nodes=self.env.nodes, primary=primary, rival=rival),))
+        primary, stale_primary, *_ = *self._leaders, None, None
+        return Topology((Shard(nodes=self.env.nodes, primary=primary, rival=stale_primary),))
 
     async def _poll_leaders(self) -> str:
         """Update the known leaders.

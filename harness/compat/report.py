@@ -105,10 +105,10 @@ def violations(results: Results, recorded: Recorded) -> list[ViolationRow]:
 
 
 def _operations(finding: Finding, recorded: Recorded) -> Iterator[dict[str, Any]]:
-    told = [row for row in finding.rows if row.index is not None]
-    for row in told:
+    operation_rows = [row for row in finding.rows if row.index is not None]
+    for row in operation_rows:
         pair = recorded.by_index[row.index or 0]
-        yield {**_shown(pair), "stuck": row is told[-1], "label": row.what}
+        yield {**_shown(pair), "stuck": row is operation_rows[-1], "label": row.what}
 
 
 def _shown(pair: Pair) -> dict[str, Any]:

@@ -127,7 +127,7 @@ class Guard:
 def clean_earlier_runs() -> None:
     """Run the cleanup that earlier runs left unfinished, and print what fails.
 
-    Each command is tried once, so that a server that is gone for good does not delay every run.
+    Each command is tried once, so that a permanently removed server does not delay every run.
     """
     for line in clean_leftovers(tries=1):
         echo(f"cleaning up after an earlier run: {line}", err=True)

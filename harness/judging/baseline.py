@@ -99,7 +99,7 @@ class Outcome:
 
     @property
     def notes(self) -> list[str]:
-        """One sentence for each listed known failure that the user should be told about."""
+        """One sentence for each listed known failure that should be reported to the user."""
         notes = [
             f"the check {claim} failed, which the baseline allows"
             + (f": {known.why}" if known.why else "")

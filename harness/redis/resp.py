@@ -2,10 +2,10 @@
 
 The harness and the servers in `targets` both use it, so it imports only the native core.
 
-| data    | encode   | decode                                                    |
-|---------|----------|-----------------------------------------------------------|
-| request | `pack`   | `RequestParser` for a stream, `unpack` for a whole request |
-| reply   | `encode` | `decode`; `read_reply` finds the end of one in a stream    |
+| data    | encode   | decode                                                      |
+|---------|----------|-------------------------------------------------------------|
+| request | `pack`   | `RequestParser` for a stream, `unpack` for a whole request  |
+| reply   | `encode` | `decode`; `read_reply` finds the end of a reply in a stream |
 
 A command builds one reply for both versions: the reply's class determines its RESP3 type, such as
 a map or a double, and its RESP2 form. Protocol errors have Redis' own texts. hiredis is not used to

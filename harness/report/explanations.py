@@ -203,11 +203,11 @@ class Explainer:
         show_all = edges or (orders and not orders[0].next)
         hidden = 0 if show_all else max(0, len(steps) - MAX_DRAWN_OPERATIONS)
         seen = {index for step in steps[hidden:] for index in step.operations}
-        drawn = [o for o in operations_shown if o.index in seen] if hidden else operations_shown
-        marks = self._fault_marks.between(drawn, loss_window) if self._fault_marks else []
+        visible = [o for o in operations_shown if o.index in seen] if hidden else operations_shown
+        marks = self._fault_marks.between(visible, loss_window) if self._fault_marks else []
         return Explanation(
             sentence=sentence,
-            operations=drawn,
+            operations=visible,
             steps=steps if edges else list(_with_marks(marks, steps[hidden:], style)),
             before=steps[:hidden],
             marks=marks,

@@ -138,7 +138,7 @@ class Pages:
         runs = [by_path[path] for path in reversed(selected)]  # the list begins with the newest
         first, *others = (tests([run])[0] for run in runs)
         changes = [differences(first, other)[0] for other in others]
-        return _render_response("compare.html.j2", told=changes, runs=runs, figures=FIGURES)
+        return _render_response("compare.html.j2", changes=changes, runs=runs, figures=FIGURES)
 
     async def archive(self, request: Request) -> StreamingResponse:
         """Send the folder of a run as a zip file."""

@@ -188,8 +188,8 @@ async def _watch_auxiliary_processes(run: RunContext, stop: Callable[[], None]) 
 
 def _run_background(name: str, launch: LaunchRequest, parent: ParentPipe) -> None:
     def interrupt_if_abandoned() -> None:
-        # Standard input ends when the parent exits. If it exits during startup, nobody waits for
-        # this database.
+        # Standard input ends when the parent exits. If it exits during startup, no process waits
+        # for this database.
         sys.stdin.read()
         if parent.waiting:
             os.kill(os.getpid(), signal.SIGINT)

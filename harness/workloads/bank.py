@@ -61,11 +61,13 @@ class TransfersAndReads(msgspec.Struct, frozen=True):
 
 
 class Bank(KeyedWorkload):
-    """Claim: transfers and reads of all balances are linearizable. So the sum never changes, no
-    balance is negative, and no transfer is lost or made twice.
+    """Checks that transfers and reads of all balances are linearizable.
+
+    It follows that the total never changes, no balance is negative, and no transfer is lost or
+    applied twice.
 
     A transfer also appends its number to a list, which reads return. If the source account has too
-    little money, it changes nothing and completes with the amount 0.
+    little money, the transfer changes nothing and completes with the amount 0.
     """
 
     name = "bank"

@@ -42,8 +42,11 @@ class AddsAndReads(msgspec.Struct, frozen=True):
 
 
 class Counter(KeyedWorkload):
-    """Claims: increments and reads are linearizable; every sum lies between that of the
-    acknowledged and that of the attempted increments, and no sum is returned twice."""
+    """Checks that increments and reads of a counter are linearizable.
+
+    Every total must be between the sum of the acknowledged increments and the sum of the attempted
+    increments, and no total may be returned twice.
+    """
 
     name = "counter"
     reads = frozenset({"read"})

@@ -8,8 +8,10 @@ from harness.workloads.transactions import TransactionWorkload
 
 
 class ListAppend(TransactionWorkload):
-    """Claim: the transactions on each group of lists are linearizable. The strongest level of
-    isolation that held and data loss are measured."""
+    """Checks that the transactions on each group of lists are linearizable.
+
+    The workload also measures data loss and the strongest isolation level that held.
+    """
 
     name = "list-append"
     writes = "append"

@@ -67,12 +67,13 @@ class AcquiresAndReleases(msgspec.Struct, frozen=True):
 
 
 class Lock(KeyedWorkload):
-    """Claims: acquires, releases and expiries are linearizable; a lock is granted to one owner at a
-    time, until it is released or its lease has ended; the fencing tokens of a lock increase in the
-    real-time order of its grants.
+    """Checks that acquires, releases and expiries of locks are linearizable.
 
-    They do not cover owners that use a lease after it has expired. A client must request a lease of
-    `lease_ms`: 150 ms, or five times the database's clock error if that is more.
+    A lock must be granted to one owner at a time, until it is released or its lease has ended. The
+    fencing tokens of a lock must increase in the real-time order of its grants.
+
+    These checks do not cover owners that use a lease after it has expired. A client must request a
+    lease of `lease_ms`: 150 ms, or five times the database's clock error if that is more.
     """
 
     name = "lock"

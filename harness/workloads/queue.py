@@ -1,6 +1,7 @@
 """Push unique elements to FIFO queues, and pop them.
 
-A wrong order shows only when elements are popped, so a new queue begins after a few elements.
+An incorrect order is visible only when elements are popped, so the workload starts a new queue
+after a few elements.
 """
 
 from __future__ import annotations
@@ -65,8 +66,11 @@ class PushesAndPops(msgspec.Struct, frozen=True):
 
 
 class Queue(KeyedWorkload):
-    """Claims: pushes, pops and reads are linearizable; every acknowledged element is popped exactly
-    once, first in, first out, or left in the queue at the end."""
+    """Checks that pushes, pops and reads of a queue are linearizable.
+
+    Every acknowledged element must be popped exactly once, in FIFO order, or remain in the queue at
+    the end.
+    """
 
     name = "queue"
     reads = frozenset({"read"})

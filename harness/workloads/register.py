@@ -102,7 +102,7 @@ class RegisterOps(msgspec.Struct, frozen=True):
 
 
 class Register(Workload):
-    """Claim: the operations on each key are linearizable."""
+    """Checks that the operations on each key are linearizable."""
 
     name = "register"
     reads = frozenset({"read"})

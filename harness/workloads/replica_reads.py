@@ -1,6 +1,6 @@
 """Append to lists on the primary, and read them from the primary and from every replica.
 
-The checks are separate, so that one that fails does not hide the others.
+Each property has a separate check, so that a failed check does not hide the other results.
 """
 
 from __future__ import annotations
@@ -128,9 +128,12 @@ class UntilConverged(msgspec.Struct, frozen=True):
 
 
 class ReplicaReads(ListWorkload):
-    """Claims: operations on the primary are linearizable; the reads of each node are growing
-    prefixes, of values that were appended; all nodes converge after healing. The staleness of
-    replicas is measured."""
+    """Checks that operations on the primary are linearizable and that replicas follow the primary.
+
+    The reads from each node must return growing prefixes that contain only appended values, and all
+    nodes must converge after the faults are healed. The workload also measures the staleness of
+    replicas.
+    """
 
     name = "replica-reads"
     minimum: Mapping[str, int] = {"read": 20, "append": 10}

@@ -6,8 +6,10 @@ from harness.workloads.transactions import TransactionWorkload
 
 
 class RwRegister(TransactionWorkload):
-    """Claim: the transactions on each group of registers are linearizable. The strongest level of
-    isolation that held is measured."""
+    """Checks that the transactions on each group of registers are linearizable.
+
+    The workload also measures the strongest isolation level that held.
+    """
 
     name = "rw-register"
     writes = "w"

@@ -82,9 +82,11 @@ class AppendsAndReads(msgspec.Struct, frozen=True):
 
 
 class Sessions(ListWorkload):
-    """Claims: operations on the primary are linearizable; reads of each node are those of a growing
-    prefix of one log, where the target promises it. All models of consistency are measured, for
-    each node and for clients that read at any, also for appends that all replicas confirmed.
+    """Checks that operations on the primary are linearizable, and measures session guarantees.
+
+    The reads from each node must return a growing prefix of one log, if the target guarantees this.
+    All consistency models are measured, for each node and for clients that read from any node. They
+    are also measured for the appends that all replicas acknowledged.
     """
 
     name = "sessions"

@@ -55,8 +55,11 @@ class SetOps(msgspec.Struct, frozen=True):
 
 
 class Set(KeyedWorkload):
-    """Claims: adds, reads and membership tests are linearizable; an element that was acknowledged
-    or read is in every later read, once, and nothing else is."""
+    """Checks that adds, reads and membership tests of a set are linearizable.
+
+    An element that was acknowledged or read must appear exactly once in every later read, and reads
+    must contain no other elements.
+    """
 
     name = "set"
     reads = frozenset({"read", "contains"})

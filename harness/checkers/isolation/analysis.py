@@ -219,7 +219,7 @@ def analyze_transactions(
     aborted_writes = {
         (key, value): t for t in aborted for kind, key, value in t.steps if kind != "r"
     }
-    # A transaction of unknown outcome whose writes nobody read is assumed not to have happened.
+    # A transaction of unknown outcome whose writes were never read is assumed not to have happened.
     observed_unknown = _unknown_transactions_read_from(done, writer_of, lists)
     effective = [i for i, t in enumerate(done) if t.known or i in observed_unknown]
     new_index = {old: new for new, old in enumerate(effective, 1)}

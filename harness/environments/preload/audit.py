@@ -77,7 +77,7 @@ class Audit:
             now = FileStat(*values)
             if now.differs_from(self.untouched.pop(now.inode, now)):
                 self._changed.append(names[0])
-            if not now.size:  # whoever created the file, it has no content to account for
+            if not now.size:  # an empty file has no content to account for, whatever created it
                 self.allowed.add((names[0], now.inode))
         elif kind == "N":
             self.untouched[values[0]] = FileStat(*values)

@@ -45,9 +45,7 @@ from harness.workloads.base import Workload, WorkloadOptions
 
 
 class Application(Workload):
-    """Claim: the database's replies to an application are linearizable, and no acknowledged write
-    is lost.
-    """
+    """Checks that an application receives linearizable replies and loses no acknowledged write."""
 
     name = "application"
     reads = frozenset({"read"})

@@ -15,7 +15,7 @@ from harness.workloads.values import Values
 # Each written number encodes the command that writes it, so that a read shows which command to
 # expect in the log. RENAME, COPY and LMOVE first put the value in a temporary key.
 
-VALUE_RANGE: Final = 100_000_000  # value // VALUE_RANGE tells which command wrote it
+VALUE_RANGE: Final = 100_000_000  # value // VALUE_RANGE identifies the writing command
 SET, RENAME, COPY, MSET = range(4)
 RPUSH, LMOVE = range(2)
 REGISTER_WRITES: Final = (SET, SET, SET, SET, SET, RENAME, COPY, MSET)

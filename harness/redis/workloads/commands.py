@@ -204,7 +204,7 @@ OPERATION_KINDS = ("read", "write", "script", "watched")
 
 
 class CommandsWorkload(KeyedWorkload):
-    """Claim: all replies are linearizable with respect to a single server of the same version."""
+    """Checks that all replies are linearizable with respect to one server of the same version."""
 
     name = "commands"
     reads = frozenset({"read"})

@@ -86,8 +86,10 @@ class DialogueOps(msgspec.Struct, frozen=True):
 
 
 class Dialogues(Workload):
-    """Claim: a single server could have returned the replies on all connections of a scenario, and
-    no reply exposes a write before it can be durable.
+    """Checks that a single server could have returned the replies of a multi-connection scenario.
+
+    The check covers the replies on all connections of the scenario. The workload also checks that
+    no reply exposes a write before the write can be durable.
     """
 
     name = "dialogues"

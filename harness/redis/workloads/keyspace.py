@@ -73,8 +73,10 @@ class KeyspaceOps(msgspec.Struct, frozen=True):
 
 
 class Keyspace(Workload):
-    """Claim: creations and deletions of keys, and the answers of EXISTS, KEYS, SCAN, DBSIZE and
-    RANDOMKEY, are linearizable. It needs servers that have no other keys."""
+    """Checks that key creations, key deletions and queries of the keyspace are linearizable.
+
+    The queries are EXISTS, KEYS, SCAN, DBSIZE and RANDOMKEY. The servers must have no other keys.
+    """
 
     name = "keyspace"
     reads = frozenset(READ_KINDS)

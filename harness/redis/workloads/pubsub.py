@@ -98,9 +98,10 @@ class ListenOps(msgspec.Struct, frozen=True):
 
 
 class MessagesOfChannels(KeyedWorkload):
-    """Claim: subscribers receive published messages at most once, in order, only while subscribed,
-    and never from aborted transactions. If messages are delivered from a log, no subscriber misses
-    any.
+    """Checks that subscribers receive published messages at most once and in order.
+
+    A subscriber must receive messages only while it is subscribed, and never from an aborted
+    transaction. If messages are delivered from a log, no subscriber may miss a message.
     """
 
     name = "messages"

@@ -134,11 +134,16 @@ def _claim_invocation(key: int, entry: int, how: str, consumer: str) -> Op:
 
 
 class Stream(RedisQueue):
-    """Claims: additions and deliveries are linearizable; every acknowledged entry is delivered to
-    the group exactly once, in order, or is still undelivered at the end; entries are pending from
-    their delivery until they are acknowledged, for the consumer that got or claimed them last; who
-    has waited longest is served first. Half of the consumers read with NOACK, some acknowledge
-    later, and the entries of one are claimed by others."""
+    """Checks that additions to a stream and deliveries to a consumer group are linearizable.
+
+    Every entry whose addition was acknowledged must be delivered to the group exactly once and in
+    order, or still be undelivered at the end. An entry must be pending from its delivery until a
+    consumer acknowledges it, and belong to the consumer that last received or claimed it. The
+    consumer that has waited longest must be served first.
+
+    Half of the consumers read with NOACK, some acknowledge their entries later, and one consumer's
+    entries are claimed by other consumers.
+    """
 
     name = "stream"
     reads = RedisQueue.reads | {"look", "next"}

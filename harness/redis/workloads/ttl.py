@@ -88,9 +88,11 @@ class SetsAndReads(msgspec.Struct, frozen=True):
 
 
 class Ttl(Workload):
-    """Claims: sets, reads and expiries are linearizable; within the clock error, a key exists from
-    its SET until its expiry time, even if it is modified; an expired key does not reappear; the
-    remaining TTL agrees with the expiry time.
+    """Checks that sets, reads and expiries of keys with a TTL are linearizable.
+
+    Within the clock error, a key must exist from its SET until its expiry time, even if it is
+    modified. An expired key must not reappear, and the remaining TTL must agree with the expiry
+    time.
     """
 
     name = "ttl"

@@ -99,8 +99,9 @@ class Reads(msgspec.Struct, frozen=True):
 
 
 class Wait(KeyedWorkload):
-    """Claim: the reads and writes of each key are linearizable. Writes that all replicas
-    acknowledged are marked in the history, see `WaitDurability`.
+    """Checks that the reads and writes of each key are linearizable.
+
+    Writes that all replicas acknowledged are marked in the history; see `WaitDurability`.
     """
 
     name = "wait"

@@ -126,7 +126,9 @@ def _draw_column(nodes: Sequence[Operation], names: Sequence[str], style: Drawin
     parts = []
     for i, name in enumerate(names[:-1]):
         one, other = boxes[i], boxes[i + 1]
-        parts.append(_draw_arrow(i, [(50, one.y + one.tall), (50, other.y)], name, beside=True))
+        parts.append(
+            _draw_arrow(i, [(50, one.y + one.tall), (50, other.y)], name, label_right=True)
+        )
     right, first, last = wide + 1, boxes[0].middle[1], boxes[-1].middle[1]
     points = [(right, last), (right + 18, last), (right + 18, first), (right, first)]
     parts.append(
@@ -171,7 +173,7 @@ def _draw_arrow(
     points: Sequence[tuple[float, float]],
     name: str,
     *,
-    beside: bool = False,
+    label_right: bool = False,
     at: tuple[float, float] | None = None,
 ) -> str:
     """Draw a labelled arrow through `points`. By default the label is on the last segment.
@@ -179,7 +181,7 @@ def _draw_arrow(
     Args:
         number: The edge's position in the cycle.
         name: The label.
-        beside: Whether to put the label to the right of the arrow.
+        label_right: Whether to put the label to the right of the arrow.
         at: The point at which the label ends.
     """
     (from_x, from_y), (x, y) = points[-2:]
@@ -194,7 +196,7 @@ def _draw_arrow(
     )
     line = " L".join(f"{px:.1f} {py:.1f}" for px, py in points)
     text_x, text_y, anchor = (from_x + x) / 2, (from_y + y) / 2 + 4, "middle"
-    if beside:
+    if label_right:
         text_x, anchor = x + 8, "start"
     if at is not None:
         (text_x, text_y), anchor = at, "end"

@@ -28,7 +28,7 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         time: In nanoseconds.
-        fault: The fault's number; None if the target changed its primary by itself.
+        fault: The fault's number; None if the target initiated the change of primary.
     """
 
     label: str
@@ -105,7 +105,7 @@ class FaultMarks:
 def _automatic_failovers(
     seen: Sequence[Event[Primaries]], promoted: Sequence[Mark]
 ) -> Iterator[Mark]:
-    """Yield the changes of primary that the target made by itself, rather than the nemesis."""
+    """Yield the changes of primary that the target initiated, rather than the nemesis."""
     for event in seen:
         primary_by_shard: dict[str, str] = {}
         for time, shard, node in event.what.changes:

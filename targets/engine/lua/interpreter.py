@@ -192,7 +192,7 @@ class Interpreter:
         return done, result
 
     def _version_table(self, version: Version) -> Any:
-        """Return the Lua table that tells environment.lua which server version to emulate."""
+        """Return the Lua table that selects the server version that environment.lua emulates."""
         major, minor, patch = number = reported_redis_version(version)
         return self.lua.table_from({
             b"text": b"%d.%d.%d" % number, b"number": major << 16 | minor << 8 | patch,

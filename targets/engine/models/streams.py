@@ -456,7 +456,7 @@ def _check_xreadgroup(keyspace: Keyspace, sent: SentCommand) -> bool:
     if None in groups:
         return _check_xread(keyspace, sent._replace(command=without_claim))
     if _has_several_ids(parsed.keys, parsed.ids):
-        raise _UndecidedError  # a reply would not tell to which of a key's ids it belongs
+        raise _UndecidedError  # a reply does not show which of a key's ids it belongs to
     replies = [_reply_array(each, 2) for each in _reply_array(sent.seen)] if sent.known else []
     for key, arg, group in zip(parsed.keys, parsed.ids, filter(None, groups), strict=True):
         entries = replies.pop(0)[1] if replies and replies[0][0] == _as_reply_text(key) else None

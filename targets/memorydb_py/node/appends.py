@@ -279,7 +279,7 @@ class AppendPipeline:
         """Append a batch that accounts for `size` of the uncommitted bytes."""
         self._progress.extend_checksum(batch)
         self._batches_in_flight += 1
-        under_way, sent = self.under_way, self._host.lease_ns()
+        uncommitted_bytes, sent = self.under_way, self._host.lease_ns()
         generation = self._progress.generation
         future = self._log.append(Id(batch.epoch, batch.first - 1), batch)
 
@@ -289,7 +289,9 @@ class AppendPipeline:
             if self._progress.generation == generation:
                 self.under_way -= size
                 self._sent_bytes -= size
-                self._window.record_commit_latency(size, under_way, self._host.lease_ns() - sent)
+                self._window.record_commit_latency(
+                    size, uncommitted_bytes, self._host.lease_ns() - sent
+                )
                 self._on_append_result(batch, error)
 
         future.add_done_callback(on_done)

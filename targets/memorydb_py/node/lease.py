@@ -67,7 +67,8 @@ class Lease:
         self._work_until = 0  # until this time, shorter work does not lower `_work_ms`
         # Called when a renewal that extends the lease for slow work commits.
         self._long_lease_waiters: list[Callable[[], None]] = []
-        self._doubt_waiters: list[Callable[[], None]] = []  # called when a late renewal is resolved
+        # Called when a late renewal is resolved.
+        self._late_renewal_waiters: list[Callable[[], None]] = []
         self._task: asyncio.Task[None] | None = None
 
     def acquire(self, asked: int) -> None:
@@ -83,7 +84,7 @@ class Lease:
         self.until = 0
         self._pending_expiries.clear()
         self._wake_long_lease_waiters()
-        self._wake_doubt_waiters()
+        self._wake_late_renewal_waiters()
 
     @property
     def is_past_renewal(self) -> bool:
@@ -98,12 +99,12 @@ class Lease:
         return self.until > 0 and 0 <= late_ns < spare_ms * NS_PER_MS
 
     def call_when_renewed_or_lost(self, then: Callable[[], None]) -> None:
-        """Call `then` once an expired lease has been either renewed or lost for good."""
+        """Call `then` once an expired lease has been either renewed or permanently lost."""
         sometimes("a command waited, as the lease had ended and might be renewed")
-        self._doubt_waiters.append(then)
+        self._late_renewal_waiters.append(then)
 
-    def _wake_doubt_waiters(self) -> None:
-        undecided, self._doubt_waiters = self._doubt_waiters, []
+    def _wake_late_renewal_waiters(self) -> None:
+        undecided, self._late_renewal_waiters = self._late_renewal_waiters, []
         for then in undecided:
             then()
 
@@ -114,8 +115,8 @@ class Lease:
             long: Whether to request a long lease, because the log has a large backlog.
         """
         now = self._host.lease_ns()
-        if self._doubt_waiters and not self.is_in_doubt:
-            self._wake_doubt_waiters()
+        if self._late_renewal_waiters and not self.is_in_doubt:
+            self._wake_late_renewal_waiters()
         if long:
             self._request_long_leases(now, MIN_LONG_WORK_MS)
         if now - self._requested_ns >= self._settings.renew_ms * NS_PER_MS:
@@ -187,7 +188,7 @@ class Lease:
                 f"the lease was extended until {end}, "
                 f"but was requested only until {self._latest_requested_end}"
             )
-        if self._doubt_waiters:
+        if self._late_renewal_waiters:
             sometimes("a lease was renewed after it had ended")
         self.until = end
 

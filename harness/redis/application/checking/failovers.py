@@ -363,8 +363,8 @@ class _ShardReplay:
     ) -> bool:
         """Roll back operations to explain more replies; return whether the undo log changed.
 
-        Terms are tried newest first. An earlier failover may have lost writes that nobody has read
-        until now.
+        Terms are tried newest first. An earlier failover may have lost writes that no client has
+        read until now.
 
         Args:
             operations: The operations of the new primary.
