@@ -176,20 +176,20 @@ class SourceTreeCopy:
                     self.hung = is_hung
                     os.killpg(process.pid, signal.SIGKILL)
                     process.wait()
-        outcomes = self.told()
+        outcomes = self.read_outcomes()
         if process.returncode in (2, 3, 4) and not outcomes:
             if measured:
                 sys.exit(f"the tests did not run: see {self.log}")
             return {IMPORT_FAILURE_ID: ("failed", 0.0)}
         return outcomes
 
-    def told(self) -> dict[str, tuple[str, float]]:
+    def read_outcomes(self) -> dict[str, tuple[str, float]]:
         """Return the outcome and seconds of each test that the latest pytest run has finished."""
         lines = map(json.loads, self.outcomes.read_text().splitlines())
         return {test: (outcome, seconds) for test, outcome, seconds in lines}
 
     def has_slow_test(self) -> bool:
-        return any(seconds > TEST_TIMEOUT_S for _, seconds in self.told().values())
+        return any(seconds > TEST_TIMEOUT_S for _, seconds in self.read_outcomes().values())
 
 
 class LineCoverage:

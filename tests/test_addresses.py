@@ -62,7 +62,7 @@ def test_url_yields_user_password_and_tls_without_showing_the_password(
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected_error"),
     [
         ("db1:x", "'db1:x' is not a valid address"),
         ("db1:70000", "is not a valid address"),
@@ -78,10 +78,10 @@ def test_url_yields_user_password_and_tls_without_showing_the_password(
         ("redis://word@h1", "ambiguous login before the @"),
     ],
 )
-def test_invalid_address_gives_a_one_line_error(text: str, said: str) -> None:
+def test_invalid_address_gives_a_one_line_error(text: str, expected_error: str) -> None:
     with pytest.raises(UsageError) as raised:
         parse_server_addresses(text)
-    assert said in str(raised.value)
+    assert expected_error in str(raised.value)
     assert str(raised.value).startswith("--nodes: ")
 
 

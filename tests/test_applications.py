@@ -236,7 +236,7 @@ def test_buffered_events_are_merged_with_later_recorded_events(tmp_path: Path) -
 
 
 @pytest.mark.parametrize(
-    ("ended", "told"),
+    ("ended", "expected_reason"),
     [
         (ApplicationEnded(code=1, runs=1, failed=1, seconds=3.5, output=["a", "b", "1 failed"]),
          "the application ended with exit code 1 after 3.5 s: b | 1 failed"),
@@ -250,10 +250,10 @@ def test_buffered_events_are_merged_with_later_recorded_events(tmp_path: Path) -
     ],
 )  # fmt: skip
 def test_application_exit_status_is_reported_but_not_checked(
-    ended: ApplicationEnded, told: str
+    ended: ApplicationEnded, expected_reason: str
 ) -> None:
     verdict = ExitCode().check(Recorded(History(operations(ended, None, 0, 0))))
-    assert (verdict.judged, verdict.why) == (False, told)
+    assert (verdict.judged, verdict.why) == (False, expected_reason)
 
 
 @pytest.mark.parametrize(

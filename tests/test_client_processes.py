@@ -122,7 +122,7 @@ def test_client_processes_exit_with_the_harness(tmp_path: Path, ending: signal.S
 
 
 @pytest.mark.parametrize(
-    ("fields", "said"),
+    ("fields", "expected_error"),
     [
         ({"environment": "simulated", "target": "memorydb"}, "which runs in a single process"),
         ({"workload": "queue"}, "workload queue, whose clients share state"),
@@ -130,7 +130,7 @@ def test_client_processes_exit_with_the_harness(tmp_path: Path, ending: signal.S
     ],
 )
 def test_run_that_cannot_be_split_across_processes_is_rejected(
-    tmp_path: Path, fields: dict, said: str
+    tmp_path: Path, fields: dict, expected_error: str
 ) -> None:
-    with pytest.raises(UsageError, match=said):
+    with pytest.raises(UsageError, match=expected_error):
         assemble(Spec(client_processes=2, **fields), tmp_path)

@@ -186,7 +186,7 @@ def test_starting_waits_until_nodes_accept_connections(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("elected", "primary", "rival"),
+    ("elected", "primary", "stale_primary"),
     [
         (["n3"], "n3", None),
         (["n3", "n2"], "n3", "n2"),
@@ -199,7 +199,7 @@ def test_starting_waits_until_nodes_accept_connections(tmp_path: Path) -> None:
     ],
 )
 def test_the_topology_follows_the_leaders(
-    elected: Any, primary: str | None, rival: str | None, tmp_path: Path
+    elected: Any, primary: str | None, stale_primary: str | None, tmp_path: Path
 ) -> None:
     async def steps(database: ElectingDatabase) -> None:
         await database.start()
@@ -209,7 +209,7 @@ def test_the_topology_follows_the_leaders(
         for _ in range(2):
             await asyncio.sleep(3)
             (shard,) = database.topology().shards
-        assert (shard.primary, shard.rival) == (primary, rival)
+        assert (shard.primary, shard.rival) == (primary, stale_primary)
 
     simulate(ElectingDatabase, tmp_path, steps)
 

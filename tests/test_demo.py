@@ -111,9 +111,9 @@ def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcom
 
 def test_readme_picture_is_up_to_date(outcomes: list[Outcome]) -> None:
     """The picture comes from real servers, so this also compares the simulation with them."""
-    drawn = drawing.standalone_svg(panels_of(outcomes[:2]))
-    assert drawn == PICTURE.read_text(encoding="utf-8"), "run: python docs/demo_picture.py"
-    assert ElementTree.fromstring(drawn).get("width") == "830"
+    svg = drawing.standalone_svg(panels_of(outcomes[:2]))
+    assert svg == PICTURE.read_text(encoding="utf-8"), "run: python docs/demo_picture.py"
+    assert ElementTree.fromstring(svg).get("width") == "830"
 
 
 def test_the_demo_ends_with_a_summary_and_links_its_reports(

@@ -158,7 +158,7 @@ def test_model_without_the_defect_is_valid(tmp_path: Path, workload: str) -> Non
     [faulty_engines.DropsWrites, faulty_engines.ForgetsTimesToLive, faulty_engines.Miscounts],
 )
 def test_random_commands_detect_a_faulty_engine(
-    tmp_path: Path, kind: type[faulty_engines.LyingEngine], seed: int
+    tmp_path: Path, kind: type[faulty_engines.FaultyEngine], seed: int
 ) -> None:
     target = f"tests.extensions.faulty_engines:Target{kind.__name__}"
     run = run_and_check(tmp_path, target, "commands", 8, seed=seed)
@@ -175,7 +175,7 @@ def test_a_replica_with_a_different_string_is_found(tmp_path: Path, seed: int) -
         PlannedOperation(at_s=0, client=0, f="write", value=[0, [["SET", "h:{0}0", "a"], None]]),
         PlannedOperation(at_s=0, client=0, f="read", value=[0, [["GET", "h:{0}0"], None]]),
     ))  # fmt: skip
-    for engine, valid in (("LyingEngine", True), ("Diverges", False)):
+    for engine, valid in (("FaultyEngine", True), ("Diverges", False)):
         target = f"tests.extensions.faulty_engines:Target{engine}"
         run = run_and_check(tmp_path, target, "commands", 0.5, seed=seed, plan=plan)
         assert (run.valid, run.claims["copies"].valid) == (valid, valid), run.why
@@ -187,7 +187,7 @@ def test_an_incomplete_intersection_is_found(tmp_path: Path) -> None:
         PlannedOperation(at_s=0, client=0, f="write", value=[0, [["SADD", "h:{0}0", "a"], None]]),
         PlannedOperation(at_s=0, client=0, f="read", value=[0, [["SINTER", "h:{0}0"], None]]),
     ))  # fmt: skip
-    for engine, violated in (("LyingEngine", False), ("Intersects", True)):
+    for engine, violated in (("FaultyEngine", False), ("Intersects", True)):
         target = f"tests.extensions.faulty_engines:Target{engine}"
         claim = run_and_check(tmp_path, target, "commands", 0.5, plan=plan).claims["linearizable"]
         assert (claim.valid is False) == violated, claim.why
@@ -196,6 +196,6 @@ def test_an_incomplete_intersection_is_found(tmp_path: Path) -> None:
 @pytest.mark.soak
 def test_random_commands_accept_a_correct_engine(tmp_path: Path) -> None:
     results = run_and_check(
-        tmp_path, "tests.extensions.faulty_engines:TargetLyingEngine", "commands"
+        tmp_path, "tests.extensions.faulty_engines:TargetFaultyEngine", "commands"
     )
     assert results.valid is True, results.why

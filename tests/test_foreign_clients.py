@@ -79,7 +79,7 @@ r.ping()
 print("connected")
 while not os.path.exists({written!r}):
     time.sleep(0.05)
-r.{said}
+r.{method_call}
 print("said")
 time.sleep(300)
 """
@@ -152,7 +152,7 @@ for database in 0, 1:
 
 @contextlib.contextmanager
 def foreign_client(
-    folder: Path, port: int, said: str, then: Callable[[], object] = bool
+    folder: Path, port: int, method_call: str, then: Callable[[], object] = bool
 ) -> Iterator[None]:
     """Run a client that bypasses the harness and sends one command.
 
@@ -160,10 +160,12 @@ def foreign_client(
     the context exits.
 
     Args:
-        said: The redis-py method call to make, such as `get('order')`.
+        method_call: The redis-py method call to make, such as `get('order')`.
         then: Called after the command, and before the application continues.
     """
-    text = FOREIGN_CLIENT.format(port=port, said=said, written=str(folder / "written"))
+    text = FOREIGN_CLIENT.format(
+        port=port, method_call=method_call, written=str(folder / "written")
+    )
     with subprocess.Popen([sys.executable, "-uc", text], stdout=subprocess.PIPE) as program:
 
         def resume_application() -> None:

@@ -75,7 +75,7 @@ HISTORIES: dict[str, tuple[str, list[Line], bool | str]] = {
         + FINAL_SET_READ,
         False,
     ),
-    "an element that nobody added is read": (
+    "an element that was never added is read": (
         "set",
         ADDS
         + READS

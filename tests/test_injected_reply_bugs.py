@@ -12,7 +12,7 @@ import pytest
 from harness import pipeline
 from harness.results import plan_run
 from harness.spec import Spec
-from tests.extensions.injected_bugs import LIES, BugScenario
+from tests.extensions.injected_bugs import BUG_SCENARIOS, BugScenario
 from tests.support.exploration import seeds, soak
 from tests.support.scripted_runs import simulate
 
@@ -23,11 +23,11 @@ SAMPLE = ("last first", "served after they left", "XACK not logged", "replicas f
 
 
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize("name", [name if name in SAMPLE else soak(name) for name in LIES])
+@pytest.mark.parametrize("name", [name if name in SAMPLE else soak(name) for name in BUG_SCENARIOS])
 def test_scripted_operations_detect_an_incorrect_reply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, seed: int
 ) -> None:
-    scenario = LIES[name]
+    scenario = BUG_SCENARIOS[name]
 
     def violated() -> dict[str, str]:
         claims = simulate(
@@ -43,7 +43,7 @@ def test_scripted_operations_detect_an_incorrect_reply(
         return {name: each.why for name, each in claims.items() if each.valid is False}
 
     assert not violated()
-    scenario.lie(monkeypatch)
+    scenario.inject(monkeypatch)
     assert scenario.claim in violated()
 
 
@@ -56,14 +56,14 @@ def is_found_by_a_generated_run(folder: Path, scenario: BugScenario, seed: int) 
     )  # fmt: skip
     run = plan_run(folder, spec.directory_name)
     with pytest.MonkeyPatch.context() as patch:
-        scenario.lie(patch)
+        scenario.inject(patch)
         pipeline.execute(spec, run)
     return pipeline.judge(run).results.claims[scenario.claim].valid is False
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
-@pytest.mark.parametrize("name", [name for name in LIES if name != "replicas forget"])
+@pytest.mark.parametrize("name", [name for name in BUG_SCENARIOS if name != "replicas forget"])
 def test_generated_operations_detect_an_incorrect_reply(
     tmp_path: Path, name: str, seed: int
 ) -> None:
@@ -73,4 +73,6 @@ def test_generated_operations_detect_an_incorrect_reply(
     that rate, all 30 runs miss the bug less than once in 20,000 nights. "replicas forget" was found
     in 0 of 7 runs, which justifies no bound, so only the scripted test covers that bug.
     """
-    assert any(is_found_by_a_generated_run(tmp_path, LIES[name], seed + n) for n in range(30))
+    assert any(
+        is_found_by_a_generated_run(tmp_path, BUG_SCENARIOS[name], seed + n) for n in range(30)
+    )

@@ -45,7 +45,7 @@ def test_password_is_returned_separately_from_the_spec() -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "expected_error"),
     [
         ({"time_limt": 3}, "unknown argument time_limt (did you mean 'time_limit'?)"),
         ({"time_limit": "soon"}, "time_limit soon: expected a duration"),
@@ -55,10 +55,10 @@ def test_password_is_returned_separately_from_the_spec() -> None:
         ({"options": {"a": True}}, "Expected `str`, got `bool`"),
     ],
 )
-def test_wrong_arguments_are_refused(options: dict[str, Any], said: str) -> None:
+def test_wrong_arguments_are_refused(options: dict[str, Any], expected_error: str) -> None:
     with pytest.raises(UsageError) as refused:
         spec_from_options(options)
-    assert said in str(refused.value)
+    assert expected_error in str(refused.value)
 
 
 @pytest.mark.real

@@ -128,7 +128,7 @@ def is_zombie(process: int) -> bool:
 
 
 @pytest.mark.parametrize(
-    ("address", "said"),
+    ("address", "expected_error"),
     [
         ("", "expected an address"),
         ("localhost", "expected an address"),
@@ -136,12 +136,15 @@ def is_zombie(process: int) -> bool:
     ],
 )
 def test_a_scheduler_needs_an_address_and_dask(
-    address: str, said: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    address: str,
+    expected_error: str,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     monkeypatch.setitem(sys.modules, "distributed", None)  # as if it were not installed
-    with pytest.raises(UsageError, match=said), workers(scheduler=address):
+    with pytest.raises(UsageError, match=expected_error), workers(scheduler=address):
         pass
     assert run_command(["hunt", "--target", "memorydb", "--scheduler", address]) == 254
     err = capsys.readouterr().err
-    assert said in err
+    assert expected_error in err
     assert err.count("\n") == 1

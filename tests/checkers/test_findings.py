@@ -11,7 +11,7 @@ from harness.history.recorded import Recorded
 
 
 @pytest.mark.parametrize(
-    ("count", "kind", "told"),
+    ("count", "kind", "expected_text"),
     [
         (2, "acknowledged writes are lost", "2 acknowledged writes are lost"),
         (1, "acknowledged writes are lost", "1 acknowledged write is lost"),
@@ -23,8 +23,10 @@ from harness.history.recorded import Recorded
         (1, "took effect twice", "1 call took effect twice"),
     ],
 )  # fmt: skip
-def test_a_single_violation_is_reported_in_the_singular(count: int, kind: str, told: str) -> None:
-    assert format_violation_count(count, kind) == told
+def test_a_single_violation_is_reported_in_the_singular(
+    count: int, kind: str, expected_text: str
+) -> None:
+    assert format_violation_count(count, kind) == expected_text
 
 
 def test_the_primary_is_named_only_in_rows_of_a_replaced_node() -> None:

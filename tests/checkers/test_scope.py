@@ -132,7 +132,7 @@ def test_figures_that_an_old_history_lacks_are_absent_and_not_zero() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fault", "events", "told"),
+    ("fault", "events", "expected_label"),
     [
         ("partition", partition_events("partition", ["c1>n1", "n1>c1"]),
          "partition (clients only)"),
@@ -150,10 +150,10 @@ def test_figures_that_an_old_history_lacks_are_absent_and_not_zero() -> None:
     ],
 )  # fmt: skip
 def test_a_fault_that_affected_only_clients_is_reported_as_such(
-    fault: str, events: list[EventPayload], told: str
+    fault: str, events: list[EventPayload], expected_label: str
 ) -> None:
     run = with_events(sequential_history(("write", "ok", ["k", 1], ["k", 1])), *events)
-    assert label_faults(f"kill,{fault}", compute_scope(run)) == f"kill,{told}"
+    assert label_faults(f"kill,{fault}", compute_scope(run)) == f"kill,{expected_label}"
     assert label_faults(fault, None) == fault
 
 

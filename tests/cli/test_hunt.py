@@ -144,7 +144,7 @@ def test_a_run_in_which_a_node_crashed_is_kept(
 
 
 @pytest.mark.parametrize(
-    ("args", "said"),
+    ("args", "expected_error"),
     [
         (["--target", "mars"], "unknown target 'mars'"),
         (["--target", "memorydb", "--bug", "no-such-bug", "--runs", "1"], "--bug no-such-bug"),
@@ -155,11 +155,11 @@ def test_a_run_in_which_a_node_crashed_is_kept(
     ],
 )
 def test_wrong_usage_is_a_one_line_error(
-    args: list[str], said: str, capsys: pytest.CaptureFixture[str]
+    args: list[str], expected_error: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command(["hunt", *args]) == 254
     err = capsys.readouterr().err
-    assert said in err
+    assert expected_error in err
     assert err.count("\n") == 1
 
 

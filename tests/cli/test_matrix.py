@@ -194,7 +194,7 @@ def test_an_interrupted_matrix_resumes_with_its_unfinished_runs(
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected_error"),
     [
         (None, "cannot read matrix.json: No such file"),
         ("{", "does not describe a matrix"),
@@ -203,12 +203,12 @@ def test_an_interrupted_matrix_resumes_with_its_unfinished_runs(
     ],
 )
 def test_resuming_a_folder_without_a_valid_matrix_is_an_error(
-    folder: Path, text: str | None, said: str, capsys: pytest.CaptureFixture[str]
+    folder: Path, text: str | None, expected_error: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     if text is not None:
         (folder / "matrix.json").write_text(text)
     assert run_command(["matrix", "--resume", "."]) == 254
-    assert said in capsys.readouterr().err
+    assert expected_error in capsys.readouterr().err
 
 
 def test_resumed_matrix_rejects_other_options(

@@ -169,7 +169,7 @@ def test_all_commands_report_option_errors() -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "said"),
+    ("words", "expected_error"),
     [
         ("bench --seconds 10ms", "--seconds 10ms: must be at least 0.1s"),
         ("check x --model register --seconds 0", "--seconds 0: must be at least 0.001s"),
@@ -177,10 +177,10 @@ def test_all_commands_report_option_errors() -> None:
     ],
 )
 def test_other_commands_parse_durations_the_same_way(
-    words: str, said: str, capfd: pytest.CaptureFixture[str]
+    words: str, expected_error: str, capfd: pytest.CaptureFixture[str]
 ) -> None:
     assert run_command(words.split()) == 254
-    assert said in capfd.readouterr().err
+    assert expected_error in capfd.readouterr().err
 
 
 def test_other_commands_report_option_errors_too(capfd: pytest.CaptureFixture[str]) -> None:

@@ -1,7 +1,7 @@
 """Explicit fault plans for runs on real servers, so that no test depends on a seed.
 
 The times exclude the time that injecting and healing take, because `whole_plan.py` stops the plan's
-clock meanwhile.
+clock during both.
 """
 
 from __future__ import annotations

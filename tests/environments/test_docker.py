@@ -294,7 +294,7 @@ def test_control_path_survives_all_partitions(engine: Engine, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "expected_error"),
     [
         (("--label", "nobody=has-it"), "no running container has the label nobody=has-it"),
         (("--image", "no.such.registry/image:1"), "not available locally, and cannot be pulled"),
@@ -307,12 +307,12 @@ def test_control_path_survives_all_partitions(engine: Engine, tmp_path: Path) ->
     ],
 )
 def test_invalid_options_are_a_one_line_error(
-    options: tuple[str, ...], said: str, engine: Engine, refused: Refused, monkeypatch
+    options: tuple[str, ...], expected_error: str, engine: Engine, refused: Refused, monkeypatch
 ) -> None:
     monkeypatch.setenv("DOCKER_HOST", engine.env["DOCKER_HOST"])
     code, line = refused(*DOCKER, *options)
     assert code == 254, line
-    assert said in line
+    assert expected_error in line
 
 
 @pytest.mark.real

@@ -193,7 +193,7 @@ def test_a_fault_command_may_leave_a_background_process(servers: Servers, tmp_pa
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "expected_error"),
     [
         (("--fault-command", "x", "begin=a;probe=b"), "missing heal"),
         (("--fault-command", "x", "start=a"), "expected 'begin=…;heal=…;probe=…'"),
@@ -205,14 +205,14 @@ def test_a_fault_command_may_leave_a_background_process(servers: Servers, tmp_pa
     ],
 )  # fmt: skip
 def test_unsupported_fault_gives_a_one_line_error(
-    options: tuple[str, ...], said: str, refused: Refused
+    options: tuple[str, ...], expected_error: str, refused: Refused
 ) -> None:
     if "--nemesis" not in options:
         options = (*options, "--nemesis", "x")
     with closed_port() as one, closed_port() as other:
         code, line = refused("--nodes", f"{LOOPBACK}:{one},{LOOPBACK}:{other}", *options)
     assert code == 254, line
-    assert said in line
+    assert expected_error in line
 
 
 @pytest.mark.real

@@ -25,7 +25,7 @@ SENTINEL = container("sentinel", "10.0.0.9")
 
 
 @pytest.mark.parametrize(
-    ("told", "watched", "left_out"),
+    ("monitored", "watched", "left_out"),
     [
         ({"shop": {"10.0.0.0", "alias-db2"}}, ["db1", "db2"], "cache, which no Sentinel monitors"),
         ({"other": {"10.9.9.9"}}, [], "sentinel, a Sentinel that monitors other servers"),
@@ -33,10 +33,10 @@ SENTINEL = container("sentinel", "10.0.0.9")
     ],
 )
 def test_only_containers_that_sentinels_monitor_become_nodes(
-    monkeypatch, capsys, told, watched, left_out
+    monkeypatch, capsys, monitored, watched, left_out
 ):
     monkeypatch.setattr(
-        discovery, "_monitored_primaries", lambda sentinel, credentials: iter(told.items())
+        discovery, "_monitored_primaries", lambda sentinel, credentials: iter(monitored.items())
     )
     selected = discovery._monitored_nodes(NODES, [SENTINEL], Credentials())
     assert [each.container.name for each in selected] == watched

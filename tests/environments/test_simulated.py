@@ -264,11 +264,11 @@ def test_strength_scales_faults(tmp_path: Path) -> None:
 
 
 def test_processes_and_harness_use_separate_random_streams(tmp_path: Path) -> None:
-    drawn: dict[int, bytes] = {}
+    samples: dict[int, bytes] = {}
 
     async def idle(host: Any) -> None:
         await asyncio.sleep(0.5)
-        drawn[len(drawn)] = os.urandom(8)
+        samples[len(samples)] = os.urandom(8)
         assert os.getpid() == 1
         await asyncio.sleep(1000)
 
@@ -283,4 +283,4 @@ def test_processes_and_harness_use_separate_random_streams(tmp_path: Path) -> No
             await env.close()
 
         env.run(main())
-    assert drawn[0] == drawn[1]
+    assert samples[0] == samples[1]

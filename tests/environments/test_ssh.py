@@ -189,7 +189,7 @@ def test_a_failover_of_services_loses_orders_of_an_application(
 
 
 @pytest.mark.usefixtures("services")
-def test_a_server_that_ends_by_itself_is_noticed(ssh: SshHosts, tmp_path: Path) -> None:
+def test_an_unexpected_server_exit_is_detected(ssh: SshHosts, tmp_path: Path) -> None:
     """The crash must be detected although the supervisor restarts the server immediately."""
     pid = ssh.folder / ssh.names[1] / "service" / "redis" / "supervise" / "pid"
     options = (*SSH, *ssh.options, "--service", "redis", "--time-limit", "4", "--rate", "200")
@@ -263,7 +263,7 @@ def test_wrong_host_keys_and_identities_are_rejected(ssh: SshHosts, tmp_path: Pa
 
 
 @pytest.mark.parametrize(
-    ("options", "code", "said"),
+    ("options", "code", "expected_error"),
     [
         ((), 254, "requires --hosts"),
         (("--hosts", "a,a"), 254, "listed more than once"),
@@ -273,12 +273,12 @@ def test_wrong_host_keys_and_identities_are_rejected(ssh: SshHosts, tmp_path: Pa
     ],
 )
 def test_invalid_options_are_a_one_line_error(
-    options: tuple[str, ...], code: int, said: str, refused: Refused
+    options: tuple[str, ...], code: int, expected_error: str, refused: Refused
 ) -> None:
     with closed_port() as port:
         found, line = refused(*SSH, *(option.format(closed=port) for option in options))
     assert found == code, line
-    assert said in line
+    assert expected_error in line
 
 
 def test_the_watchdog_heals_a_host_when_harness_and_network_are_gone(

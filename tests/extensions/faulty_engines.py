@@ -14,7 +14,7 @@ from targets.memorydb_py.target import MemoryDB
 CORRECT_COMMANDS = 200  # executed before the engine starts to misbehave
 
 
-class LyingEngine(PythonEngine):
+class FaultyEngine(PythonEngine):
     """The base class of the faulty engines, which counts the executed commands."""
 
     executed = 0
@@ -24,7 +24,7 @@ class LyingEngine(PythonEngine):
         return super().execute(command, context)
 
 
-class DropsWrites(LyingEngine):
+class DropsWrites(FaultyEngine):
     """After every tenth command, deletes the written keys from memory without logging the
     deletion."""
 
@@ -37,7 +37,7 @@ class DropsWrites(LyingEngine):
         return outcome
 
 
-class ForgetsTimesToLive(LyingEngine):
+class ForgetsTimesToLive(FaultyEngine):
     """Removes the TTL of every key that is written."""
 
     def execute(self, command: Command, context: Context) -> Outcome:
@@ -47,18 +47,18 @@ class ForgetsTimesToLive(LyingEngine):
         return outcome
 
 
-class Miscounts(LyingEngine):
+class Miscounts(FaultyEngine):
     """Adds one to every tenth positive integer reply."""
 
     def execute(self, command: Command, context: Context) -> Outcome:
         outcome = super().execute(command, context)
-        lies = self.executed > CORRECT_COMMANDS and self.executed % 10 == 0
-        if lies and type(outcome.reply) is int and outcome.reply > 0:
+        is_faulty = self.executed > CORRECT_COMMANDS and self.executed % 10 == 0
+        if is_faulty and type(outcome.reply) is int and outcome.reply > 0:
             outcome.reply += 1
         return outcome
 
 
-class Intersects(LyingEngine):
+class Intersects(FaultyEngine):
     """Leaves one element out of each intersection of sets that it returns."""
 
     def execute(self, command: Command, context: Context) -> Outcome:
@@ -68,7 +68,7 @@ class Intersects(LyingEngine):
         return outcome
 
 
-class Diverges(LyingEngine):
+class Diverges(FaultyEngine):
     """Makes replicas diverge, by appending a digit to each written string that contains a letter.
 
     Numbers are left alone: a changed number could overflow, and a replica that cannot apply an
@@ -84,7 +84,7 @@ class Diverges(LyingEngine):
         return outcome
 
 
-def target(kind: type[LyingEngine]) -> type[MemoryDB]:
+def target(kind: type[FaultyEngine]) -> type[MemoryDB]:
     """Return a MemoryDB target whose nodes use the given engine class."""
 
     class FaultyParts(Parts):
@@ -101,4 +101,4 @@ TargetForgetsTimesToLive = target(ForgetsTimesToLive)
 TargetMiscounts = target(Miscounts)
 TargetIntersects = target(Intersects)
 TargetDiverges = target(Diverges)
-TargetLyingEngine = target(LyingEngine)
+TargetFaultyEngine = target(FaultyEngine)

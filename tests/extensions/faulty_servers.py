@@ -21,25 +21,27 @@ FALSE_REPLIES: dict[str, Any] = {
 
 
 class FaultyNode(Node):
-    """A node that executes its first `HONEST` requests correctly, and later ones with a defect.
+    """A node that executes `CORRECT_REQUESTS` requests correctly, and later ones with a defect.
 
-    Subclasses implement the defect in `lie`.
+    Subclasses implement the defect in `execute_with_defect`.
     """
 
-    HONEST = 0
+    CORRECT_REQUESTS = 0
     executed = 0
 
     def execute(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
         self.executed += 1
-        if self.executed <= self.HONEST:
+        if self.executed <= self.CORRECT_REQUESTS:
             return super().execute(session, commands)
-        return self.lie(session, commands)
+        return self.execute_with_defect(session, commands)
 
-    def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
         """Execute the commands with this node's defect. Subclasses override this method."""
         return super().execute(session, commands)
 
-    def truth(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
+    def execute_correctly(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
         """Execute the commands correctly."""
         return super().execute(session, commands)
 
@@ -55,11 +57,13 @@ class FaultyNode(Node):
 class StoresNothing(FaultyNode):
     """Acknowledges writes without storing them."""
 
-    def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
         return [
             FALSE_REPLIES.get(self.name_of(c), OK)
             if self.writes(c)
-            else self.truth(session, [c])[0]
+            else self.execute_correctly(session, [c])[0]
             for c in commands
         ]
 
@@ -67,23 +71,25 @@ class StoresNothing(FaultyNode):
 class DropsWrites(StoresNothing):
     """Works correctly for 300 requests, then acknowledges writes without storing them."""
 
-    HONEST = 300
+    CORRECT_REQUESTS = 300
 
 
 class AnswersFromACopy(FaultyNode):
     """Serves reads from a stale copy of the data, which it refreshes periodically."""
 
-    def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
         copies: dict[Command, Any] = self.__dict__.setdefault("_copies", {})
         if self.executed % 150 == 0:
             copies.clear()
         replies = []
         for c in commands:
             if self.writes(c):
-                replies += self.truth(session, [c])
+                replies += self.execute_correctly(session, [c])
             else:
                 if c not in copies:
-                    copies[c] = self.truth(session, [c])[0]
+                    copies[c] = self.execute_correctly(session, [c])[0]
                 replies.append(copies[c])
         return replies
 
@@ -91,40 +97,48 @@ class AnswersFromACopy(FaultyNode):
 class ExecutesTwice(FaultyNode):
     """Executes every twentieth write twice."""
 
-    def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
-        replies = self.truth(session, commands)
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
+        replies = self.execute_correctly(session, commands)
         if self.executed % 20 == 0 and all(self.name_of(c) != "BLPOP" for c in commands):
-            self.truth(session, [c for c in commands if self.writes(c)])
+            self.execute_correctly(session, [c for c in commands if self.writes(c)])
         return replies
 
 
 class ForgetsTimesToLive(FaultyNode):
     """Stores keys without their TTLs."""
 
-    def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
-        replies = self.truth(session, commands)
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
+        replies = self.execute_correctly(session, commands)
         for key in list(self.engine.keys):
             if self.engine._state.expires.get(key) is not None:
-                self.truth(session, [(b"PERSIST", key)])
+                self.execute_correctly(session, [(b"PERSIST", key)])
         return replies
 
 
 class ExpiresEarly(FaultyNode):
     """Deletes keys that have a TTL as soon as the next command arrives."""
 
-    def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
         for key in list(self.engine._state.expires)[:1]:
-            self.truth(session, [(b"DEL", key)])
-        return self.truth(session, commands)
+            self.execute_correctly(session, [(b"DEL", key)])
+        return self.execute_correctly(session, commands)
 
 
 class ReordersQueues(FaultyNode):
     """Pushes every tenth element to the wrong end."""
 
-    def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
         if self.executed % 10 == 0:
             commands = [(b"LPUSH", *c[1:]) if c[0] == b"RPUSH" else c for c in commands]
-        return self.truth(session, commands)
+        return self.execute_correctly(session, commands)
 
 
 class SwapsReplies(FaultyNode):
@@ -133,8 +147,10 @@ class SwapsReplies(FaultyNode):
     It behaves correctly at first, because a run cannot start without the reply to ROLE.
     """
 
-    def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
-        replies = self.truth(session, commands)
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
+        replies = self.execute_correctly(session, commands)
         last = self.__dict__.get("_last")
         self._last = (session, replies)
         swaps = self.executed > 100 and self.executed % 25 == 0
@@ -149,10 +165,12 @@ class CutsLongValues(FaultyNode):
     def cut(self, word: bytes) -> bytes:
         return word[:1024]
 
-    def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
         kept = [2 if self.name_of(c) == "EVAL" else 1 for c in commands]
         cut = [(*c[:n], *map(self.cut, c[n:])) for c, n in zip(commands, kept, strict=True)]
-        return self.truth(session, cut)
+        return self.execute_correctly(session, cut)
 
 
 class CutsAtNul(CutsLongValues):
@@ -165,10 +183,12 @@ class CutsAtNul(CutsLongValues):
 class ForgetsOldKeys(FaultyNode):
     """Deletes all keys except the newest 300."""
 
-    def lie(self, session: ReplicaSession, commands: Sequence[Command]) -> list[Any]:
-        replies = self.truth(session, commands)
+    def execute_with_defect(
+        self, session: ReplicaSession, commands: Sequence[Command]
+    ) -> list[Any]:
+        replies = self.execute_correctly(session, commands)
         for key in list(self.engine.keys)[:-300]:
-            self.truth(session, [(b"DEL", key)])
+            self.execute_correctly(session, [(b"DEL", key)])
         return replies
 
 

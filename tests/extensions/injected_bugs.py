@@ -52,7 +52,7 @@ def waits_for_the_first_key_only(patch: Patch) -> None:
 def skip_wakeups_for(*names: bytes) -> BugInjector:
     """Return a bug in which the named commands do not wake clients blocked on their keys."""
 
-    def lie(patch: Patch) -> None:
+    def inject(patch: Patch) -> None:
         last = [b""]
         execute, touch = PythonEngine.execute, Blocking.mark_keys_ready
 
@@ -67,7 +67,7 @@ def skip_wakeups_for(*names: bytes) -> BugInjector:
         patch.setattr(PythonEngine, "execute", noted)
         patch.setattr(Blocking, "mark_keys_ready", touched)
 
-    return lie
+    return inject
 
 
 def those_who_left_are_served(patch: Patch) -> None:
@@ -97,7 +97,7 @@ def those_who_left_pop(patch: Patch) -> None:
 def skip_logging_of(*names: bytes) -> BugInjector:
     """Return a bug in which these commands change the primary, but are not written to the log."""
 
-    def lie(patch: Patch) -> None:
+    def inject(patch: Patch) -> None:
         original = PythonEngine.execute
 
         def execute(self: PythonEngine, command: Command, context: Context) -> Outcome:
@@ -108,7 +108,7 @@ def skip_logging_of(*names: bytes) -> BugInjector:
 
         patch.setattr(PythonEngine, "execute", execute)
 
-    return lie
+    return inject
 
 
 def a_refused_move_loses_the_element(patch: Patch) -> None:
@@ -142,8 +142,8 @@ def what_was_done_is_refused(patch: Patch) -> None:
 
     def answer(self: Execution, session: Any, reply: Any, outcome: Any, after: int = 0) -> None:
         count[0] += bool(outcome.effects)
-        lies = outcome.effects and count[0] % REFUSED_EVERY == 0
-        original(self, session, TRYAGAIN if lies else reply, outcome, after)
+        is_refused = outcome.effects and count[0] % REFUSED_EVERY == 0
+        original(self, session, TRYAGAIN if is_refused else reply, outcome, after)
 
     patch.setattr(Execution, "reply_when_committed", answer)
 
@@ -277,11 +277,11 @@ class BugScenario(NamedTuple):
     """A bug, and a scripted run that triggers it with any seed.
 
     Attributes:
-        lie: The function that injects the bug.
+        inject: The function that injects the bug.
         claim: The property that the run must report as violated.
     """
 
-    lie: BugInjector
+    inject: BugInjector
     workload: str
     claim: str
     operations: Sequence[PlannedOperation]
@@ -289,7 +289,7 @@ class BugScenario(NamedTuple):
     time_limit_s: float = 0.6
 
 
-LIES: dict[str, BugScenario] = {
+BUG_SCENARIOS: dict[str, BugScenario] = {
     "last first": BugScenario(
         the_last_one_is_served_first, "queue", "served", two_waiters("BLPOP", "RPUSH")
     ),

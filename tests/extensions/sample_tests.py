@@ -27,8 +27,8 @@ def test_a_client_of_ours_survives_a_failover(harness_database):
 
     client().set("a", 1)
     assert client().wait(2, 2000) == 2
-    with harness_database.fault("failover") as told:
-        assert harness_database.primary() == told["new"]
+    with harness_database.fault("failover") as details:
+        assert harness_database.primary() == details["new"]
         assert client().get("a") == b"1"
 
 

@@ -203,10 +203,10 @@ def test_headline_names_the_value_of_the_first_counterexample() -> None:
 
 
 @pytest.mark.parametrize(
-    ("seen", "told"),
+    ("seen", "expected_text"),
     [(None, "after 2 failovers or restarts of the primary"), (4000, "after n3 was promoted")],
 )
-def test_the_failover_that_lost_the_value_is_named(seen, told) -> None:
+def test_the_failover_that_lost_the_value_is_named(seen, expected_text) -> None:
     rows = [WRITTEN, Row("read", "ok", ["x", None], ["x", None], 9000, 9001, node="n3")]
     if seen is not None:
         rows.insert(1, Row("read", "ok", ["x", None], ["x", 1], seen, seen + 1, node="n2"))
@@ -215,4 +215,4 @@ def test_the_failover_that_lost_the_value_is_named(seen, told) -> None:
         op.node = op.node if op.type == "ok" else None
     changes = [(0, "s1", "n1"), (2000 * MS, "s1", "n2"), (6000 * MS, "s1", "n3")]
     found = check_history(with_events(recorded, (9500, Primaries(changes=changes))))
-    assert told in (found.headline or "")
+    assert expected_text in (found.headline or "")

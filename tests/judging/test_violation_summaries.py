@@ -85,7 +85,7 @@ SINGLE_OPERATION_FIELDS = {"wrong": 0, "did": "wrote 1"}
 
 
 @pytest.mark.parametrize(
-    ("type", "rows", "fields", "told"),
+    ("type", "rows", "fields", "expected_text"),
     [
         (
             blocking_order.WAITER_OVERTAKEN,
@@ -159,11 +159,11 @@ SINGLE_OPERATION_FIELDS = {"wrong": 0, "did": "wrote 1"}
     ],
 )
 def test_each_violation_type_has_a_headline_and_marks_its_incorrect_reply(
-    type, rows, fields, told
+    type, rows, fields, expected_text
 ) -> None:
     recorded = primary_history(rows, PROMOTED)
     results = results_with_finding("claim", type, recorded, **fields)
-    assert told in (results.headline or "")
+    assert expected_text in (results.headline or "")
     assert headline_problems(results.headline or "") == []
     assert processes_marked_wrong(results, recorded) == [str(fields.get("wrong", 1))]
 

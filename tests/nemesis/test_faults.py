@@ -62,7 +62,7 @@ def test_every_node_of_a_ring_sees_a_majority_and_no_two_the_same(nodes, rng) ->
 
 
 @given(nodes=st.integers(3, 9).map(lambda n: [f"n{i}" for i in range(n)]), rng=rngs)
-def test_a_bridge_hears_everyone_and_the_halves_do_not_hear_each_other(nodes, rng) -> None:
+def test_a_bridge_reaches_every_node_and_the_halves_are_partitioned(nodes, rng) -> None:
     grudge = grudges.bridge(nodes, rng)
     bridges = [n for n, dropped in grudge.items() if not dropped]
     assert len(bridges) == 1
@@ -310,8 +310,8 @@ def test_external_servers_support_only_client_network_faults() -> None:
     chosen = chosen_by_name("all", FakeFailoverTarget(), EXTERNAL)
     assert [f.name for f in chosen] == ["partition", "reset", "slow"]
     context = DrawContext(rng=random.Random(1))
-    drawn = [chosen[0].draw(context, System(EXTERNAL, FakeFailoverTarget())) for _ in range(20)]
-    assert {each["kind"] for each in drawn} == {"client"}
+    samples = [chosen[0].draw(context, System(EXTERNAL, FakeFailoverTarget())) for _ in range(20)]
+    assert {each["kind"] for each in samples} == {"client"}
 
 
 # --- single faults

@@ -163,17 +163,17 @@ def witnesses(draw: st.DrawFn) -> tuple[list[Operation], list[Mark]]:
             by, began = busy.pop(i)
             open_ = draw(st.integers(0, 9)) == 0
             position += 1
-            found.append(drawn(draw, began, None if open_ else position, by))
+            found.append(generate_operation(draw, began, None if open_ else position, by))
         if ending:  # a client's next call begins after its previous call has ended
             position += 1
             busy[call] = (process, position)
-    found += [drawn(draw, began, None, by) for by, began in busy.values()]
+    found += [generate_operation(draw, began, None, by) for by, began in busy.values()]
     marks = draw(st.lists(st.builds(Mark, label=texts, time=st.integers(0, position * 1000)),
                           max_size=3))  # fmt: skip
     return sorted(found, key=lambda o: o.index), sorted(marks, key=lambda m: m.time)
 
 
-def drawn(draw: st.DrawFn, began: int, ended: int | None, process: int) -> Operation:
+def generate_operation(draw: st.DrawFn, began: int, ended: int | None, process: int) -> Operation:
     """Generate an operation with random labels between the given history positions."""
     lines = draw(st.lists(texts, min_size=1, max_size=4))
     return Operation(

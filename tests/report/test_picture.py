@@ -25,20 +25,20 @@ def check_with_report(
 
 
 @pytest.mark.parametrize(
-    ("step_ns", "told", "other"),
+    ("step_ns", "expected_labels", "other"),
     [(5_000_000, [">0.000 s<", ">0.005 s<"], "event"), (1, [">event<", ">0<", ">1<"], "0.000")],
     ids=["clock", "positions"],
 )
 def test_the_first_operation_is_drawn_at_its_time(
-    tmp_path: Path, step_ns: int, told: list[str], other: str
+    tmp_path: Path, step_ns: int, expected_labels: list[str], other: str
 ) -> None:
     text = check_with_report(tmp_path, "register", [
         {"time": i * step_ns, "type": kind, "process": 0, "f": "read", "value": 7}
         for i, kind in enumerate(("invoke", "ok"))
     ])  # fmt: skip
-    drawn = text.partition('<svg class="across"')[2].partition("</svg>")[0]
-    assert all(text in drawn for text in told), drawn
-    assert other not in drawn
+    svg = text.partition('<svg class="across"')[2].partition("</svg>")[0]
+    assert all(text in svg for text in expected_labels), svg
+    assert other not in svg
 
 
 def test_arrows_say_why_transactions_precede_each_other(tmp_path: Path) -> None:

@@ -28,9 +28,9 @@ PARTITION_RESULT = {
     "did": {"kind": "one", "primaries": ["n1"], "grudge": {"n1": ["n2"], "n2": ["n1"]}}
 }
 RECORD_EVENTS_JS = """
-window.heard = [];
+window.recordedEvents = [];
 for (const name of ["range", "jump"])
-  window.addEventListener(name, ({detail}) => window.heard.push([name, detail]));
+  window.addEventListener(name, ({detail}) => window.recordedEvents.push([name, detail]));
 """
 
 
@@ -161,7 +161,7 @@ def run(page: Page, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def drawn(page: Page, run: Path) -> Page:
+def report_page(page: Page, run: Path) -> Page:
     """The report of a 6 s run, opened in the browser, once its axis has been drawn."""
     return open_report(page, run)
 
@@ -176,7 +176,7 @@ def open_report(page: Page, run: Path, width: int = 1280) -> Page:
 def new_events(page: Page, name: str) -> list[dict[str, float]]:
     """Return the details of the DOM events called `name` that fired since the last call."""
     page.settle()
-    found = page.run("return window.heard.splice(0)")
+    found = page.run("return window.recordedEvents.splice(0)")
     return [detail for event, detail in found if event == name]
 
 
@@ -207,89 +207,98 @@ def plot_element(page: Page):
     return page.browser.find_element(By.CLASS_NAME, "axis-plot")
 
 
-def test_dragging_selects_times(drawn: Page) -> None:
+def test_dragging_selects_times(report_page: Page) -> None:
     (x, y), (until, _) = (
-        offset_of_time(drawn, 1.5, "partition"),
-        offset_of_time(drawn, 4.5, "partition"),
+        offset_of_time(report_page, 1.5, "partition"),
+        offset_of_time(report_page, 4.5, "partition"),
     )
-    mouse = ActionChains(drawn.browser)
-    mouse.move_to_element_with_offset(plot_element(drawn), x, y).click_and_hold()
+    mouse = ActionChains(report_page.browser)
+    mouse.move_to_element_with_offset(plot_element(report_page), x, y).click_and_hold()
     mouse.move_by_offset(until - x, 5).release().perform()
-    assert visible_range_s(drawn) == pytest.approx((1.5, 4.5), abs=0.02)
-    assert drawn.run("return document.querySelector('.axis-range').textContent") == (
+    assert visible_range_s(report_page) == pytest.approx((1.5, 4.5), abs=0.02)
+    assert report_page.run("return document.querySelector('.axis-range').textContent") == (
         "1.50 s to 4.50 s"
     )
 
 
-def test_the_wheel_zooms_with_ctrl_only(drawn: Page) -> None:
-    drawn.run("""
+def test_the_wheel_zooms_with_ctrl_only(report_page: Page) -> None:
+    report_page.run("""
         const plot = document.querySelector(".axis-plot"), canvas = plot.querySelector("canvas");
         const {left, width, top} = canvas.getBoundingClientRect();
         window.turned = [false, true].map(ctrlKey => plot.dispatchEvent(new WheelEvent("wheel",
           {ctrlKey, deltaY: -200, clientX: left + width / 3, clientY: top, cancelable: true})));
     """)
-    assert drawn.run("return window.turned") == [True, False], "only a plain wheel event scrolls"
-    begin, end = visible_range_s(drawn)
+    assert report_page.run("return window.turned") == [True, False], (
+        "only a plain wheel event scrolls"
+    )
+    begin, end = visible_range_s(report_page)
     assert end - begin == pytest.approx(6 / 2.718, abs=0.02)
     assert (2 - begin) / (end - begin) == pytest.approx(1 / 3, abs=0.01)
 
 
-def test_keys_and_buttons_zoom(drawn: Page) -> None:
-    drawn.run("document.querySelector('.axis-plot').focus()")
-    drawn.press("+", "+")
-    assert visible_range_s(drawn) == (2.25, 3.75)
-    drawn.press(Keys.ARROW_RIGHT)
-    assert visible_range_s(drawn) == (2.4, 3.9)
-    assert axis_status_text(drawn).endswith("n1 was partitioned from n2; n1 is the primary")
-    drawn.press("-")
-    assert visible_range_s(drawn) == (1.65, 4.65)
-    drawn.press(Keys.HOME)
-    assert visible_range_s(drawn) == (0, 6)
+def test_keys_and_buttons_zoom(report_page: Page) -> None:
+    report_page.run("document.querySelector('.axis-plot').focus()")
+    report_page.press("+", "+")
+    assert visible_range_s(report_page) == (2.25, 3.75)
+    report_page.press(Keys.ARROW_RIGHT)
+    assert visible_range_s(report_page) == (2.4, 3.9)
+    assert axis_status_text(report_page).endswith("n1 was partitioned from n2; n1 is the primary")
+    report_page.press("-")
+    assert visible_range_s(report_page) == (1.65, 4.65)
+    report_page.press(Keys.HOME)
+    assert visible_range_s(report_page) == (0, 6)
     for name, expected in (("zoom in", (1.575, 4.575)), ("zoom out", (0, 6)), ("show all", (0, 6))):
-        drawn.browser.find_element(By.CSS_SELECTOR, f"[aria-label='{name}']").click()
-        assert visible_range_s(drawn) == pytest.approx(expected, abs=0.01), name
+        report_page.browser.find_element(By.CSS_SELECTOR, f"[aria-label='{name}']").click()
+        assert visible_range_s(report_page) == pytest.approx(expected, abs=0.01), name
 
 
-def test_hovering_describes_the_item_under_the_pointer(drawn: Page) -> None:
+def test_hovering_describes_the_item_under_the_pointer(report_page: Page) -> None:
     def hover(time_s: float, row: str) -> str:
-        x, y = offset_of_time(drawn, time_s, row)
-        ActionChains(drawn.browser).move_to_element_with_offset(plot_element(drawn), x, y).perform()
-        return axis_status_text(drawn)
+        x, y = offset_of_time(report_page, time_s, row)
+        ActionChains(report_page.browser).move_to_element_with_offset(
+            plot_element(report_page), x, y
+        ).perform()
+        return axis_status_text(report_page)
 
     assert hover(3.0, "partition") == "2.000 s to 4.000 s: n1 was partitioned from n2"
     assert hover(5.0, "n2").endswith("n2 is the primary")
     assert hover(2.0, "lost writes") == "2.001 s to 2.011 s: 2 acknowledged writes were lost"
 
 
-def test_an_operation_is_reached_by_keys_and_a_click(drawn: Page) -> None:
-    drawn.run("document.querySelector('.axis-plot').focus()")
-    drawn.press("+", Keys.ARROW_DOWN, Keys.ARROW_DOWN)
-    assert axis_status_text(drawn) == "3.011 s: write 301, key 1, client 1, failed at n1 after 1 ms"
-    drawn.press(Keys.ARROW_UP, Keys.ENTER)
-    index = new_events(drawn, "jump")[-1]["index"]
+def test_an_operation_is_reached_by_keys_and_a_click(report_page: Page) -> None:
+    report_page.run("document.querySelector('.axis-plot').focus()")
+    report_page.press("+", Keys.ARROW_DOWN, Keys.ARROW_DOWN)
+    assert (
+        axis_status_text(report_page)
+        == "3.011 s: write 301, key 1, client 1, failed at n1 after 1 ms"
+    )
+    report_page.press(Keys.ARROW_UP, Keys.ENTER)
+    index = new_events(report_page, "jump")[-1]["index"]
     assert index == 2 * 300 + 2
-    y = drawn.run("return document.querySelector('circle.axis-mark').getAttribute('cy')")
-    x, _ = offset_of_time(drawn, 3.0, "latency")
-    height = plot_element(drawn).size["height"]
-    mouse = ActionChains(drawn.browser)
-    mouse.move_to_element_with_offset(plot_element(drawn), x, round(float(y) - height / 2)).click()
+    y = report_page.run("return document.querySelector('circle.axis-mark').getAttribute('cy')")
+    x, _ = offset_of_time(report_page, 3.0, "latency")
+    height = plot_element(report_page).size["height"]
+    mouse = ActionChains(report_page.browser)
+    mouse.move_to_element_with_offset(
+        plot_element(report_page), x, round(float(y) - height / 2)
+    ).click()
     mouse.perform()
-    assert abs(new_events(drawn, "jump")[-1]["index"] - index) <= 10
+    assert abs(new_events(report_page, "jump")[-1]["index"] - index) <= 10
 
 
-def test_a_jump_event_centres_the_axis_and_marks_the_time(drawn: Page) -> None:
+def test_a_jump_event_centres_the_axis_and_marks_the_time(report_page: Page) -> None:
     for detail, moment in (({"index": 300}, 1.501), ({"time": 4_200_000}, 4.2)):
-        drawn.run("dispatchEvent(new CustomEvent('jump', {detail: arguments[0]}))", detail)
-        begin, end = visible_range_s(drawn)
+        report_page.run("dispatchEvent(new CustomEvent('jump', {detail: arguments[0]}))", detail)
+        begin, end = visible_range_s(report_page)
         assert (begin + end) / 2 == pytest.approx(moment, abs=0.01)
         assert end - begin < 1
-        assert drawn.run("return document.querySelectorAll('line.axis-mark').length") == 1
+        assert report_page.run("return document.querySelectorAll('line.axis-mark').length") == 1
 
 
-def test_series_are_switched_off_by_their_legend(drawn: Page) -> None:
+def test_series_are_switched_off_by_their_legend(report_page: Page) -> None:
     def count_drawn_pixels() -> int:
-        drawn.settle()
-        return drawn.run("""
+        report_page.settle()
+        return report_page.run("""
             const canvas = document.querySelector(".axis-plot canvas");
             const {data} = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
             return data.filter((value, i) => i % 4 === 3 && value).length;
@@ -297,7 +306,7 @@ def test_series_are_switched_off_by_their_legend(drawn: Page) -> None:
 
     pixel_counts = [count_drawn_pixels()]
     for name in ("succeeded", "failed"):
-        button = drawn.browser.find_element(By.XPATH, f"//button[normalize-space()='{name}']")
+        button = report_page.browser.find_element(By.XPATH, f"//button[normalize-space()='{name}']")
         button.click()
         assert button.get_dom_attribute("aria-pressed") == "false"
         pixel_counts.append(count_drawn_pixels())
@@ -309,29 +318,33 @@ COUNT = "document.querySelector('.table-count')?.textContent"
 HIDDEN = "[...document.querySelectorAll('[aria-pressed=false]')].map(each => each.textContent)"
 
 
-def test_the_url_restores_zoom_series_and_filters(drawn: Page, run: Path) -> None:
-    whole = drawn.value(RANGE)
-    drawn.click(".axis-series-1")
-    drawn.click("[aria-label='zoom in']")
-    drawn.until("return location.hash.includes('from=')")
-    drawn.click(".table-filters input")
-    drawn.press("3")
-    drawn.click(".table-check:last-of-type input")
-    drawn.until(f"return {COUNT} === '60 of 600 operations'")
-    drawn.click("nav a[href='#faults']")
-    drawn.until("return location.hash.startsWith('#faults&')")
+def test_the_url_restores_zoom_series_and_filters(report_page: Page, run: Path) -> None:
+    whole = report_page.value(RANGE)
+    report_page.click(".axis-series-1")
+    report_page.click("[aria-label='zoom in']")
+    report_page.until("return location.hash.includes('from=')")
+    report_page.click(".table-filters input")
+    report_page.press("3")
+    report_page.click(".table-check:last-of-type input")
+    report_page.until(f"return {COUNT} === '60 of 600 operations'")
+    report_page.click("nav a[href='#faults']")
+    report_page.until("return location.hash.startsWith('#faults&')")
     fragment = "#faults&hide=failed&from=1.5&to=4.5&client=3&follow=1"
-    assert drawn.value("location.hash") == fragment, "a link to a section keeps the view"
+    assert report_page.value("location.hash") == fragment, "a link to a section keeps the view"
 
-    drawn.open("about:blank")
-    drawn.open(run.as_uri() + fragment)
-    drawn.until(f"return {RANGE} === '1.50 s to 4.50 s' && {COUNT} === '60 of 600 operations'")
-    assert drawn.value(HIDDEN) == ["failed"]
-    drawn.until("return scrollY > 0")
+    report_page.open("about:blank")
+    report_page.open(run.as_uri() + fragment)
+    report_page.until(
+        f"return {RANGE} === '1.50 s to 4.50 s' && {COUNT} === '60 of 600 operations'"
+    )
+    assert report_page.value(HIDDEN) == ["failed"]
+    report_page.until("return scrollY > 0")
 
-    drawn.run("location.hash = 'client=4'")
-    drawn.until(f"return {RANGE} === arguments[0] && {COUNT} === '120 of 600 operations'", whole)
-    assert drawn.value(HIDDEN) == []
+    report_page.run("location.hash = 'client=4'")
+    report_page.until(
+        f"return {RANGE} === arguments[0] && {COUNT} === '120 of 600 operations'", whole
+    )
+    assert report_page.value(HIDDEN) == []
 
 
 @pytest.mark.parametrize(

@@ -67,7 +67,7 @@ def pack(shop: Shop, deadline: float) -> None:
             time.sleep(THINK_TIME_S)
 
 
-def test_what_customers_were_told_holds(shop: Shop) -> None:
+def test_replies_to_customers_match_the_final_state(shop: Shop) -> None:
     for article in ARTICLES:
         with_retries(lambda article=article: shop.stock_up(article, STOCK))
     deadline = time.monotonic() + DAY_S
@@ -77,7 +77,7 @@ def test_what_customers_were_told_holds(shop: Shop) -> None:
         days = list(people.map(lambda who: buy(shop, who, deadline), customers))
         packing.result()
     orders = [(a, number) for confirmed, _, _ in days for a in ARTICLES for number in confirmed[a]]
-    assert orders, "nobody could buy anything"
+    assert orders, "no order was confirmed"
     lost = [
         order for order in orders if with_retries(lambda order=order: shop.state(*order)) is None
     ]

@@ -264,7 +264,7 @@ def test_an_fsync_can_be_cancelled(run: Run) -> None:
     run(main)
 
 
-def test_other_work_goes_on_during_an_fsync(run: Run) -> None:
+def test_other_work_continues_during_an_fsync(run: Run) -> None:
     async def main(host: Host) -> None:
         disk = host.disk
         disk.append("f", b"1" * 1_000_000)

@@ -29,10 +29,10 @@ setTimeout(done, 1000);
 AXE_AUDIT_SCRIPT = """
 const [rules, done] = arguments;
 const options = {resultTypes: ["violations"], ...(rules.length && {runOnly: rules})};
-const told = node => `${node.target}: ${node.html.slice(0, 200)}: ${node.failureSummary}`;
+const describe = node => `${node.target}: ${node.html.slice(0, 200)}: ${node.failureSummary}`;
 axe.run(document, options).then(
   ({violations}) =>
-    done(violations.map(({impact, id, nodes}) => [impact, id, nodes.slice(0, 3).map(told)])),
+    done(violations.map(({impact, id, nodes}) => [impact, id, nodes.slice(0, 3).map(describe)])),
   failed => done([["critical", String(failed), []]]));
 """
 

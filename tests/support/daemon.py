@@ -88,7 +88,7 @@ class Daemon:
             socket.create_connection((host, port), 1).close()
             return True
 
-        self.until(listens, f"nobody listens on {host}:{port}")
+        self.until(listens, f"no process is listening on {host}:{port}")
 
     def stop(self) -> None:
         self.process.kill()

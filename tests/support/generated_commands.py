@@ -35,13 +35,14 @@ class InProcessConnection:
     """A fake Redis connection that executes commands in this process, in the Python engine.
 
     Args:
-        lie: Maps each command to the command that is really executed, to simulate a faulty server.
+        rewrite_command: Maps each command to the command that is really executed, to simulate a
+            faulty server.
     """
 
     fenced = False
 
-    def __init__(self, lie: CommandRewrite = lambda command: command) -> None:
-        self._rewrite_command = lie
+    def __init__(self, rewrite_command: CommandRewrite = lambda command: command) -> None:
+        self._rewrite_command = rewrite_command
         self._state = State(sharded=True)
         self._rng = random.Random(0)
         self._queue: list[Command] | None = None

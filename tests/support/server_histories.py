@@ -73,14 +73,14 @@ class ServerWithClients:
         self,
         count: int,
         draw: Callable[[random.Random, int], Arguments] | None = None,
-        heard: Callable[[int], None] = lambda executed: None,
+        on_executed: Callable[[int], None] = lambda executed: None,
     ) -> None:
         """Execute `count` operations and add them to the history.
 
         Args:
             draw: Takes the random source and the operation's index, and returns a command. By
                 default, commands are random.
-            heard: Called after each operation with the number executed so far.
+            on_executed: Called after each operation with the number executed so far.
         """
         schedule = []
         for i in range(count):
@@ -102,7 +102,7 @@ class ServerWithClients:
             sorted(schedule), 1
         ):
             self._execute(process_id, called, executed, returned, command)
-            heard(number)
+            on_executed(number)
         self.now_ms = max(self._next_send_ms.values(), default=0)
 
     def recorded(self) -> Recorded:

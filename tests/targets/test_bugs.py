@@ -136,12 +136,14 @@ def test_bug_hits_are_logged_at_growing_intervals() -> None:
 
 
 @pytest.mark.parametrize(
-    ("target", "bug", "said"),
+    ("target", "bug", "expected_error"),
     [("redis", "reads-not-held", "target redis has no deliberate bugs"),
      ("memorydb", "no-such-bug", "memorydb; choose from: reply-before-commit, reads-not-held")],
 )  # fmt: skip
-def test_unknown_bugs_are_refused(tmp_path: Path, target: str, bug: str, said: str) -> None:
-    with pytest.raises(UsageError, match=said):
+def test_unknown_bugs_are_refused(
+    tmp_path: Path, target: str, bug: str, expected_error: str
+) -> None:
+    with pytest.raises(UsageError, match=expected_error):
         simulate(tmp_path, target=target, bug=bug)
 
 

@@ -89,34 +89,36 @@ def connection_with_bug(bug: str) -> InProcessConnection:
     return FixedLatencyConnection(lambda c: change(c) if c[0] == name and len(c) > 3 else c)
 
 
-@pytest.mark.parametrize("lie", COMMAND_BUGS)
-def test_bug_in_a_single_command_is_detected(lie: str) -> None:
+@pytest.mark.parametrize("bug_name", COMMAND_BUGS)
+def test_bug_in_a_single_command_is_detected(bug_name: str) -> None:
     async def send(connection: Any) -> list[Op]:
         workload = CommandsWorkload(WorkloadOptions(nodes=("n1",), concurrency=1))
         ops = [
             Op(0, 0, "invoke", 0, "write", [0, [line.split(), None]])
-            for line in EXPOSING_COMMANDS[lie]
+            for line in EXPOSING_COMMANDS[bug_name]
         ]
         return [await workload.apply(connection, op) for op in ops]
 
     assert not model_mismatches(world().run(send(FixedLatencyConnection())), "redis 7.0")
     ((command_arguments, _),) = model_mismatches(
-        world().run(send(connection_with_bug(lie))), "redis 7.0"
+        world().run(send(connection_with_bug(bug_name))), "redis 7.0"
     )
-    assert command_arguments == EXPOSING_COMMANDS[lie][-1].split()
+    assert command_arguments == EXPOSING_COMMANDS[bug_name][-1].split()
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
-@pytest.mark.parametrize("lie", COMMAND_BUGS)
-def test_generated_commands_detect_an_injected_bug(lie: str, seed: int) -> None:
+@pytest.mark.parametrize("bug_name", COMMAND_BUGS)
+def test_generated_commands_detect_an_injected_bug(bug_name: str, seed: int) -> None:
     """Searches randomly, in sessions with as many operations as a run of six seconds.
 
     Each bug was found in all of 5 or 6 measured sessions, so its hit rate is above 0.54 with 95%
     confidence. Ten sessions therefore miss it in fewer than one of 2,000 nightly runs.
     """
     sessions = (
-        world().run(run_generated_operations(connection_with_bug(lie), "redis 7.0", seed + n, 3000))
+        world().run(
+            run_generated_operations(connection_with_bug(bug_name), "redis 7.0", seed + n, 3000)
+        )
         for n in range(10)
     )
     assert any(model_mismatches(ops, "redis 7.0") for ops in sessions)

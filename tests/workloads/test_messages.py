@@ -80,7 +80,7 @@ def scripted_operations(nodes: int) -> list[PlannedOperation]:
 
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
-    ("owner", "method", "lie", "scenario", "kind"),
+    ("owner", "method", "faulty_method", "scenario", "kind"),
     [
         (Execution, "log_outcome", deliver_before_commit, "cut-and-kill", claim.UNCOMMITTED),
         (PubSubChannels, "deliver", skip_one_subscriber, "none", claim.MISSED),
@@ -92,10 +92,10 @@ def scripted_operations(nodes: int) -> list[PlannedOperation]:
             claim.OUTLIVED_SLOT,
         ),
     ],
-    ids=["too early", "but to one", "untold"],
+    ids=["before commit", "subscriber skipped", "subscription outlives slot"],
 )
 def test_injected_delivery_bugs_are_detected(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: Any, method: str, lie: Any,
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: Any, method: str, faulty_method: Any,
     scenario: str, kind: str, seed: int,
 ) -> None:  # fmt: skip
     given = {
@@ -105,6 +105,6 @@ def test_injected_delivery_bugs_are_detected(
     }
     assert run_scenario(tmp_path, scenario, seed=seed, **given).claims["messages"].valid is True
     original = getattr(owner, method)
-    monkeypatch.setattr(owner, method, lambda *given: lie(original, *given))
+    monkeypatch.setattr(owner, method, lambda *given: faulty_method(original, *given))
     found = run_scenario(tmp_path, scenario, seed=seed, **given).claims["messages"]
     assert kind in found.evidence.get("violations", {}), found

@@ -90,7 +90,7 @@ def test_messages_after_resubscribing_are_not_recorded_as_late(
 
 
 @pytest.mark.parametrize(
-    "replies", [[MOVED], [SUNSUBSCRIBE_PUSH, MOVED]], ids=["refused", "told meanwhile"]
+    "replies", [[MOVED], [SUNSUBSCRIBE_PUSH, MOVED]], ids=["refused", "push before the refusal"]
 )
 def test_connection_is_closed_if_unsubscribing_is_refused(
     monkeypatch: pytest.MonkeyPatch, replies: list[Any]

@@ -283,14 +283,14 @@ def test_hunt_with_only_unknown_runs_exits_with_2(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected_error"),
     [(None, "cannot read hunt.json"), ("{", "is not a valid state file"),
      ('{"format": 2, "asked": {"spec": {}, "fixed": [], "simulated": true}}', "update harness")],
 )  # fmt: skip
 def test_folder_without_a_readable_hunt_state_is_rejected(
-    tmp_path: Path, text: str | None, said: str
+    tmp_path: Path, text: str | None, expected_error: str
 ) -> None:
     if text is not None:
         (tmp_path / STATE.name).write_text(text)
-    with pytest.raises(UsageError, match=said):
+    with pytest.raises(UsageError, match=expected_error):
         STATE.read(tmp_path)

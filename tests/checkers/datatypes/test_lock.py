@@ -87,7 +87,7 @@ def release_row(owner: int, call: int, ret: int | None, type: str = "ok", held: 
         ([acquire_row(1, 2, 0, 50), release_row(2, 30, 35), acquire_row(2, 1, 20, 25)], True),
     ],
 )
-def test_a_lock_is_granted_to_nobody_else_while_a_lease_lasts(rows: Any, valid: bool) -> None:
+def test_a_lock_has_one_holder_while_a_lease_lasts(rows: Any, valid: bool) -> None:
     recorded = overlapping(rows, final=[(0, 2)])
     verdict = MutualExclusion(LEASE_MS).check(recorded)
     assert verdict.valid is valid
@@ -114,7 +114,7 @@ def test_declared_clock_error_shortens_the_guaranteed_lease() -> None:
             [acquire_row(1, 1, 0, 10), acquire_row(2, 3, 100, 120)],
             3,
             False,
-        ),  # a token that nobody was granted
+        ),  # a token that was never granted
         (
             [acquire_row(1, 1, 0, 10), acquire_row(2, None, 20, 30), acquire_row(3, 2, 200, 210)],
             2,

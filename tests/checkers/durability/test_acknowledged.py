@@ -54,13 +54,13 @@ def test_reads_of_unacknowledged_writes_are_ignored(case: str) -> None:
     assert (verdict.valid, verdict.evidence["exposed"]) == (valid, exposed), verdict.why
 
 
-@pytest.mark.parametrize(("concern", "judged"), [("none", True), ("wait=1", False)])
-def test_full_linearizability_is_still_measured(concern: str, judged: bool) -> None:
+@pytest.mark.parametrize(("concern", "is_checked"), [("none", True), ("wait=1", False)])
+def test_full_linearizability_is_still_measured(concern: str, is_checked: bool) -> None:
     lost = sequential_history(write(1), write(2, "info"), read(2), final=[(0, 1)])
     run_record = make_run_record(workload="register", write_concern=concern)
     claims = judge(lost, run_record).claims
-    assert (claims["linearizable"].valid, claims["linearizable"].judged) == (False, judged)
-    assert ("acknowledged" in claims) is not judged
+    assert (claims["linearizable"].valid, claims["linearizable"].judged) == (False, is_checked)
+    assert ("acknowledged" in claims) is not is_checked
 
 
 def append(value: int, length: int, type: str = "ok") -> tuple:

@@ -27,7 +27,10 @@ def read(call: int) -> Row:
 @pytest.mark.parametrize(
     ("rows", "valid"),
     [
-        ([write(0, 1), write(500, 501), write(900, 901)], True),  # nobody tried in between
+        (
+            [write(0, 1), write(500, 501), write(900, 901)],
+            True,
+        ),  # no write was attempted in between
         ([write(0, 1), write(100, 300, "fail"), write(1300, 1301)], False),
         ([write(0, 1), write(100, 300, "fail"), write(1000, 1001)], True),
         # Successful reads do not end a write outage.
@@ -105,7 +108,7 @@ def test_unavailability_limit_is_unknown_if_the_slot_owners_are_truncated(end: s
     assert Availability(keys_of=lambda op: [op.value[0]]).check(recorded).valid is True
 
 
-def test_a_shard_to_which_nobody_writes_is_not_unavailable() -> None:
+def test_a_shard_that_receives_no_writes_is_not_unavailable() -> None:
     """A period in which no client wrote to a shard is not an outage of that shard."""
     rows = [Row("write", type, [key, i], [key, i], at, at + 1) for i, (key, type, at) in enumerate([
         ("a", "fail", 0), ("a", "fail", 300), ("b", "ok", 310), ("b", "ok", 5000),

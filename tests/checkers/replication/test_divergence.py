@@ -10,14 +10,14 @@ from harness.history.recorded import Recorded
 
 
 @pytest.mark.parametrize(
-    ("events", "judged"), [(["compared"], True), (["traffic", "compared"], False)]
+    ("events", "is_checked"), [(["compared"], True), (["traffic", "compared"], False)]
 )
 def test_an_empty_comparison_is_excused_only_for_application_traffic(
-    events: list[str], judged: bool
+    events: list[str], is_checked: bool
 ) -> None:
     values = {"traffic": {"commands": 2}, "compared": {"keys": 2, "held": 0, "replicas": ["n2"]}}
     history = History()
     for i, name in enumerate(events):
         history.append(Op(2 * i, i, "invoke", "nemesis", name))
         history.append(Op(2 * i + 1, i, "info", "nemesis", name, values[name]))
-    assert ReplicasMatchPrimary().check(Recorded(history)).judged is judged
+    assert ReplicasMatchPrimary().check(Recorded(history)).judged is is_checked

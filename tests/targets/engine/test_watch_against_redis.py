@@ -72,13 +72,13 @@ class ServerAndModel:
         self.redis = Redis(port)
         self.keyspace = MODEL.keyspace(unknown)
 
-    def send_and_check(self, arguments, *, told=True):
+    def send_and_check(self, arguments, *, check_model=True):
         """Send a command and return its reply.
 
-        If `told` is true, the model also executes the command, and must accept the reply.
+        If `check_model` is true, the model also executes the command, and must accept the reply.
         """
         reply = decode(self.redis.call(*arguments))
-        if told:
+        if check_model:
             seen = freeze(
                 MODEL.reply_to("write", arguments, to_resp2_shape(arguments[0].encode(), reply))
             )
@@ -98,7 +98,7 @@ def test_the_same_commands_abort_a_watch_as_on_redis(port, setup, first):
         pair = ServerAndModel(port, [b"k", b"o", b"z"] if first in ("unknown", "read") else ())
         pair.redis.call("FLUSHDB")
         for each in setup:
-            pair.send_and_check(each.split(" "), told=first in ("known", "script"))
+            pair.send_and_check(each.split(" "), check_model=first in ("known", "script"))
         watcher = Redis(port)
         watcher.call("WATCH", "k")
         pair.keyspace.execute("read", (("WATCH", "1", "k"), "OK", NOW, NOW + 1), True)
@@ -129,7 +129,7 @@ def test_state_inferred_from_a_reply_matches_redis(port, reading):
         pair = ServerAndModel(port, [b"k"])
         pair.redis.call("FLUSHDB")
         for each in setup:
-            pair.send_and_check(each.split(" "), told=False)
+            pair.send_and_check(each.split(" "), check_model=False)
         for each in (reading, *READ_COMMANDS):
             pair.send_and_check(each.split(" "))
         pair.redis.close()

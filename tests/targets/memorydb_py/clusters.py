@@ -23,10 +23,10 @@ class ReplyLost(Exception):
 class Client:
     """A cluster client that follows MOVED, and tries another node if a node is unavailable."""
 
-    def __init__(self, cluster: Cluster, patience_s: float = 20.0) -> None:
-        """Create a client that waits `patience_s` seconds for each connection and reply."""
+    def __init__(self, cluster: Cluster, timeout_s: float = 20.0) -> None:
+        """Create a client that waits `timeout_s` seconds for each connection and reply."""
         self._cluster = cluster
-        self._timeout_s = patience_s
+        self._timeout_s = timeout_s
         self._connections: dict[str, NodeConnection] = {}
         self._node = cluster.names[0]
 

@@ -21,13 +21,13 @@ class Redis:
     """
 
     def __init__(self, state: str = "") -> None:
-        self.told: list[tuple[Any, ...]] = []
+        self.sent_commands: list[tuple[Any, ...]] = []
         self.state = state
 
     async def ask(self, node: str, *command: Any) -> Any:
         if command[0] == "INFO":
             return "# Server\r\nredis_version:8.4.0\r\n"
-        self.told.append((node, *command))
+        self.sent_commands.append((node, *command))
         if command[2] == "IMPORT":
             return "24cf41718b20f7f05901743dffc40bc9b15db339"
         assert command == ("CLUSTER", "MIGRATION", "STATUS", "ALL")
@@ -41,7 +41,7 @@ class Valkey(Redis):
     async def ask(self, node: str, *command: Any) -> Any:
         if command[0] == "INFO":
             return "# Server\r\nredis_version:7.2.4\r\nvalkey_version:9.1.2\r\n"
-        self.told.append((node, *command))
+        self.sent_commands.append((node, *command))
         assert command[1] in ("MIGRATESLOTS", "GETSLOTMIGRATIONS")
         jobs = [["name", "x", "slot_ranges", "5-9", "state", self.state]]
         return jobs if command[1] == "GETSLOTMIGRATIONS" else "OK"
@@ -62,13 +62,13 @@ def start_test_migration(server: Redis) -> list[str]:
 def test_migration_starts_at_the_target_in_redis_and_the_source_in_valkey() -> None:
     redis, valkey = Redis("connecting"), Valkey("snapshotting")
     assert start_test_migration(redis) == start_test_migration(valkey) == ["5-9 at n1", "5-9 at n2"]
-    assert redis.told[0] == ("n2", "CLUSTER", "MIGRATION", "IMPORT", 5, 9)
+    assert redis.sent_commands[0] == ("n2", "CLUSTER", "MIGRATION", "IMPORT", 5, 9)
     ranged = ("SLOTSRANGE", 5, 9, "NODE", "id2")
-    assert valkey.told[0] == ("n1", "CLUSTER", "MIGRATESLOTS", *ranged)
+    assert valkey.sent_commands[0] == ("n1", "CLUSTER", "MIGRATESLOTS", *ranged)
 
 
 @pytest.mark.parametrize(
-    ("server", "state", "under_way"),
+    ("server", "state", "in_flight"),
     [
         (Redis, "completed", []),
         (Redis, "canceled", []),
@@ -79,6 +79,6 @@ def test_migration_starts_at_the_target_in_redis_and_the_source_in_valkey() -> N
     ],
 )
 def test_migration_state_determines_whether_it_is_pending(
-    server: type[Redis], state: str, under_way: list[str]
+    server: type[Redis], state: str, in_flight: list[str]
 ) -> None:
-    assert start_test_migration(server(state)) == under_way
+    assert start_test_migration(server(state)) == in_flight

@@ -49,7 +49,7 @@ def test_paths_are_relative_to_the_working_directory(
 
 
 @pytest.mark.parametrize(
-    ("text", "said"),
+    ("text", "expected_error"),
     [
         ("sh {prt}", "{prt}; available placeholders: {host} {port} {dir} {node} {primary}"),
         ("sh {port} --follow {primary}", "{primary} applies only to replicas; put"),
@@ -60,10 +60,10 @@ def test_paths_are_relative_to_the_working_directory(
         ("/no/such/program {port}", "'/no/such/program' is neither a program on PATH"),
     ],
 )
-def test_invalid_command_template_is_refused(text: str, said: str) -> None:
+def test_invalid_command_template_is_refused(text: str, expected_error: str) -> None:
     with pytest.raises(UsageError) as refused:
         CommandTemplate(text)
-    assert said in str(refused.value)
+    assert expected_error in str(refused.value)
 
 
 # A wrapper around redis-server that acts as a custom database. It has its own options, and exits on
@@ -166,7 +166,7 @@ def test_run_fails_fast_if_the_server_requires_a_password(
 
 @pytest.mark.real
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "expected_error"),
     [
         (("--target", "sentinel"), "cannot be used with target sentinel"),
         (("--env", "simulated"), "--env simulated, which does not start"),
@@ -175,8 +175,8 @@ def test_run_fails_fast_if_the_server_requires_a_password(
     ],
 )
 def test_options_incompatible_with_command_are_refused(
-    options: tuple[str, ...], said: str, mydb: Path
+    options: tuple[str, ...], expected_error: str, mydb: Path
 ) -> None:
     result = harness(mydb.parent, "--command", "./mydb --at {host}:{port}", *options)
     assert (result.code, len(result.err.splitlines())) == (254, 1), result.err
-    assert said in result.err
+    assert expected_error in result.err

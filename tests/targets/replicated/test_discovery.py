@@ -33,7 +33,7 @@ NODES = (
 
 
 @pytest.fixture
-def said(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
+def seed_replies(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     """Stub the server that discovery starts from; tests put its replies in the returned dict.
 
     The dict is keyed by command.
@@ -47,8 +47,8 @@ def said(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     return replies
 
 
-def test_tls_discovery_addresses_nodes_by_hostname(said: dict[str, Any]) -> None:
-    said |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
+def test_tls_discovery_addresses_nodes_by_hostname(seed_replies: dict[str, Any]) -> None:
+    seed_replies |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
     found = discover_cluster_nodes([("db1.example", 7000)], Credentials(tls=True))
     assert found == [("127.0.0.1", 7001), ("127.0.0.1", 7002), ("db1.example", 7000)]
     assert [m.address for m in parse_cluster_nodes(NODES)] == [
@@ -80,9 +80,9 @@ def at(monkeypatch: pytest.MonkeyPatch) -> dict[Address, Any]:
 
 
 def test_nodes_of_two_clusters_are_refused_with_both_names(
-    said: dict[str, Any], at: dict[Address, Any]
+    seed_replies: dict[str, Any], at: dict[Address, Any]
 ) -> None:
-    said |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
+    seed_replies |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
     at[B] = "bb"  # the id of a cluster member, reached through another address
     assert len(discover_cluster_nodes([A, B], Credentials())) == 3
     at[B] = "ff"
@@ -90,8 +90,10 @@ def test_nodes_of_two_clusters_are_refused_with_both_names(
         discover_cluster_nodes([A, B], Credentials())
 
 
-def test_unreachable_named_node_is_rejected(said: dict[str, Any], at: dict[Address, Any]) -> None:
-    said |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
+def test_unreachable_named_node_is_rejected(
+    seed_replies: dict[str, Any], at: dict[Address, Any]
+) -> None:
+    seed_replies |= {"INFO cluster": "cluster_enabled:1", "CLUSTER NODES": NODES}
     assert len(discover_cluster_nodes([A, ("127.0.0.1", 7002)], Credentials())) == 3
     with pytest.raises(
         UsageError, match=r"does not answer, and 127\.0\.0\.1:7000 lists no running"
@@ -104,9 +106,9 @@ def flat_fields(**fields: str) -> list[str]:
 
 
 def test_replica_that_sentinel_reports_as_down_is_skipped(
-    said: dict[str, Any], capfd: pytest.CaptureFixture[str]
+    seed_replies: dict[str, Any], capfd: pytest.CaptureFixture[str]
 ) -> None:
-    said |= {
+    seed_replies |= {
         "INFO server": "# Server\r\nserver_mode:sentinel\r\n",
         "SENTINEL MASTERS": [flat_fields(name="shop", **DOWN_AFTER)],
         "SENTINEL GET-MASTER-ADDR-BY-NAME": ["10.0.0.1", "6379"],
@@ -121,9 +123,9 @@ def test_replica_that_sentinel_reports_as_down_is_skipped(
 
 
 def test_sentinels_of_two_primaries_are_refused(
-    said: dict[str, Any], at: dict[Address, Any]
+    seed_replies: dict[str, Any], at: dict[Address, Any]
 ) -> None:
-    said |= {
+    seed_replies |= {
         "INFO server": "redis_mode:sentinel",
         "SENTINEL MASTERS": [flat_fields(name="shop", port="1", runid="a", **DOWN_AFTER)],
         "SENTINEL GET-MASTER-ADDR-BY-NAME": ["10.0.0.1", "1"],

@@ -17,7 +17,7 @@ from targets.replicated.guarantees import (
 
 
 @pytest.mark.parametrize(
-    ("appendonly", "appendfsync", "save", "said"),
+    ("appendonly", "appendfsync", "save", "expected_reason"),
     [
         ("no", "always", "", "restarts empty"),
         ("no", "always", "3600 1", "since its last snapshot"),
@@ -27,10 +27,10 @@ from targets.replicated.guarantees import (
     ],
 )
 def test_weak_persistence_settings_are_described(
-    appendonly: str, appendfsync: str, save: str, said: str | None
+    appendonly: str, appendfsync: str, save: str, expected_reason: str | None
 ) -> None:
     why = data_loss_reason({"appendonly": appendonly, "appendfsync": appendfsync, "save": save})
-    assert why is None if said is None else said in str(why)
+    assert why is None if expected_reason is None else expected_reason in str(why)
 
 
 class FakeServers:

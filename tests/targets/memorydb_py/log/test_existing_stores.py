@@ -149,19 +149,19 @@ def test_unused_wiped_store_is_replaced_by_format_1_log() -> None:
 
 
 @pytest.mark.parametrize(
-    "beside",
+    "store_files",
     [{"s1-meta": meta_file(incarnation=77, term=3)},
      {"s1-meta": meta_file(incarnation=77, term=0), "s1-damaged-meta": b"x"},
      {"s1-meta": meta_file(term=0), f"s1-{FIRST_SEGMENT}": segment_file(1)}],
 )  # fmt: skip
 def test_used_store_takes_precedence_over_format_1_files(
-    beside: Mapping[str, bytes],
+    store_files: Mapping[str, bytes],
 ) -> None:
     """The log replica keeps the log that it has been serving, and logs how to open the old one."""
-    lines, files, exits = start_az_with_files(FORMAT_1_FILES | beside)
+    lines, files, exits = start_az_with_files(FORMAT_1_FILES | store_files)
     assert "to open the older log, move all s1-* files out" in lines[0]
     assert files.items() >= FORMAT_1_FILES.items()
-    assert files.keys() >= beside.keys()
+    assert files.keys() >= store_files.keys()
     assert not exits
 
 

@@ -16,7 +16,7 @@ async function connect() {
   return client;
 }
 
-async function work(client, number, until, told) {
+async function work(client, number, until, results) {
   const counts = new Map();
   for (let i = 0; Date.now() < until; i++) {
     const key = `{${number}-${i % 50}}${library}`;
@@ -25,12 +25,12 @@ async function work(client, number, until, told) {
       const read = Number(await client.get(key));
       const expected = (counts.get(key) ?? 0) + 1;
       if (count !== expected || read !== expected) {
-        told.errors.push(`${key}: ${count}, ${read} instead of ${expected}`);
+        results.errors.push(`${key}: ${count}, ${read} instead of ${expected}`);
       }
       counts.set(key, count);
-      told.operations += 2;
+      results.operations += 2;
     } catch (error) {
-      told.errors.push(String(error));
+      results.errors.push(String(error));
     }
   }
 }
@@ -38,9 +38,9 @@ async function work(client, number, until, told) {
 async function main() {
   const client = await connect();
   const until = Date.now() + 1000 * Number(seconds);
-  const told = { operations: 0, errors: [] };
-  await Promise.all([...Array(10).keys()].map((n) => work(client, n, until, told)));
-  console.log(JSON.stringify({ operations: told.operations, errors: told.errors.slice(0, 20) }));
+  const results = { operations: 0, errors: [] };
+  await Promise.all([...Array(10).keys()].map((n) => work(client, n, until, results)));
+  console.log(JSON.stringify({ operations: results.operations, errors: results.errors.slice(0, 20) }));
   process.exit(0);
 }
 

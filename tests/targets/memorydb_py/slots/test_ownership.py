@@ -51,9 +51,9 @@ def test_shard_owns_slots_imported_and_not_exported(steps, asked):
             owned = owned.difference(span) if step == "remove" else owned
     assert [slot for slot in LOOKED_AT if slots.owns(slot)] == sorted(owned)
     assert slots.whole == (len(owned) == len(LOOKED_AT))
-    told = {slot: (True, n) for slot, n in among(slots.ranges)}
-    told |= {slot: (False, n) for slot, n in among(slots.past)}
-    assert told == {slot: (slot in owned, n) for slot, n in moves.items()}
+    reported = {slot: (True, n) for slot, n in among(slots.ranges)}
+    reported |= {slot: (False, n) for slot, n in among(slots.past)}
+    assert reported == {slot: (slot in owned, n) for slot, n in moves.items()}
     assert slots.has_newer_migration(asked) == any(
         moves.get(slot, -1) > n for slot, n in among(asked)
     )
