@@ -26,7 +26,7 @@ OLD = "ignore:.* has been renamed to :DeprecationWarning"
 
 
 @pytest.mark.parametrize("old", ENTRY_POINTS)
-def test_an_old_name_on_the_command_line_means_one_that_is_registered(old: str) -> None:
+def test_old_cli_name_maps_to_a_registered_name(old: str) -> None:
     group, _, name = old.partition("/")
     assert name not in names(group)
     assert ENTRY_POINTS[old] in names(group)
@@ -35,9 +35,9 @@ def test_an_old_name_on_the_command_line_means_one_that_is_registered(old: str) 
 @pytest.mark.parametrize("old", [*MODULES, *NAMES])
 def test_old_import_warns_once_and_names_its_replacement(old: str) -> None:
     module, _, name = old.partition(":")
-    place, _, successor = (MODULES | NAMES)[old].partition(":")
-    found = importlib.import_module(place)
-    assert not successor or hasattr(found, successor)
+    new_module, _, successor = (MODULES | NAMES)[old].partition(":")
+    imported = importlib.import_module(new_module)
+    assert not successor or hasattr(imported, successor)
     if name and module not in MODULES:
         # Drop the cached alias, so that the import warns again.
         vars(importlib.import_module(module)).pop(name, None)
@@ -49,12 +49,12 @@ def test_old_import_warns_once_and_names_its_replacement(old: str) -> None:
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("always")
         exec(f"from {module} import {name}" if name else f"import {module}", {})
-    said = [str(each.message) for each in caught]
-    whole = MODULES[module] if module in MODULES else NAMES[old]
-    warned = module if module in MODULES else old
-    assert said == [f"{warned} has been renamed to {whole}".replace(":", ".")]
+    messages = [str(each.message) for each in caught]
+    replacement = MODULES[module] if module in MODULES else NAMES[old]
+    deprecated = module if module in MODULES else old
+    assert messages == [f"{deprecated} has been renamed to {replacement}".replace(":", ".")]
     assert caught[0].category is DeprecationWarning
-    assert caught[0].filename == "<string>", "the line that has to change"
+    assert caught[0].filename == "<string>", "the warning must point to the importing line"
 
 
 @pytest.mark.parametrize("name", ["print_verdict", "print_line", "TERMS", "COLOUR", "shown"])
@@ -94,17 +94,17 @@ def test_deprecated_cli_name_warns_once(capsys: pytest.CaptureFixture[str]) -> N
     ]
 
 
-def written(*events: tuple[str, int, str, object]) -> History:
+def history_of(*events: tuple[str, int, str, object]) -> History:
     """Return a history of the given (type, process, f, value) events."""
     return History(Op(i, i, *event) for i, event in enumerate(events))  # type: ignore[arg-type]
 
 
 @pytest.mark.filterwarnings(OLD)
-def test_a_program_that_checks_histories() -> None:
+def test_old_linearizability_api_checks_histories() -> None:
     from harness.checkers import linearizable
     from harness.checkers.linearizable import Budget
 
-    stale = written(
+    stale = history_of(
         ("invoke", 0, "write", ["k", 1]),
         ("ok", 0, "write", ["k", 1]),
         ("invoke", 1, "read", ["k", None]),
@@ -121,40 +121,40 @@ def test_a_program_that_checks_histories() -> None:
 
 
 @pytest.mark.filterwarnings(OLD)
-def test_the_seconds_of_an_old_budget_are_those_of_each_check(
+def test_time_limit_of_an_old_budget_restarts_for_each_check(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     from harness.checkers.linearizable import Budget, check
 
     now = [100.0]
     monkeypatch.setattr("harness.checkers.budget.time.monotonic", lambda: now[0])
-    over = []
+    exceeded_limits = []
     monkeypatch.setattr(
         "harness.checkers.linearizability.check",
-        lambda *_, budget, **others: over.append(budget.meter.over()),
+        lambda *_, budget, **others: exceeded_limits.append(budget.meter.over()),
     )
     budget = Budget(1000, 1 << 20, 5.0)
-    assert isinstance(budget, Budget | None), "it is a class, also for annotations"
+    assert isinstance(budget, Budget | None), "Budget must be a class, usable in annotations"
     assert (budget.configurations, budget.bytes, budget.seconds) == (1000, 1 << 20, 5.0)
     now[0] += 6
     assert budget.meter is not None
     assert budget.meter.over() == "time"
     check(History(), CasRegister(), budget=budget)
-    assert over == [None]
+    assert exceeded_limits == [None]
 
 
 @pytest.mark.filterwarnings(OLD)
-def test_a_run_is_judged_without_its_workload(tmp_path: Path) -> None:
+def test_old_judge_function_checks_a_run_without_its_workload(tmp_path: Path) -> None:
     from harness.judge import judge
 
     run = Run(tmp_path / "run")
-    now = pipeline.run(Spec(target="redis-model", environment="simulated", time_limit_s=2), run)
-    judged = pipeline.judge(run)
-    assert judge(judged.recorded, run.read_record(), ["odd"]).claims == now.claims
+    results = pipeline.run(Spec(target="redis-model", environment="simulated", time_limit_s=2), run)
+    checked = pipeline.judge(run)
+    assert judge(checked.recorded, run.read_record(), ["odd"]).claims == results.claims
 
 
 @pytest.mark.filterwarnings(OLD)
-def test_a_number_may_be_the_reply_of_a_script() -> None:
+def test_old_number_parser_accepts_integer_replies_of_scripts() -> None:
     from harness.workloads.register import number
 
     assert [number("12"), number(12), number(None)] == [12, 12, None]
@@ -163,7 +163,7 @@ def test_a_number_may_be_the_reply_of_a_script() -> None:
 
 
 @pytest.mark.filterwarnings(OLD)
-def test_a_workload_and_a_target_of_the_first_release(tmp_path: Path) -> None:
+def test_workload_and_target_of_the_first_release_still_run(tmp_path: Path) -> None:
     """The example workload and target use the import paths of the first release.
 
     They also lack the members that were added to the `Workload` and `Target` interfaces later.
@@ -171,13 +171,13 @@ def test_a_workload_and_a_target_of_the_first_release(tmp_path: Path) -> None:
     from tests.extensions import first_release
 
     module = first_release.__name__
-    words = ("run", "--env", "simulated", "--target", f"{module}:Model", "--workload",
+    arguments = ("run", "--env", "simulated", "--target", f"{module}:Model", "--workload",
              f"{module}:Numbers", "--nemesis", "partition,pause", "--seed", "1",
              "--time-limit", "5", "--results", str(tmp_path))  # fmt: skip
-    assert run_command([*words]) == 0
-    judged = pipeline.judge(Run(tmp_path / "latest"))
-    assert judged.record.target.target == "own-model"
-    claims = judged.results.claims
+    assert run_command([*arguments]) == 0
+    checked = pipeline.judge(Run(tmp_path / "latest"))
+    assert checked.record.target.target == "own-model"
+    claims = checked.results.claims
     assert {"linearizable", "growing", "demoted"} <= claims.keys()
     assert claims["copies"].valid is True
     assert claims["copies"].evidence["keys"] == 1
@@ -185,23 +185,25 @@ def test_a_workload_and_a_target_of_the_first_release(tmp_path: Path) -> None:
 
 
 @pytest.mark.filterwarnings(OLD)
-def test_old_names_on_the_command_line_run(
+def test_run_command_accepts_old_target_and_workload_names(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     current_name.cache_clear()
-    words = ("run", "--env", "simulated", "--time-limit", "3", "--results", str(tmp_path))
+    arguments = ("run", "--env", "simulated", "--time-limit", "3", "--results", str(tmp_path))
     old = ("--target", "targets.redis_model:RedisModel", "--workload", "transactions")
-    assert run_command([*words, *old]) == 0
+    assert run_command([*arguments, *old]) == 0
     assert (
         "note: the workload transactions has been renamed to rw-register" in capsys.readouterr().err
     )
     numbers = "tests.extensions.first_release:Numbers"
-    assert run_command([*words, "--target", "redis-model", "--workload", numbers]) == 0
+    assert run_command([*arguments, "--target", "redis-model", "--workload", numbers]) == 0
 
 
-def test_a_workload_is_made_with_the_arguments_of_earlier_releases() -> None:
-    made = make_workload(Spec(target="memorydb"), ["n1"], TargetInfo(target="memorydb", version=""))
-    assert "log-audit" in made.claims()
+def test_make_workload_accepts_the_arguments_of_earlier_releases() -> None:
+    workload = make_workload(
+        Spec(target="memorydb"), ["n1"], TargetInfo(target="memorydb", version="")
+    )
+    assert "log-audit" in workload.claims()
 
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")

@@ -18,7 +18,7 @@ from harness.running.phases import after
 
 @pytest.mark.skipif(sys.platform != "linux", reason="announced addresses require Linux")
 @pytest.mark.real
-def test_a_target_announces_the_bus(tmp_path: Path) -> None:
+def test_a_target_can_announce_its_cluster_bus_address(tmp_path: Path) -> None:
     assert load("harness.environments", "local") is LocalEnvironment
     env = LocalEnvironment(EnvironmentOptions(run_dir=tmp_path, nodes=2, seed=1))
     env.announce(bus=True)
@@ -42,11 +42,11 @@ def test_credentials_return_the_arguments_of_redis_py() -> None:
 def test_a_phase_queries_the_primary(tmp_path: Path) -> None:
     replies = []
 
-    async def ping(connection) -> None:
+    async def send_echo(connection) -> None:
         replies.append(await connection.call("ECHO", "hello"))
 
     async def phase(run) -> None:
-        await run.ask_primary(await run.with_primary(run.target.topology().shards[0]), ping)
+        await run.ask_primary(await run.with_primary(run.target.topology().shards[0]), send_echo)
 
     spec = Spec(target="redis-model", environment="simulated", time_limit_s=1, rate=20, seed=1)
     pipeline.execute(spec, Run(tmp_path / "run"), phases=after(heal, phase))

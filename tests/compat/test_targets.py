@@ -101,13 +101,13 @@ def test_the_optional_methods_of_a_target_are_called(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("kind", "lease_ms", "prefix"),
+    ("class_name", "lease_ms", "prefix"),
     [("Leasing", 300, "invariant: "), ("LongLease", 9000, "assertion: ")],
 )
 def test_a_subclass_sets_features_by_their_old_attributes(
-    kind: str, lease_ms: int, prefix: str, tmp_path: Path
+    class_name: str, lease_ms: int, prefix: str, tmp_path: Path
 ) -> None:
-    target = assemble(spec(f"{__name__}:{kind}", "pause-lease"), tmp_path).target
+    target = assemble(spec(f"{__name__}:{class_name}", "pause-lease"), tmp_path).target
     assert (target.features.lease_ms, target.features.broken_invariant) == (lease_ms, prefix)
 
 

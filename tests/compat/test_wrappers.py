@@ -73,7 +73,7 @@ class MoreForms(Register):
     forms = {**Register.forms, "mine": "script"}
 
 
-class Doubting(RedisModel):
+class InconclusiveTarget(RedisModel):
     """A target that always reports a reason for an unknown verdict."""
 
     async def doubts(self) -> list[str]:
@@ -81,10 +81,10 @@ class Doubting(RedisModel):
 
 
 class ForwardingTarget:
-    """A target that wraps `Doubting`, and forwards missing members by `__getattr__`."""
+    """A target that wraps `InconclusiveTarget`, and forwards missing members by `__getattr__`."""
 
     def __init__(self, env, options) -> None:
-        self.inner = Doubting(env, options)
+        self.inner = InconclusiveTarget(env, options)
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.inner, name)
@@ -96,7 +96,9 @@ class ForwardingTarget:
         return self.inner.topology()
 
 
-def judged(folder: Path, target: str = "redis-model", workload: str = "set") -> pipeline.CheckedRun:
+def run_and_check(
+    folder: Path, target: str = "redis-model", workload: str = "set"
+) -> pipeline.CheckedRun:
     """Execute a one-second simulated run, and check it."""
     spec = Spec(
         target=target, workload=workload, environment="simulated", time_limit_s=1, rate=100, seed=1
@@ -107,8 +109,8 @@ def judged(folder: Path, target: str = "redis-model", workload: str = "set") -> 
 
 @pytest.mark.parametrize("wrapper", ["Delegating", "Inheriting", "Forwarding"])
 def test_a_wrapper_performs_the_operations_of_its_workload(tmp_path: Path, wrapper: str) -> None:
-    plain = judged(tmp_path / "plain")
-    wrapped = judged(tmp_path / "wrapped", workload=f"{__name__}:{wrapper}")
+    plain = run_and_check(tmp_path / "plain")
+    wrapped = run_and_check(tmp_path / "wrapped", workload=f"{__name__}:{wrapper}")
     assert wrapped.results.valid is True
     assert [(p.invoke.f, p.type, p.value) for p in wrapped.recorded.pairs] == [
         (p.invoke.f, p.type, p.value) for p in plain.recorded.pairs
@@ -122,25 +124,27 @@ def test_a_subclass_may_call_its_base_by_name(
 ) -> None:
     base = harness.load("harness.workloads", name)
 
-    def calling(method: str):
+    def override_calling_base(method: str):
         """Return an override of `method` that calls the base class by name, not by `super()`."""
         return lambda self, *arguments: getattr(base, method)(self, *arguments)
 
-    methods = {m: calling(m) for m in ("__init__", "generator", "claims", "keys_of", "apply")}
+    methods = {
+        m: override_calling_base(m) for m in ("__init__", "generator", "claims", "keys_of", "apply")
+    }
     monkeypatch.setitem(globals(), "ByName", type("ByName", (base,), methods))
-    plain = judged(tmp_path / "plain", "memorydb", name)
-    own = judged(tmp_path / "own", "memorydb", f"{__name__}:ByName")
-    assert own.results.valid == plain.results.valid
-    assert own.results.claims.keys() == plain.results.claims.keys()
-    assert [(p.type, p.value) for p in own.recorded.pairs] == [
+    plain = run_and_check(tmp_path / "plain", "memorydb", name)
+    subclassed = run_and_check(tmp_path / "own", "memorydb", f"{__name__}:ByName")
+    assert subclassed.results.valid == plain.results.valid
+    assert subclassed.results.claims.keys() == plain.results.claims.keys()
+    assert [(p.type, p.value) for p in subclassed.recorded.pairs] == [
         (p.type, p.value) for p in plain.recorded.pairs
     ]
 
 
-@pytest.mark.parametrize("kind", [Register, MoreForms])
-def test_a_program_may_call_a_workload_directly(kind: type[Register]) -> None:
+@pytest.mark.parametrize("workload_type", [Register, MoreForms])
+def test_a_program_may_call_a_workload_directly(workload_type: type[Register]) -> None:
     connection = AsyncMock(**{"call.return_value": "OK"})
-    workload = kind(harness.WorkloadOptions(nodes=("n1",), concurrency=1, prefix="h:"))
+    workload = workload_type(harness.WorkloadOptions(nodes=("n1",), concurrency=1, prefix="h:"))
     for key in (3, 4):
         write = Op(0, 0, "invoke", 0, "write", [key, 7])
         assert asyncio.run(workload.apply(connection, write)).type == "ok"
@@ -154,14 +158,14 @@ def test_a_workload_without_a_binding_has_no_commands() -> None:
         asyncio.run(workload.apply(None, Op(0, 0, "invoke", 0, "read", None)))
 
 
-def test_a_subclass_keeps_the_forms_of_the_binding() -> None:
+def test_a_subclass_inherits_the_forms_of_the_binding() -> None:
     assert RedisRegister.forms
     forms = workload_class(f"{__name__}:MoreForms", "redis").forms
     assert forms == {**RedisRegister.forms, "mine": "script"}
 
 
-def test_defaults_do_not_hide_what_a_target_forwards(tmp_path: Path) -> None:
-    results = judged(tmp_path / "run", target=f"{__name__}:ForwardingTarget").results
+def test_defaults_do_not_shadow_the_forwarded_members_of_a_target(tmp_path: Path) -> None:
+    results = run_and_check(tmp_path / "run", target=f"{__name__}:ForwardingTarget").results
     assert results.valid == "unknown"
     assert "the wrapped target has a doubt" in results.why
 

@@ -28,14 +28,14 @@ def test_only_a_write_to_a_watched_key_justifies_an_abort(
     key: int, call: int, end: int, type: OpType, valid: bool
 ) -> None:
     watched, written = [7, [["r", 0, None], ["w", 1, 5]]], [7, [["w", key, 4]]]
-    moments: list[tuple[float, Op]] = [
+    timed_ops: list[tuple[float, Op]] = [
         (1.5, Op(0, 0, "invoke", 0, "watched", watched)),
         (4.5, Op(0, 0, "fail", 0, "watched", watched, ERROR)),
         (call, Op(0, 0, "invoke", 1, "txn", written)),
         (end, Op(0, 0, type, 1, "txn", written)),
     ]
     ops = History()
-    for i, (_, op) in enumerate(sorted(moments, key=lambda each: each[0])):
+    for i, (_, op) in enumerate(sorted(timed_ops, key=lambda each: each[0])):
         op.index = op.time = i
         ops.append(op)
     verdict = JustifiedAborts(ERROR).check(Recorded(ops))

@@ -30,14 +30,16 @@ def push(value: int, call: int, ret: int, **more: Any) -> Row:
     return Row("push", "ok", [0, value], [0, [value, 1]], call, ret, **more)
 
 
-def build_run(*rows: Row, looks: dict[int, list[int]], node: str = "n1") -> Recorded:
+def build_run(*rows: Row, blocked_by_poll: dict[int, list[int]], node: str = "n1") -> Recorded:
     """Return a run with the given operations and with polls of the blocked clients.
 
     Args:
-        looks: Maps the time of each poll, in ms, to the indices of the rows that it found blocked.
+        blocked_by_poll: Maps the time of each poll, in ms, to the indices of the blocked rows.
         node: The node that is polled.
     """
-    polls = [Row("waiting", "ok", [0, None], [0, []], at, at + 1, node=node) for at in looks]
+    polls = [
+        Row("waiting", "ok", [0, None], [0, []], at, at + 1, node=node) for at in blocked_by_poll
+    ]
     run = overlapping([*rows, *polls])
     ops = list(run.history)
     invoke_indices = {op.process: op.index for op in ops if op.type == "invoke"}
@@ -45,13 +47,17 @@ def build_run(*rows: Row, looks: dict[int, list[int]], node: str = "n1") -> Reco
         if op.type == "invoke":
             op.node = None  # every operation is addressed to the primary
         elif op.f == "waiting":
-            waiting = list(looks.values())[int(op.process) - len(rows)]
+            waiting = list(blocked_by_poll.values())[int(op.process) - len(rows)]
             op.value = [0, [invoke_indices[row] for row in waiting]]
     return Recorded(History(ops), run.record)
 
 
-def check_blocking_order(*rows: Row, looks: dict[int, list[int]], node: str = "n1") -> Verdict:
-    return BlockedClientOrder(BLOCK_TIMEOUT_MS).check(build_run(*rows, looks=looks, node=node))
+def check_blocking_order(
+    *rows: Row, blocked_by_poll: dict[int, list[int]], node: str = "n1"
+) -> Verdict:
+    return BlockedClientOrder(BLOCK_TIMEOUT_MS).check(
+        build_run(*rows, blocked_by_poll=blocked_by_poll, node=node)
+    )
 
 
 def violation_counts(verdict: Verdict) -> dict[str, int]:
@@ -63,7 +69,7 @@ PUSHES = push(1, 60, 62), push(2, 80, 82)
 
 
 def test_the_first_blocked_client_is_served_first() -> None:
-    verdict = check_blocking_order(FIRST, SECOND, *PUSHES, looks={10: [0]})
+    verdict = check_blocking_order(FIRST, SECOND, *PUSHES, blocked_by_poll={10: [0]})
     assert (verdict.valid, verdict.evidence["compared"]) == (True, 1)
 
 
@@ -74,29 +80,29 @@ def test_a_later_client_must_not_be_served_first(second: int) -> None:
     It is invoked after the first poll of the blocked clients, or is listed only in the second poll.
     """
     rows = pop(2, 0, 81), pop(1, second, 61), *PUSHES
-    verdict = check_blocking_order(*rows, looks={10: [0], 30: [0, 1]})
+    verdict = check_blocking_order(*rows, blocked_by_poll={10: [0], 30: [0, 1]})
     assert violation_counts(verdict) == {claim.WAITER_OVERTAKEN: 1}
     assert "client 1 received 1 at n1 at 0.061 s, although client 0 had been blocked" in verdict.why
 
 
 @pytest.mark.parametrize(
-    ("rows", "looks", "node"),
+    ("rows", "blocked_by_poll", "node"),
     [
         ((pop(2, 0, 81), pop(1, 20, 61)), {}, "n1"),
         ((pop(2, 0, 81), pop(1, 5, 61)), {10: [0]}, "n1"),
         ((pop(2, 0, 81), pop(1, 20, 61)), {10: [0]}, "n2"),
         ((pop(2, 0, 81, "info"), pop(1, 20, 61)), {10: [0]}, "n1"),
     ],
-    ids=["nobody asked", "they came at a time", "at another node", "one got no answer"],
+    ids=["no poll", "concurrent pops", "at another node", "a pop has no reply"],
 )
-def test_an_uncertain_order_is_not_a_violation(rows: Any, looks: Any, node: str) -> None:
-    verdict = check_blocking_order(*rows, *PUSHES, looks=looks, node=node)
+def test_an_uncertain_order_is_not_a_violation(rows: Any, blocked_by_poll: Any, node: str) -> None:
+    verdict = check_blocking_order(*rows, *PUSHES, blocked_by_poll=blocked_by_poll, node=node)
     assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
 
 
 def test_concurrently_pushed_elements_may_go_to_either_client() -> None:
     verdict = check_blocking_order(
-        pop(2, 0, 81), pop(1, 20, 81), push(1, 60, 82), push(2, 60, 82), looks={10: [0]}
+        pop(2, 0, 81), pop(1, 20, 81), push(1, 60, 82), push(2, 60, 82), blocked_by_poll={10: [0]}
     )
     assert verdict.valid is True
 
@@ -104,7 +110,7 @@ def test_concurrently_pushed_elements_may_go_to_either_client() -> None:
 @pytest.mark.parametrize(("ret", "found"), [(100, {claim.WAITER_OVERTAKEN: 1}), (230, {})])
 def test_an_empty_pop_was_overtaken_if_it_had_not_timed_out(ret: int, found: Any) -> None:
     rows = pop(None, 0, 240), pop(1, 20, ret), push(1, ret - 10, ret + 1)
-    assert violation_counts(check_blocking_order(*rows, looks={10: [0]})) == found
+    assert violation_counts(check_blocking_order(*rows, blocked_by_poll={10: [0]})) == found
 
 
 @pytest.mark.parametrize(
@@ -119,7 +125,9 @@ def test_an_empty_pop_was_overtaken_if_it_had_not_timed_out(ret: int, found: Any
 def test_a_blocked_pop_must_receive_an_available_element(row: Row, node: str, found: Any) -> None:
     later = pop(1, 250, 260, node=node)
     assert (
-        violation_counts(check_blocking_order(pop(None, 0, 220), row, later, looks={10: [0]}))
+        violation_counts(
+            check_blocking_order(pop(None, 0, 220), row, later, blocked_by_poll={10: [0]})
+        )
         == found
     )
 
@@ -128,13 +136,13 @@ def test_a_server_that_never_blocks_is_not_a_violation() -> None:
     """This holds even if the empty reply arrives late, after an element was pushed."""
     for ret in (1, 70):
         rows = pop(None, 0, ret), push(1, 50, 60), pop(1, 250, 260)
-        assert not violation_counts(check_blocking_order(*rows, looks={10: []}))
+        assert not violation_counts(check_blocking_order(*rows, blocked_by_poll={10: []}))
 
 
 def test_a_pop_need_not_wake_for_an_element_that_another_client_took() -> None:
     rows = pop(None, 0, 220), push(1, 50, 60), pop(1, 40, 61)
     assert claim.WAITER_NOT_WOKEN not in violation_counts(
-        check_blocking_order(*rows, looks={10: [0]})
+        check_blocking_order(*rows, blocked_by_poll={10: [0]})
     )
 
 
@@ -154,16 +162,18 @@ def read_next(elements: list[int], call: int, ret: int) -> Row:
     ids=["the next one", "a later one", "none", "an old one"],
 )
 def test_a_blocked_read_gets_the_next_element(read: Row, found: Any) -> None:
-    assert violation_counts(check_blocking_order(read, *PUSHES, looks={10: [0]})) == found
+    assert violation_counts(check_blocking_order(read, *PUSHES, blocked_by_poll={10: [0]})) == found
 
 
 def test_an_element_is_missed_only_if_the_read_was_certainly_blocked() -> None:
-    assert not violation_counts(check_blocking_order(read_next([2], 0, 82), *PUSHES, looks={}))
+    assert not violation_counts(
+        check_blocking_order(read_next([2], 0, 82), *PUSHES, blocked_by_poll={})
+    )
 
 
 def test_a_replica_may_get_an_element_after_a_client_began_to_wait_there() -> None:
     late = read_next([1], 65, 66)._replace(node="n2")
-    run = build_run(late, pop(1, 0, 61), PUSHES[0], looks={10: [1]})
+    run = build_run(late, pop(1, 0, 61), PUSHES[0], blocked_by_poll={10: [1]})
     assert not violation_counts(BlockedClientOrder(BLOCK_TIMEOUT_MS).check(run))
     fenced = Recorded(run.history, run.record, fenced=True)
     assert violation_counts(BlockedClientOrder(BLOCK_TIMEOUT_MS).check(fenced)) == {
@@ -174,20 +184,20 @@ def test_a_replica_may_get_an_element_after_a_client_began_to_wait_there() -> No
 def test_a_completed_pop_is_not_blocked_whatever_its_client_name() -> None:
     """A client's name identifies its last pop, even while the server delays its next command."""
     rows = pop(2, 0, 81), pop(1, 1, 8), push(1, 3, 4), push(2, 80, 82)
-    assert not violation_counts(check_blocking_order(*rows, looks={10: [0], 30: [0, 1]}))
+    assert not violation_counts(check_blocking_order(*rows, blocked_by_poll={10: [0], 30: [0, 1]}))
 
 
 def test_an_indeterminate_pop_ends_when_the_node_no_longer_lists_it_as_blocked() -> None:
     abandoned = pop(None, 0, 100, "info")
-    found = pop_end_indices(build_run(abandoned, looks={10: [0], 120: []}))
+    found = pop_end_indices(build_run(abandoned, blocked_by_poll={10: [0], 120: []}))
     assert list(found) == [0]
     # A pop that was never listed as blocked may not have reached the node yet.
-    assert not pop_end_indices(build_run(abandoned, looks={120: []}))
+    assert not pop_end_indices(build_run(abandoned, blocked_by_poll={120: []}))
 
 
 @pytest.mark.parametrize("fault", ["client-pause", "server-failover"])
 def test_clients_listed_during_a_write_pause_do_not_count(fault: str) -> None:
-    run = build_run(pop(2, 0, 81), pop(1, 20, 61), *PUSHES, looks={10: [0]})
+    run = build_run(pop(2, 0, 81), pop(1, 20, 61), *PUSHES, blocked_by_poll={10: [0]})
     began = operations(FaultBegan(fault=fault), None, 0, 0)
     ops = [replace(op, index=i) for i, op in enumerate([*began, *run.history])]
     for op in ops:

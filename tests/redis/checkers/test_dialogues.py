@@ -55,11 +55,11 @@ def scenario_operations(number: int, text: str, **more: Any) -> list[Op]:
     """
     steps, step_results = [], []
     for line in text.strip().splitlines():
-        name, sent, answered, command, reply = _STEP.fullmatch(line.strip()).groups()
+        name, sent, replied, command, reply = _STEP.fullmatch(line.strip()).groups()
         script = "declared" if command.startswith("EVAL ") else ""
         arguments = [command] if command == HANG_UP else command.removeprefix("EVAL ").split()
         steps.append(Step(name, [arguments], script=script))
-        step_results.append(StepResult(int(sent) * 1000, int(answered) * 1000 if answered else None,
+        step_results.append(StepResult(int(sent) * 1000, int(replied) * 1000 if replied else None,
                            parse_reply(reply)))  # fmt: skip
     nodes = {step.line: "n1" for step in steps}
     transcript = Transcript(
@@ -122,37 +122,38 @@ CASES = {
     "a pipeline keeps its order": ("a 0-9 SET k 1 => OK\na 0-9 GET k => {}", ["1"], ["nil"]),
     "a write without a reply": (
         "c 0-1 SET l 1 => OK\na 0- SET k 1\nb 2-3 GET k => 1\nb 4-5 GET k => {}", ["1"], ["nil"]),
-    "it may never happen": (
+    "a write without a reply may never execute": (
         "c 0-1 SET l 1 => OK\na 0- SET k 1\nb 2-3 GET k => {}", ["1", "nil"], ["2"]),
-    "what is refused is not done": (
+    "a rejected write has no effect": (
         f"a 0-1 SET l 1 => OK\nx 0-1 SET k 1 => !{REFUSED}\nb 2-3 GET k => {{}}", ["nil"], ["1"]),
-    "a stranger refuses or knows": (
+    "another node rejects a read or is up to date": (
         "a 0-1 SET k 1 => OK\nx 2-3 EVAL GET k => <{}>", [f"!{REFUSED}", "1"], ["nil"]),
     "a replica is behind, but never goes back": (
         "a 0-1 SET k 1 => OK\na 2-3 SET k 2 => OK\nr 4-5 GET k => 1\nr 6-7 GET k => {}",
         ["1", "2"], ["nil"]),
     "a watched key changes": (WATCHED.format("a 4-5 APPEND k x => :2", "{}"), [NIL], [DONE]),
-    "it does not": (WATCHED.format("a 4-5 GET k => 1", "{}"), [DONE], [NIL]),
+    "a watched key does not change": (WATCHED.format("a 4-5 GET k => 1", "{}"), [DONE], [NIL]),
     "a write that changes nothing": (
         WATCHED.format("a 4-5 SETNX k 2 => :0", "{}"), [DONE, NIL], []),
-    "it expires": (
+    "a watched key expires": (
         WATCHED.format("a 4-5 GET k => 1", "{}"), ["150-151 EXEC => nil"],
         ["150-151 EXEC => <nil>"]),
     "a command that was not queued": (
         "b 0-1 SET l 1 => OK\na 0-1 MULTI => OK\na 0-1 GET => !ERR\n"
         "a 0-1 GET k => QUEUED\na 0-1 EXEC => {}",
         ["!EXECABORT"], ["<nil>"]),
-    "a transaction is whole": (
+    "a transaction is atomic": (
         """a 0-9 MULTI => OK\na 0-9 SET k 1 => QUEUED\na 0-9 SET l 1 => QUEUED
         a 0-9 EXEC => <OK;OK>\nb 2-3 MGET k l => {}""", ["[1,1]", "[nil,nil]"], ["[1,nil]"]),
-    "who waits is woken": (
+    "a push unblocks a client": (
         "b {}\na 10-11 RPUSH l w => :1", ["0-11 BLPOP k l 0.1 => [l,w]"],
         ["0-100 BLPOP k l 0.1 => nil"]),
-    "and waits for its time": ("a 0-1 SET l 1 => OK\nb 0-{} BLPOP k 0.1 => nil", ["100"], ["30"]),
-    "by the key that was written first": (
+    "a client blocks until its timeout": (
+        "a 0-1 SET l 1 => OK\nb 0-{} BLPOP k 0.1 => nil", ["100"], ["30"]),
+    "a blocked client receives a pushed element": (
         """b 0-11 BLPOP k l 0.1 => {}\na 9-11 MULTI => OK\na 9-11 RPUSH l w => QUEUED
         a 9-11 RPUSH k v => QUEUED\na 9-11 EXEC => <:1;:1>""", ["[l,w]", "[k,v]"], ["[l,v]"]),
-    "a key lives for its time": (
+    "a key exists until it expires": (
         "a 0-1 SET k 1 PX 100 => OK\nb {}",
         ["50-51 GET k => 1", "99-101 GET k => 1", "99-101 GET k => nil", "150-151 GET k => nil"],
         ["50-51 GET k => nil", "150-151 GET k => 1"]),
@@ -165,11 +166,11 @@ CASES = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize(("text", "right", "wrong"), CASES.values(), ids=CASES)
+@pytest.mark.parametrize(("text", "correct", "wrong"), CASES.values(), ids=CASES)
 def test_possible_replies_are_accepted_and_impossible_replies_are_rejected(
-    text: str, right: list[str], wrong: list[str]
+    text: str, correct: list[str], wrong: list[str]
 ) -> None:
-    for reply in right:
+    for reply in correct:
         verdict = check_scenarios(text.format(reply))
         assert verdict.valid is True, verdict.why
     for reply in wrong:

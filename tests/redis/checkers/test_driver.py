@@ -37,8 +37,8 @@ SCRIPTS = {
     hashlib.sha1(text.encode()).hexdigest(): text for text in (POP_JOB_SCRIPT, ACQUIRE, RELEASE)
 }
 POP_JOB, LOCK, UNLOCK = (
-    ["EVALSHA", sha, "1", "k", *words]
-    for sha, words in zip(SCRIPTS, (["7"], ["7", "500"], ["7"]), strict=True)
+    ["EVALSHA", sha, "1", "k", *script_arguments]
+    for sha, script_arguments in zip(SCRIPTS, (["7"], ["7", "500"], ["7"]), strict=True)
 )
 LOCK_BY_OTHER_OWNER = [*LOCK[:4], "8", "500"]
 READS = {"SMEMBERS", "LRANGE", "GET"}

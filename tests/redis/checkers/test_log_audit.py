@@ -128,7 +128,7 @@ def test_divergent_nodes_log_replicas_and_snapshots_are_found(changed: dict[str,
 
 
 @pytest.mark.parametrize(
-    ("number", "said"),
+    ("number", "detail"),
     [
         (1, "n2 differs from a replay of the transaction log in 1 key, k: it has string 1, "
          "but the log has nothing"),
@@ -136,12 +136,12 @@ def test_divergent_nodes_log_replicas_and_snapshots_are_found(changed: dict[str,
          "string 1, but the log has nothing"),
     ],
 )  # fmt: skip
-def test_the_verdict_names_a_key_that_differs(number: int, said: str) -> None:
+def test_the_verdict_names_a_key_that_differs(number: int, detail: str) -> None:
     keys = [{"holder": "n2", "key": "k", "held": "string 1", "logged": "nothing"}]
     wrong = {"nodes": {"n1": "other", "n2": "other"}, "unlike": {"n2": number},
              "keys": [DifferentKey(**each) for each in keys]}  # fmt: skip
     verdict = audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | wrong)
-    assert verdict.why == f"n1 has digest other, but a replay of the log has d; {said}"
+    assert verdict.why == f"n1 has digest other, but a replay of the log has d; {detail}"
     assert verdict.evidence["different_keys"] == ["n2, k: it has string 1, but the log has nothing"]
 
 
@@ -155,8 +155,8 @@ def test_a_node_whose_keys_cannot_be_read_is_reported_with_the_reason() -> None:
 def test_the_verdict_is_unknown_if_the_logs_were_not_compared() -> None:
     assert audit([("set", "ok", 1)], ["1"], None).valid == "unknown"
     assert audit([("set", "ok", 1)], ["1"], {"error": "refused"}).valid == "unknown"
-    for nothing in ({"compared": 0}, {"copies": {"az1": 3, "az2": 0}}):
-        assert audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | nothing).valid == "unknown"
+    for empty_audit in ({"compared": 0}, {"copies": {"az1": 3, "az2": 0}}):
+        assert audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | empty_audit).valid == "unknown"
 
 
 class TwoKeyWorkload:

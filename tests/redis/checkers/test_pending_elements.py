@@ -33,29 +33,29 @@ def ack(value: int, type: str = "ok", *, pending: bool = True) -> tuple:
 
 
 def check_held_elements(
-    *rows: tuple, kept: dict[str, list[int]] | None, left: list[int] | None = None
+    *rows: tuple, held: dict[str, list[int]] | None, left: list[int] | None = None
 ) -> Verdict:
-    return HeldElements(HOLDERS.get).check(build_run(*rows, kept=kept, left=left))
+    return HeldElements(HOLDERS.get).check(build_run(*rows, held=held, left=left))
 
 
 def build_run(
-    *rows: tuple, kept: dict[str, list[int]] | None, left: list[int] | None = None
+    *rows: tuple, held: dict[str, list[int]] | None, left: list[int] | None = None
 ) -> Recorded:
     """Return a run of sequential operations that ends with the final reads.
 
     Args:
-        kept: The unacknowledged elements in each processing list at the end, or None if they were
+        held: The unacknowledged elements in each processing list at the end, or None if they were
             not read.
         left: The elements that remain in the queue at the end.
     """
     final_reads = [("read", "ok", [0, None], [0, left or []])]
-    if kept is not None:
+    if held is not None:
         final_reads.append(
             (
                 "kept",
                 "ok",
                 [0, None],
-                [0, [[holder, elements] for holder, elements in kept.items()]],
+                [0, [[holder, elements] for holder, elements in held.items()]],
             )
         )
     run = sequential_history(*rows, *final_reads)
@@ -70,7 +70,7 @@ MOVED = [push(1), push(2), pop("move", 1), pop("move", 2)]
 
 
 @pytest.mark.parametrize(
-    ("rows", "kept", "left"),
+    ("rows", "held", "left"),
     [
         (MOVED, [1, 2], []),
         ([*MOVED, push(3), pop("take", 3)], [1, 2], []),
@@ -86,14 +86,14 @@ MOVED = [push(1), push(2), pop("move", 1), pop("move", 2)]
     ],
 )
 def test_popped_elements_are_held_for_their_consumers(
-    rows: Any, kept: list[int], left: list[int]
+    rows: Any, held: list[int], left: list[int]
 ) -> None:
-    verdict = check_held_elements(*rows, kept={"list": kept}, left=left)
+    verdict = check_held_elements(*rows, held={"list": held}, left=left)
     assert verdict.valid is True, verdict.why
 
 
 @pytest.mark.parametrize(
-    ("rows", "kept", "kind"),
+    ("rows", "held", "kind"),
     [
         (MOVED, {"list": [1]}, claim.HELD_ELEMENT_LOST),
         (MOVED, {"list": [1, 2, 2]}, claim.HELD_ELEMENT_DUPLICATED),
@@ -111,8 +111,8 @@ def test_popped_elements_are_held_for_their_consumers(
         ([*MOVED, ack(1, pending=False)], {"list": [2]}, claim.ACK_REFUSED),
     ],
 )
-def test_each_violation_is_found(rows: Any, kept: dict[str, list[int]], kind: str) -> None:
-    verdict = check_held_elements(*rows, kept=kept)
+def test_each_violation_is_found(rows: Any, held: dict[str, list[int]], kind: str) -> None:
+    verdict = check_held_elements(*rows, held=held)
     assert verdict.valid is False
     assert verdict.evidence["violations"] == {kind: 1}
 
@@ -120,16 +120,16 @@ def test_each_violation_is_found(rows: Any, kept: dict[str, list[int]], kind: st
 def test_claimed_elements_are_left_to_another_check() -> None:
     claimed = "claim", "ok", [0, [1, "else", None]], [0, [1, "else", True]]
     for first in (pop("move", 1), pop("move", None, "info")):
-        assert check_held_elements(push(1), first, claimed, kept={"else": [1]}).valid is True
+        assert check_held_elements(push(1), first, claimed, held={"else": [1]}).valid is True
 
 
 def test_runs_that_did_not_read_held_elements_are_not_checked() -> None:
-    verdict = check_held_elements(*MOVED, kept=None)
+    verdict = check_held_elements(*MOVED, held=None)
     assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
 
 
 def test_runs_in_which_no_pop_holds_its_element_are_not_checked() -> None:
-    verdict = check_held_elements(push(1), pop("take", 1), kept={"list": []})
+    verdict = check_held_elements(push(1), pop("take", 1), held={"list": []})
     assert (verdict.valid, verdict.judged) == (UNKNOWN, False)
 
 
@@ -144,7 +144,7 @@ def test_the_same_indeterminate_pop_must_explain_the_held_element_and_the_empty_
     list.
     """
     rows = [push(1), pop(first, None, "info"), pop("take", None), pop(then, None, "info")]
-    run = build_run(*rows, kept={"list": [1]})
+    run = build_run(*rows, held={"list": [1]})
     assert HeldElements(HOLDERS.get).check(run).valid is True
     linearizable = Linearizable(
         ListQueue(), operations=partial(resolve_indeterminate_pops, holder=HOLDERS.get)

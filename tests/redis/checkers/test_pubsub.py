@@ -25,7 +25,7 @@ def publish_op(number: int, at: int, *, f: str = "publish-exec", type: str = "ok
 
 
 def subscription_op(
-    begin: int, end: int, *, node: str = "n1", by: str = "PSUBSCRIBE *", **heard: Any
+    begin: int, end: int, *, node: str = "n1", by: str = "PSUBSCRIBE *", **fields: Any
 ) -> Row:
     """Return an operation that subscribes at `begin` and finishes unsubscribing at `end`.
 
@@ -33,9 +33,9 @@ def subscription_op(
 
     Args:
         by: The subscribe command.
-        **heard: Fields of the result, such as `heard`, the numbers of the received messages.
+        **fields: Fields of the result, such as `heard`, the numbers of the received messages.
     """
-    result = {"since": (end - begin - 1) * 1000, "until": (end - begin - 1) * 1000, **heard}
+    result = {"since": (end - begin - 1) * 1000, "until": (end - begin - 1) * 1000, **fields}
     return Row("listen", "ok", [0, end - begin], [0, {by: result}], begin, end, node=node)
 
 

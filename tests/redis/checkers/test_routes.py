@@ -67,7 +67,7 @@ def skip_redirect_if_readonly(
 
 
 @pytest.mark.parametrize(
-    ("owner", "name", "lie", "why"),
+    ("owner", "name", "faulty_method", "why"),
     [
         (AdmissionControl, "routing_error", skip_redirect_if_readonly, "serves reads for slot"),
         (commands, "_shard_node_names", list_replica_first, "CLUSTER SLOTS on n1 lists"),
@@ -76,11 +76,16 @@ def skip_redirect_if_readonly(
     ],
 )
 def test_incorrect_topologies_are_found(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: Any, name: str, lie: Any, why: str
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    owner: Any,
+    name: str,
+    faulty_method: Any,
+    why: str,
 ) -> None:
     monkeypatch.setattr("harness.redis.probes.cluster_topology.SLOT_AGREEMENT_TIMEOUT_S", 1)
     original = getattr(owner, name)
-    monkeypatch.setattr(owner, name, lambda *given: lie(original, *given))
+    monkeypatch.setattr(owner, name, lambda *given: faulty_method(original, *given))
     verdict = run_and_check_routes(tmp_path)
     assert verdict.valid is False
     assert any(why in each for each in verdict.evidence["wrong"]), verdict.why
@@ -93,9 +98,9 @@ def test_servers_outside_a_cluster_are_not_checked(tmp_path: Path) -> None:
     assert "routes" not in pipeline.judge(run).results.claims
 
 
-@pytest.mark.parametrize("answered", [[], ["n2"]])
-def test_the_verdict_is_unknown_if_a_node_does_not_reply(answered: list[str]) -> None:
-    seen = RoutesSeen(nodes=answered, silent=["n1"])
+@pytest.mark.parametrize("responding", [[], ["n2"]])
+def test_the_verdict_is_unknown_if_a_node_does_not_reply(responding: list[str]) -> None:
+    seen = RoutesSeen(nodes=responding, silent=["n1"])
     verdict = CorrectTopology().check(Recorded(History(operations(seen, None, 0, 0))))
     assert verdict.valid == "unknown"
 
@@ -104,12 +109,12 @@ class FakeNodeConnection:
     """A fake connection to a node of a correct cluster with primary n1 and replica n2.
 
     Args:
-        said: Replies that override the correct ones, by command. The entry `silent` names a node to
+        overrides: Replacements for correct replies, by command. The entry `silent` names a node to
             which connecting fails.
     """
 
-    def __init__(self, name: str, said: dict[str, Any]) -> None:
-        self._name, self._overrides, self._readonly = name, said, True
+    def __init__(self, name: str, overrides: dict[str, Any]) -> None:
+        self._name, self._overrides, self._readonly = name, overrides, True
 
     async def open(self) -> None:
         if self._overrides.get("silent") == self._name:
@@ -136,13 +141,13 @@ class FakeNodeConnection:
         }.get(command, "OK")  # fmt: skip
 
 
-def probe_once(said: dict[str, Any]) -> RoutesSeen | None:
+def probe_once(overrides: dict[str, Any]) -> RoutesSeen | None:
     """Poll the topology of a fake cluster once, and return the result.
 
     The fake clock then passes the time limit, which prevents a second poll.
     """
     clock = itertools.count(0, 10**12)
-    open_to: Any = partial(FakeNodeConnection, said=said)
+    open_to: Any = partial(FakeNodeConnection, overrides=overrides)
     return asyncio.run(check_reported_topology(["n1", "n2"], ["k"], open_to, clock.__next__))
 
 
@@ -151,22 +156,22 @@ NO_PRIMARY = {"ROLE": ["slave", "a", 1, "connected", 0]}
 
 
 @pytest.mark.parametrize(
-    ("said_at", "valid"),
+    ("overrides_at", "valid"),
     [
-        (lambda look: BOTH_PRIMARY if look % 2 else NO_PRIMARY, "unknown"),
-        (lambda look: (BOTH_PRIMARY if look % 2 else NO_PRIMARY) | {"SLOTS": []}, False),
-        (lambda look: BOTH_PRIMARY if look > 20 else NO_PRIMARY, False),
+        (lambda poll: BOTH_PRIMARY if poll % 2 else NO_PRIMARY, "unknown"),
+        (lambda poll: (BOTH_PRIMARY if poll % 2 else NO_PRIMARY) | {"SLOTS": []}, False),
+        (lambda poll: BOTH_PRIMARY if poll > 20 else NO_PRIMARY, False),
     ],
-    ids=["they go on changing", "and one answer stays wrong", "they change once"],
+    ids=["roles keep changing", "roles change and a reply stays wrong", "roles change once"],
 )
 def test_wrong_replies_are_inconclusive_only_while_the_primaries_change(
-    said_at, valid, monkeypatch
+    overrides_at, valid, monkeypatch
 ):
     monkeypatch.setattr("harness.redis.probes.cluster_topology.POLL_INTERVAL_S", 0)
     opened = itertools.count()
 
     def open_to(name):
-        return FakeNodeConnection(name, said_at(next(opened) // 2))
+        return FakeNodeConnection(name, overrides_at(next(opened) // 2))
 
     seen = asyncio.run(
         check_reported_topology(["n1", "n2"], ["k"], open_to, itertools.count(0, 10**9).__next__)
@@ -180,25 +185,27 @@ ONLINE = ["id", "n1", "role", "master", "health", "online"]
 
 
 @pytest.mark.parametrize(
-    "said",
+    "overrides",
     [
         {},
         *({command: REFUSED} for command in ("INFO", "READWRITE", "SLOTS", "NODES", "EXISTS")),
         {"EXISTS": rx.AskError("1 a:3")},
         {"SHARDS": [["slots", [0, 16383], "nodes", [FAILED, ONLINE]]]},
     ],
-    ids=lambda said: "-".join(said) or "all",
+    ids=lambda overrides: "-".join(overrides) or "all",
 )
-def test_a_correct_cluster_causes_no_false_positive(said: dict[str, Any]) -> None:
+def test_a_correct_cluster_causes_no_false_positive(overrides: dict[str, Any]) -> None:
     """The cases cover commands denied by ACLs, a migrating slot and a failed primary."""
-    seen = probe_once(said)
+    seen = probe_once(overrides)
     assert seen is not None
     assert (seen.wrong, seen.silent) == ([], [])
 
 
-@pytest.mark.parametrize("said", [{"silent": "n1"}, {"SLOTS": [[0, 16383]]}])
-def test_an_unreachable_node_or_a_malformed_reply_counts_as_no_reply(said: dict[str, Any]) -> None:
-    seen = probe_once(said)
+@pytest.mark.parametrize("overrides", [{"silent": "n1"}, {"SLOTS": [[0, 16383]]}])
+def test_an_unreachable_node_or_a_malformed_reply_counts_as_no_reply(
+    overrides: dict[str, Any],
+) -> None:
+    seen = probe_once(overrides)
     assert seen is not None
     assert (seen.wrong, seen.silent[0]) == ([], "n1")
 

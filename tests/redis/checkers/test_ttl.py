@@ -129,10 +129,12 @@ def test_the_measured_offset_of_a_clock_fault_is_tolerated(
 
 
 def test_a_clock_jump_excuses_a_late_expiry_but_not_a_key_that_reappears() -> None:
-    back = history(
+    reappearing = history(
         set_with_ttl(), read(True, 20), read(False, 150), read(True, 160), read(False, 300)
     )
-    assert ExpiryTimes().check(with_clock_jump(back, 155, 170)).valid is False, "the key reappeared"
+    assert ExpiryTimes().check(with_clock_jump(reappearing, 155, 170)).valid is False, (
+        "the key reappeared"
+    )
     present = history(set_with_ttl(), read(True, 20), read(True, 125), read(False, 500))
     assert ExpiryTimes().check(present).valid is False
     assert ExpiryTimes().check(with_clock_jump(present, 115, 140)).valid is True
@@ -167,9 +169,11 @@ def test_the_verdict_is_unknown_if_the_clock_error_is_as_large_as_the_ttl() -> N
 
 def test_a_run_that_saw_no_value_or_no_expiry_is_unknown() -> None:
     assert ExpiryTimes().check(history(set_with_ttl(), read(True, 20))).valid == "unknown"
-    nothing = history(set_with_ttl(), read(False, 150))
-    assert ExpiryTimes().check(nothing).why.startswith("no read found a key before it expired, so")
-    assert LinearizableExpiry().check(nothing).valid == "unknown"
+    never_found = history(set_with_ttl(), read(False, 150))
+    assert (
+        ExpiryTimes().check(never_found).why.startswith("no read found a key before it expired, so")
+    )
+    assert LinearizableExpiry().check(never_found).valid == "unknown"
 
 
 @pytest.mark.parametrize(("ahead", "valid"), [((0, 30), False), ((0, 300), True), (None, True)])

@@ -89,8 +89,8 @@ def test_a_reply_without_consequences_is_only_measured() -> None:
 
 
 def test_commands_in_transactions_and_unreadable_replies_count_as_unexplained() -> None:
-    words = ["WATCH", "a", ["GET", "a"], ["SET", "a", "2", "NOSUCH"]]
-    watched = Row("watched", "ok", [0, [words, None]], [0, [words, ["1", ["OK"]]]], 50, 51)
+    arguments = ["WATCH", "a", ["GET", "a"], ["SET", "a", "2", "NOSUCH"]]
+    watched = Row("watched", "ok", [0, [arguments, None]], [0, [arguments, ["1", ["OK"]]]], 50, 51)
     unreadable = row("SET a 2 NOSUCH", NO_REPLY, 50, 51)._replace(error=wrong_reply("a map"))
     for cause in (watched, unreadable):
         rows = [*in_sequence(*SETUP, ("GET a", "1")), cause, row("GET a", "2", 60, 61)]
@@ -169,7 +169,7 @@ def test_an_unexplained_reply_does_not_make_a_scenario_invalid(text: str) -> Non
 
 
 @pytest.mark.parametrize(
-    ("text", "blamed"),
+    ("text", "expected"),
     [
         ("b 12-13 GET k => 2\nb 14-15 GET j => 7", "GET j with 7"),
         ("b 9-10 GET k => 2\nb 14-15 GET j => 7", "GET j with 7"),
@@ -177,7 +177,7 @@ def test_an_unexplained_reply_does_not_make_a_scenario_invalid(text: str) -> Non
         ("b 12-13 GET k => 2\nb 14-15 FLUSHALL => OK\nb 16-17 GET k => 7", "GET k with 7"),
     ],
 )
-def test_other_violations_in_a_scenario_are_still_found(text: str, blamed: str) -> None:
+def test_other_violations_in_a_scenario_are_still_found(text: str, expected: str) -> None:
     explained, _ = check_scenario(SCENARIO_PREFIX + text)
     assert explained.valid is False
-    assert blamed in explained.why
+    assert expected in explained.why

@@ -14,8 +14,8 @@ from harness.redis.client.connection import RedisConnection, transaction, with_r
 DOWN = b"-CLUSTERDOWN The cluster is down\r\n"
 
 
-async def error_after_close(replies: bytes, ask: Any) -> Exception:
-    """Return what `ask` raises when a server sends these replies and closes the connection."""
+async def error_after_close(replies: bytes, send_request: Any) -> Exception:
+    """Return what `send_request` raises when a server sends `replies` and then disconnects."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         text = (await reader.readuntil(b"\r\n")) and await reader.read(1000)
@@ -29,7 +29,7 @@ async def error_after_close(replies: bytes, ask: Any) -> Exception:
     await connection.open()
     try:
         with pytest.raises(rx.RedisError) as raised:
-            await ask(connection)
+            await send_request(connection)
     finally:
         await connection.close()
         server.close()
@@ -37,7 +37,7 @@ async def error_after_close(replies: bytes, ask: Any) -> Exception:
 
 
 @pytest.mark.parametrize(
-    ("replies", "ask", "definite"),
+    ("replies", "send_request", "definite"),
     [
         (DOWN, lambda c: with_role(c, "SET", "a", 1), True),
         (b"+OK\r\n" + DOWN, lambda c: transaction(c, ("SET", "a", 1), ("SET", "b", 1)), True),
@@ -56,8 +56,8 @@ async def error_after_close(replies: bytes, ask: Any) -> Exception:
     ],
 )
 def test_the_error_is_definite_only_if_the_other_commands_cannot_have_written(
-    replies: bytes, ask: Any, definite: bool
+    replies: bytes, send_request: Any, definite: bool
 ) -> None:
-    error = asyncio.run(error_after_close(replies, ask))
+    error = asyncio.run(error_after_close(replies, send_request))
     assert isinstance(error, rx.ClusterDownError) == definite
     assert isinstance(error, rx.ConnectionError) != definite

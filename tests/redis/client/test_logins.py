@@ -130,7 +130,7 @@ def test_a_password_in_a_url_is_neither_printed_nor_stored(
 def test_fault_commands_receive_the_socket_path_of_the_primary(
     server: Server, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    fault_marker, primary_file = tmp_path / "on", tmp_path / "told"
+    fault_marker, primary_file = tmp_path / "on", tmp_path / "primary"
     command = (
         f'begin=touch {fault_marker}; echo "$HARNESS_PRIMARY" >{primary_file};'
         f"heal=rm {fault_marker};probe=test -e {fault_marker}"

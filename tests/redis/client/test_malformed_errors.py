@@ -99,7 +99,7 @@ class OneNodeCluster:
         return RedisConnection(self._address, Credentials(), 5.0)
 
     def topology(self) -> Any:
-        raise AssertionError("the guide routes all operations")
+        raise AssertionError("topology discovery routes all operations")
 
     def guide(self, host: str) -> ClusterDiscovery:
         return ClusterDiscovery(["n1"], self.open_to, {"id": "n1"}, lambda address: "n1")

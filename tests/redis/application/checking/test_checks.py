@@ -93,7 +93,7 @@ def test_a_key_changed_by_an_unknown_command_is_checked_from_its_next_read() -> 
 # --- histories of several clients
 
 
-def judged(served: ServerWithClients) -> dict[str, Verdict]:
+def check_all_properties(served: ServerWithClients) -> dict[str, Verdict]:
     """Check the simulated server's history, and return the verdict of each property."""
     recorded = served.recorded()
     return {name: claim.check(recorded) for name, claim in application().claims().items()}
@@ -113,10 +113,10 @@ CLIENTS = st.fixed_dictionaries(
 
 @given(st.integers(0, 10**9), CLIENTS)
 @settings(max_examples=amount(20, 200), deadline=None)
-def test_a_right_server_is_never_accused(seed: int, options: dict[str, Any]) -> None:
+def test_a_correct_server_causes_no_false_positive(seed: int, options: dict[str, Any]) -> None:
     served = ServerWithClients(random.Random(seed), **options)
     served.run(120)
-    assert all(verdict.valid is not False for verdict in judged(served).values())
+    assert all(verdict.valid is not False for verdict in check_all_properties(served).values())
 
 
 def wrong_reply(reply: Any) -> Any:
@@ -130,21 +130,21 @@ def wrong_reply(reply: Any) -> Any:
 
 @given(st.integers(0, 10**9))
 @settings(max_examples=amount(12, 100), deadline=None)
-def test_a_wrong_reply_is_found(seed: int) -> None:
-    """XADD chooses the id that it returns, and WATCH tells nothing: no reply of theirs is wrong."""
+def test_an_incorrect_reply_is_detected(seed: int) -> None:
+    """XADD and WATCH are not corrupted: XADD chooses its ID, and WATCH returns no data."""
     rng = random.Random(seed)
-    lied: list[Any] = []
+    corrupted: list[Any] = []
 
-    def lie(words: list[Any], reply: Any) -> Any:
-        if lied or words[0] in ("WATCH", "EXEC", "XADD") or rng.random() > 0.02:
+    def corrupt_one_reply(arguments: list[Any], reply: Any) -> Any:
+        if corrupted or arguments[0] in ("WATCH", "EXEC", "XADD") or rng.random() > 0.02:
             return reply
-        lied.append(words)
+        corrupted.append(arguments)
         return wrong_reply(reply)
 
-    served = ServerWithClients(rng, clients=3, lie=lie, transactions=0.0)
+    served = ServerWithClients(rng, clients=3, lie=corrupt_one_reply, transactions=0.0)
     served.run(150)
-    valid = worst(verdict.valid for verdict in judged(served).values())
-    assert valid is not True or not lied
+    valid = worst(verdict.valid for verdict in check_all_properties(served).values())
+    assert valid is not True or not corrupted
 
 
 def unique(rng: random.Random, number: int) -> list[Any]:
@@ -158,15 +158,15 @@ def unique(rng: random.Random, number: int) -> list[Any]:
 
 @given(st.integers(0, 10**9), st.integers(1, 12))
 @settings(max_examples=25, deadline=None)
-def test_the_writes_that_a_failover_lost_are_named_and_no_others(seed: int, count: int) -> None:
+def test_exactly_the_writes_lost_in_a_failover_are_reported(seed: int, count: int) -> None:
     served = ServerWithClients(random.Random(seed), clients=3, late=2)
     saved = {}
 
-    def heard(executed: int) -> None:
+    def save_state_at_cutoff(executed: int) -> None:
         if executed == 40:
             saved[len(served.history)] = served.saved()
 
-    served.run(40 + count, unique, heard)
+    served.run(40 + count, unique, save_state_at_cutoff)
     ((known, before),) = saved.items()
     lost = [op.value[1][0] for op in served.history[known:] if op.type == "ok"]
     served.roll_back(before, "n2")
@@ -181,8 +181,8 @@ def test_the_writes_that_a_failover_lost_are_named_and_no_others(seed: int, coun
     assert verdict.valid is False
     assert ", but its effect was missing at " in verdict.why
     assert " was acknowledged by n1 at " in verdict.why
-    told = accumulate(verdict.evidence["lost_writes"])
-    assert sorted(recorded.by_index[i].value[1][0] for i in told) == sorted(lost)
+    reported = accumulate(verdict.evidence["lost_writes"])
+    assert sorted(recorded.by_index[i].value[1][0] for i in reported) == sorted(lost)
 
 
 def test_interrupted_connections_and_retried_commands_are_reported() -> None:
@@ -337,17 +337,17 @@ def test_wait_cannot_report_more_replicas_than_exist(seen: int, empty: bool, val
 
 
 @pytest.mark.parametrize(
-    ("words", "reply", "known"),
+    ("arguments", "reply", "known"),
     [(["SET", "k", "1", "NX", "PX", "60000"], "OK", True), (["SETNX", "k", "1"], 1, True),
      (["SET", "k", "1", "NX"], None, False), (["SETNX", "k", "1"], 0, False),
      (["SET", "k", "1", "XX"], "OK", False)],
 )  # fmt: skip
 def test_a_successful_set_nx_determines_the_value_of_an_unknown_key(
-    words: list[str], reply: Any, known: bool
+    arguments: list[str], reply: Any, known: bool
 ) -> None:
     """The model does not support JSON.SET, so the key's value is unknown after that command."""
     recorded = command_history(
-        (["JSON.SET", "k", "$", "1"], ["k"]), (words, reply), (["GET", "k"], "2")
+        (["JSON.SET", "k", "$", "1"], ["k"]), (arguments, reply), (["GET", "k"], "2")
     )
     for op in recorded.history[:2]:
         op.f = "other"
@@ -364,8 +364,10 @@ def counted(rng: random.Random, number: int) -> list[Any]:
 
 @given(st.integers(0, 10**9), st.integers(1, 5), st.sampled_from([0.0, 0.02]))
 @settings(max_examples=40, deadline=None)
-def test_a_right_count_of_keys_is_never_accused(seed: int, clients: int, unheard: float) -> None:
-    served = ServerWithClients(random.Random(seed), clients=clients, unheard=unheard)
+def test_a_correct_key_count_causes_no_false_positive(
+    seed: int, clients: int, no_reply_fraction: float
+) -> None:
+    served = ServerWithClients(random.Random(seed), clients=clients, unheard=no_reply_fraction)
     served.run(150, counted)
     assert Analyzer(RecordedCommands()).of(served.recorded()).found.count == 0
 
@@ -377,7 +379,7 @@ def test_a_wrong_count_is_found_when_writes_no_longer_overlap() -> None:
     served.roll_back(served.state, "n1")
     served._next_send_ms = {1: served.now_ms}
     served.run(7, lambda rng, i: ["GET", f"k{i}"] if i < 6 else ["LLEN", "l"])
-    served.lie = lambda words, reply: reply + 1
+    served.lie = lambda arguments, reply: reply + 1
     served.run(1, lambda rng, i: ["DBSIZE"])
     found = Analyzer(RecordedCommands()).of(served.recorded()).found
     assert [op.value[0] for op in found.wrong] == [("DBSIZE",)]

@@ -72,17 +72,17 @@ def record_steps(path, server, steps):
     tape.open()
     for step in steps:
         if isinstance(step, str):
-            tape.say(step, server.reply(step))
+            tape.exchange(step, server.reply(step))
         elif callable(step):
             step()
         else:
-            tape.say("MULTI")
+            tape.exchange("MULTI")
             for line in step:
-                tape.say(line, QUEUED)
-            tape.say("EXEC", b"*%d\r\n" % len(step) + b"".join(map(server.reply, step)))
+                tape.exchange(line, QUEUED)
+            tape.exchange("EXEC", b"*%d\r\n" % len(step) + b"".join(map(server.reply, step)))
     for number in "012":
         for line in (f"SELECT {number}", *(f"GET {key}" for key in KEYS)):
-            tape.say(line, server.reply(line))
+            tape.exchange(line, server.reply(line))
     return tape
 
 
@@ -141,11 +141,11 @@ def test_restoring_an_unparsable_payload_yields_the_dumped_value(tmp_path, resto
     payload = body + rdb.crc64(body).to_bytes(8, "little")
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
-    tape.say("SET a 1")
-    tape.say("DUMP a", bulk(payload))
-    tape.say("SET a 2")
-    tape.say(["RESTORE", "b", "0", payload])
-    tape.say("MGET a b", b"*2\r\n" + bulk(b"2") + bulk(restored))
+    tape.exchange("SET a 1")
+    tape.exchange("DUMP a", bulk(payload))
+    tape.exchange("SET a 2")
+    tape.exchange(["RESTORE", "b", "0", payload])
+    tape.exchange("MGET a b", b"*2\r\n" + bulk(b"2") + bulk(restored))
     verdicts = check_recording(tape)
     assert verdicts["linearizable"].valid is True
     assert (not verdicts["judged-keys"].evidence["unchecked"]) is is_checked
@@ -163,9 +163,9 @@ def test_a_flush_in_a_transaction_does_not_abort_it(tmp_path):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
     for line in ("SET a 1", "WATCH a", "MULTI"):
-        tape.say(line)
+        tape.exchange(line)
     for line in ("FLUSHDB", "SET a 2"):
-        tape.say(line, QUEUED)
-    tape.say("EXEC", b"*2\r\n" + OK * 2)
-    tape.say("GET a", bulk(b"2"))
+        tape.exchange(line, QUEUED)
+    tape.exchange("EXEC", b"*2\r\n" + OK * 2)
+    tape.exchange("GET a", bulk(b"2"))
     assert all(each.valid is True for each in check_recording(tape).values())

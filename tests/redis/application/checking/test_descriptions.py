@@ -56,7 +56,7 @@ DELIVER = "XREADGROUP GROUP g c COUNT 1 STREAMS k >"
 
 
 @pytest.mark.parametrize(
-    ("kept", "lost", "effect"),
+    ("retained", "lost", "effect"),
     [
         ([*STREAM, DELIVER], ["XACK k g 1-1"], "pending-again"),
         (STREAM, [DELIVER], "group-reverted"),
@@ -69,16 +69,19 @@ DELIVER = "XREADGROUP GROUP g c COUNT 1 STREAMS k >"
     ],
 )
 def test_the_effect_of_a_loss_names_the_part_of_the_value_that_differs(
-    kept: list[str], lost: list[str], effect: str
+    retained: list[str], lost: list[str], effect: str
 ) -> None:
     model = RecordedCommands.of("Redis 8.2.0")
     keyspace = model.keyspace()
-    pairs = command_history(*((command.split(), None) for command in [*kept, *lost])).pairs
+    pairs = command_history(*((command.split(), None) for command in [*retained, *lost])).pairs
     (operations,) = by_database(pairs, model).values()
-    for op in operations[: len(kept)]:
+    for op in operations[: len(retained)]:
         keyspace.execute(op.f, op.value, False)
     found = effective_lost_writes(
-        model, keyspace, lambda op: keyspace.execute(op.f, op.value, False), operations[len(kept) :]
+        model,
+        keyspace,
+        lambda op: keyspace.execute(op.f, op.value, False),
+        operations[len(retained) :],
     )
     assert {losses[b"k"].effect_at(0) for _, losses in found} == {effect}
 
@@ -97,7 +100,7 @@ def test_a_lost_flush_lists_every_key_that_survived_it(failover: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("words", "text"),
+    ("arguments", "text"),
     [
         (["SET", "page", PICKLE, "EX", "3"], "SET page <254 bytes> EX 3"),
         (["FLUSHALL", "#3"], "FLUSHALL"),
@@ -110,8 +113,8 @@ def test_a_lost_flush_lists_every_key_that_survived_it(failover: Any) -> None:
         (["EXEC", [], [["INCR", "a"], ["EVALSHA", SHA, "0"]]], "MULTI INCR a; a script EXEC"),
     ],
 )
-def test_a_command_shows_no_binary_value_or_digest(words: Any, text: str) -> None:
-    assert command_text(words) == text
+def test_a_command_shows_no_binary_value_or_digest(arguments: Any, text: str) -> None:
+    assert command_text(arguments) == text
 
 
 def test_a_reply_shows_no_binary_value_or_digest() -> None:

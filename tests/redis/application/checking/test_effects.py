@@ -32,7 +32,7 @@ from tests.support.server_histories import ServerWithClients
 
 MS = 10**6
 # These commands remove or move a key's data, whichever earlier write produced that data.
-TAKING_ALL = {"DEL", "GETDEL", "LTRIM", "RENAME"}
+REMOVING_COMMANDS = {"DEL", "GETDEL", "LTRIM", "RENAME"}
 READS = [
     ["GET", "s"], ["LRANGE", "l", "0", "-1"], ["HGETALL", "h"], ["SMEMBERS", "z"],
     ["ZRANGE", "o", "0", "-1", "WITHSCORES"], ["XRANGE", "x", "-", "+"], ["GET", "n"],
@@ -73,22 +73,26 @@ def execute_commands(state: State, commands: list[list[str]]) -> list[Any]:
     ]
 
 
-def shown(kept: list[list[str]], commands: list[list[str]]) -> str:
-    """Return the replies to `READS`, as text, after executing `kept` and then `commands`."""
+def read_replies_after(retained: list[list[str]], commands: list[list[str]]) -> str:
+    """Return the replies to `READS`, as text, after executing `retained` and then `commands`."""
     state = State(sharded=True)
-    execute_commands(state, [*kept, *commands])
+    execute_commands(state, [*retained, *commands])
     return repr(execute_commands(state, READS))
 
 
 @given(st.integers(0, 10**9), st.integers(0, 12), st.integers(1, 12))
 @settings(max_examples=amount(60, 600), deadline=None)
-def test_a_write_is_lost_if_its_effect_is_gone(seed: int, kept: int, lost: int) -> None:
+def test_a_write_is_lost_if_its_effect_is_gone(seed: int, retained: int, lost: int) -> None:
     rng = random.Random(seed)
-    commands = [command(rng, number) for number in range(1, kept + lost + 1)]
-    before, after = commands[:kept], commands[kept:]
-    changing = [i for i in range(lost) if shown(before, after[:i]) != shown(before, after[: i + 1])]
+    commands = [command(rng, number) for number in range(1, retained + lost + 1)]
+    before, after = commands[:retained], commands[retained:]
+    changing = [
+        i
+        for i in range(lost)
+        if read_replies_after(before, after[:i]) != read_replies_after(before, after[: i + 1])
+    ]
     served = ServerWithClients(random.Random(1), clients=1, late=2)
-    served.run(kept, lambda rng, i: before[i])
+    served.run(retained, lambda rng, i: before[i])
     old = served.saved()
     served.run(lost, lambda rng, i: after[i])
     served.now_ms += 3000
@@ -98,18 +102,20 @@ def test_a_write_is_lost_if_its_effect_is_gone(seed: int, kept: int, lost: int) 
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
     explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
     assert not explained.unexplained
-    named = [operations.index(each.write) - kept for each in explained.lost]
-    assert bool(named) == (shown(before, []) != shown(before, after))
-    for i in named:
+    reported_indices = [operations.index(each.write) - retained for each in explained.lost]
+    assert bool(reported_indices) == (
+        read_replies_after(before, []) != read_replies_after(before, after)
+    )
+    for i in reported_indices:
         assert i in changing
-        if not any(each[0] in TAKING_ALL for each in after[i + 1 :]):
+        if not any(each[0] in REMOVING_COMMANDS for each in after[i + 1 :]):
             others = [after[each] for each in changing if each != i]
-            assert shown(before, others) != shown(before, after), after[i]
+            assert read_replies_after(before, others) != read_replies_after(before, after), after[i]
 
 
 @given(st.integers(0, 10**9), st.integers(1, 5))
 @settings(max_examples=40, deadline=None)
-def test_a_failover_that_loses_nothing_is_not_accused(seed: int, clients: int) -> None:
+def test_a_lossless_failover_causes_no_false_positive(seed: int, clients: int) -> None:
     served = ServerWithClients(random.Random(seed), clients=clients, late=2)
     for node in ("n1", "n2", "n1"):
         served.now_ms += 3000
@@ -120,7 +126,7 @@ def test_a_failover_that_loses_nothing_is_not_accused(seed: int, clients: int) -
 
 
 @pytest.mark.parametrize(
-    ("kept", "lost", "told"),
+    ("retained", "lost", "expected_indices"),
     [
         ([], [["SET", "a", "1", "PX", "1000"]], []),
         ([], [["SET", "a", "1", "PX", "9000"]], [0]),
@@ -132,12 +138,12 @@ def test_a_failover_that_loses_nothing_is_not_accused(seed: int, clients: int) -
     ],
 )
 def test_a_write_that_has_since_expired_is_not_lost(
-    kept: list[list[str]], lost: list[list[str]], told: list[int]
+    retained: list[list[str]], lost: list[list[str]], expected_indices: list[int]
 ) -> None:
     before = ServerWithClients(random.Random(1), clients=1)
-    before.run(len(kept), lambda rng, i: kept[i])
-    reported = lost_writes_across_terms((None, [*kept, *lost]), (before.state, [["GET", "a"]]))
-    assert reported == sorted(lost[i] for i in told)
+    before.run(len(retained), lambda rng, i: retained[i])
+    reported = lost_writes_across_terms((None, [*retained, *lost]), (before.state, [["GET", "a"]]))
+    assert reported == sorted(lost[i] for i in expected_indices)
 
 
 def lost_in_split_brain(*sent: tuple[int, str, str, Any]) -> list[tuple[int, int]]:

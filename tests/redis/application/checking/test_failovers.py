@@ -70,10 +70,10 @@ def with_primaries(
 @example(239, [3])  # only the new primary shows the order of two pushes
 @example(40, [9, 8, 0, 3])  # the first lost pop is replayed before a retained pop
 @settings(max_examples=amount(12, 100), deadline=None)
-def test_several_failovers_lose_what_is_named_and_nothing_else(
+def test_only_lost_writes_are_reported_across_several_failovers(
     seed: int, counts: list[int]
 ) -> None:
-    """The same two nodes take turns, and a queue binds what they did."""
+    """Two nodes alternate as primary, and a shared queue makes their writes interdependent."""
     served = ServerWithClients(random.Random(seed), clients=3, late=2)
     changes: list[tuple[int, str, str | None]] = [(0, "s1", "n1")]
     lost = []
@@ -85,10 +85,12 @@ def test_several_failovers_lose_what_is_named_and_nothing_else(
     reads = [["LRANGE", "q", "0", "-1"], ["GET", "n"]]
     served.run(2, lambda rng, i: reads[i])
     found = Analyzer(RecordedCommands()).of(with_primaries(served, changes)).found
-    named = [(each.write.pair.done.time, list(each.write.pair.value[1][0])) for each in found.lost]
+    reported = [
+        (each.write.pair.done.time, list(each.write.pair.value[1][0])) for each in found.lost
+    ]
     assert not found.wrong
     assert not found.undecided
-    assert all(each in lost for each in named)
+    assert all(each in lost for each in reported)
 
 
 def test_thousands_of_lost_keys_do_not_need_one_search_each() -> None:
@@ -121,15 +123,15 @@ def test_a_repromoted_node_starts_its_new_term_at_its_first_reply_after_a_gap() 
     assert [term.until for term in terms[:2]] == [40 * MS, 5010 * MS]
 
 
-@pytest.mark.parametrize(("read", "beside", "valid"), [("1", False, False), ("2", False, True),
+@pytest.mark.parametrize(("read", "in_flight", "valid"), [("1", False, False), ("2", False, True),
                                                        ("1", True, True)])  # fmt: skip
 def test_an_old_value_from_a_replaced_primary_is_a_stale_read(
-    read: str, beside: bool, valid: bool
+    read: str, in_flight: bool, valid: bool
 ) -> None:
-    """The old value is correct if the newer write was still in flight (`beside`)."""
+    """The old value is correct if the newer write was still in flight."""
     commands = [
         ("n1", 0, 1, "write", ["SET", "k", "1"], "OK"),
-        ("n2", 10, 25 if beside else 11, "write", ["SET", "k", "2"], "OK"),
+        ("n2", 10, 25 if in_flight else 11, "write", ["SET", "k", "2"], "OK"),
         ("n1", 20, 21, "read", ["GET", "k"], read),
         ("n2", 30, 31, "read", ["GET", "k"], "2"),
     ]
@@ -276,7 +278,7 @@ def lost_writes_across_terms(*terms: tuple[State | None, list[list[str]]]) -> li
         served.now_ms += 3000
         changes.append((served.now_ms * MS, "s1", f"n{number}"))
         served.roll_back(served.state if state is None else state, f"n{number}")
-        served.run(len(commands), lambda rng, i, its=commands: its[i])
+        served.run(len(commands), lambda rng, i, term_commands=commands: term_commands[i])
     (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
     explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
     assert not explained.unexplained

@@ -102,7 +102,7 @@ def send_commands_without_replies(server):
     """
     server.tape.open(3)
     call = eval_command("$('SET', 'k', $('TIME')[1])")
-    server.tape.ask([str(word).encode() for word in call], 3)
+    server.tape.request([str(argument).encode() for argument in call], 3)
     server.tape.add(frames.CLOSED, 3, frames.BY_SERVER)
     server.execute_without_reply(("INCR", "k"), durable=True)
 
@@ -121,7 +121,7 @@ def test_an_unanswered_script_is_left_out_if_other_commands_explain_the_replies(
 
 def scripted_exchange(line, reply):
     """Return a function that records the command `line` and its reply on a fake server."""
-    return lambda server: server.tape.say(line, reply)
+    return lambda server: server.tape.exchange(line, reply)
 
 
 @pytest.mark.parametrize(("counted", "expected"), [(2, True), (1, UNKNOWN), (0, UNKNOWN)])

@@ -23,12 +23,14 @@ def test_a_deleted_consumer_is_checked_only_if_it_stays_absent(
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
     if in_transaction:
-        tape.say("MULTI")
-    tape.say(f"XGROUP DELCONSUMER s g {consumer}", b"+QUEUED\r\n" if in_transaction else b":0\r\n")
+        tape.exchange("MULTI")
+    tape.exchange(
+        f"XGROUP DELCONSUMER s g {consumer}", b"+QUEUED\r\n" if in_transaction else b":0\r\n"
+    )
     if in_transaction:
-        tape.say("EXEC", b"*1\r\n:0\r\n")
+        tape.exchange("EXEC", b"*1\r\n:0\r\n")
     name = consumer.encode() if is_listed else b"other"
-    tape.say("XINFO CONSUMERS s g", b"*1\r\n" + pack([b"name", name]))
+    tape.exchange("XINFO CONSUMERS s g", b"*1\r\n" + pack([b"name", name]))
     pairs = History(list(tape.recording().operations)).pairs()
     history = by_database(pairs, RecordedCommands())["0"]
     executed = [(op, [*map(command_bytes, commands_in(op.value[0]))]) for op in history]
@@ -39,9 +41,9 @@ def test_a_deleted_consumer_is_checked_only_if_it_stays_absent(
 def test_field_ttls_need_a_read_only_if_the_key_is_still_a_hash(tmp_path, kind):
     tape, model = Tape(tmp_path / "traffic.bin"), RecordedCommands.of("redis 8.8.0")
     tape.open()
-    tape.say("HEXPIRE k 100 FIELDS 1 f", b"*1\r\n:1\r\n")
-    tape.say("TYPE k", b"+%b\r\n" % kind)
-    tape.say("PTTL k", b":-1\r\n")
+    tape.exchange("HEXPIRE k 100 FIELDS 1 f", b"*1\r\n:1\r\n")
+    tape.exchange("TYPE k", b"+%b\r\n" % kind)
+    tape.exchange("PTTL k", b":-1\r\n")
     history = by_database(History(list(tape.recording(model).operations)).pairs(), model)["0"]
     executed = [(op, [command_bytes(op.value[0])]) for op in history]
     unread = unread_metadata(model, b"k", executed, {history[0]: 0}.get)

@@ -19,7 +19,12 @@ from harness.redis.application.checking.operations import by_database
 from harness.redis.application.checking.pipelines import search_linearization
 from harness.redis.application.checking.replay import Replay
 from targets.engine.models.recorded import RecordedCommands
-from tests.redis.application.checking.test_checks import BEGAN_MS, MS, application, judged
+from tests.redis.application.checking.test_checks import (
+    BEGAN_MS,
+    MS,
+    application,
+    check_all_properties,
+)
 from tests.support.server_histories import Arguments, ServerWithClients
 
 PROCESS_ID_STRIDE = 1_000_000  # each in-flight command of a connection has its own process ID
@@ -50,20 +55,20 @@ def overall_validity(recorded: Recorded) -> Any:
     return worst(claim.check(recorded).valid for claim in application().claims().values())
 
 
-@pytest.mark.parametrize(("second", "right"), [(1, False), (2, True)])
-def test_the_last_write_of_a_pipeline_wins(second: int, right: bool) -> None:
+@pytest.mark.parametrize(("second", "is_correct"), [(1, False), (2, True)])
+def test_the_last_write_of_a_pipeline_wins(second: int, is_correct: bool) -> None:
     """If another connection sends the second write, both orders are valid."""
     recorded = pipelined_history(
         (1, 0, 5, ["SET", "a", "1"], "OK"),
         (second, 1, 6, ["SET", "a", "2"], "OK"),
         (3, 8, 9, ["GET", "a"], "1"),
     )
-    assert (overall_validity(recorded) is not False) is right
+    assert (overall_validity(recorded) is not False) is is_correct
 
 
-@pytest.mark.parametrize(("second", "right"), [(1, False), (2, True)])
+@pytest.mark.parametrize(("second", "is_correct"), [(1, False), (2, True)])
 def test_a_reader_of_a_pipelined_write_also_sees_the_earlier_writes(
-    second: int, right: bool
+    second: int, is_correct: bool
 ) -> None:
     recorded = pipelined_history(
         (1, 0, 9, ["SET", "a", "1"], "OK"),
@@ -72,19 +77,19 @@ def test_a_reader_of_a_pipelined_write_also_sees_the_earlier_writes(
         (3, 4, 5, ["GET", "a"], None),
         (3, 12, 13, ["GET", "a"], "1"),
     )
-    assert (overall_validity(recorded) is not False) is right
+    assert (overall_validity(recorded) is not False) is is_correct
 
 
 @given(st.integers(0, 10**9), st.integers(2, 6), st.sampled_from([0.0, 0.2]))
 @settings(max_examples=15, deadline=None)
-def test_a_right_server_is_never_accused_for_a_pipeline(
+def test_pipelines_on_a_correct_server_cause_no_false_positive(
     seed: int, ahead: int, transactions: float
 ) -> None:
     served = ServerWithClients(
         random.Random(seed), clients=3, ahead=ahead, transactions=transactions
     )
     served.run(100)
-    assert all(verdict.valid is not False for verdict in judged(served).values())
+    assert all(verdict.valid is not False for verdict in check_all_properties(served).values())
 
 
 def test_replies_reordered_across_connections_need_no_search() -> None:

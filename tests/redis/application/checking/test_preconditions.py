@@ -22,18 +22,18 @@ COMMANDS = st.sampled_from(
 REPLIES = st.integers(-3, 5) | st.sampled_from([None, "a", "b", "c"])
 
 
-def executed(keyspace: Any, f: str, words: tuple[str, ...], reply: Any) -> bool:
+def is_reply_possible(keyspace: Any, f: str, arguments: tuple[str, ...], reply: Any) -> bool:
     """Execute a command in the model, and return whether the given reply is possible."""
-    return keyspace.execute(f, (words, reply, 0, 1), True)
+    return keyspace.execute(f, (arguments, reply, 0, 1), True)
 
 
-@given(done=st.lists(COMMANDS, max_size=8), asked=COMMANDS, reply=REPLIES)
-def test_a_question_is_answered_as_an_execution_would_be(
-    done: list[tuple[str, ...]], asked: tuple[str, ...], reply: Any
+@given(setup=st.lists(COMMANDS, max_size=8), command=COMMANDS, reply=REPLIES)
+def test_preconditions_agree_with_executing_the_command(
+    setup: list[tuple[str, ...]], command: tuple[str, ...], reply: Any
 ) -> None:
     keyspace = RecordedCommands().keyspace()
-    for words in done:
-        keyspace.execute("write", (words, None, 0, 1), False)
-    reads = preconditions("write", asked, reply)
-    told = any(executed(keyspace, "read", *each) for each in reads)
-    assert not reads or told is executed(keyspace, "write", asked, reply)
+    for arguments in setup:
+        keyspace.execute("write", (arguments, None, 0, 1), False)
+    reads = preconditions("write", command, reply)
+    precondition_holds = any(is_reply_possible(keyspace, "read", *each) for each in reads)
+    assert not reads or precondition_holds is is_reply_possible(keyspace, "write", command, reply)

@@ -37,10 +37,10 @@ def test_retries_are_matched_to_writes_without_a_reply(tmp_path, command, sent, 
     for connection in (1, 2, 3):
         tape.open(connection)
     for each in sent.split():
-        tape.ask(command, int(each[0]))
+        tape.request(command, int(each[0]))
         if not each.endswith("?"):
             reply = b"-CLUSTERDOWN no\r\n" if each.endswith("!") else b":5\r\n"
-            tape.tell(reply, int(each[0]), heard=not each.endswith("~"))
+            tape.reply(reply, int(each[0]), delivered=not each.endswith("~"))
     operations = tape.recording().operations
     pairs = History([replace(op, index=i) for i, op in enumerate(operations)]).pairs()
     found = retries([p for p in pairs if p.type != "fail"])

@@ -92,11 +92,11 @@ def test_writes_that_do_not_depend_on_the_time_are_checked_without_a_trace() -> 
         found = check_commands(*sent)
         assert all(verdict.valid is not False for verdict in found.values()) is valid
         assert not found["judged-keys"].evidence["unchecked"]
-    dated = ["EVAL", STORE_TIME, "2", "at", "n"], 1
-    found = check_commands(dated, (["GET", "at"], "777"), (["GET", "n"], "1"))
+    store_time = ["EVAL", STORE_TIME, "2", "at", "n"], 1
+    found = check_commands(store_time, (["GET", "at"], "777"), (["GET", "n"], "1"))
     assert found["judged-keys"].evidence["unjudged"] == {"TIME in a script": 1}
     assert found["linearizable"].valid is not False
-    assert check_commands(dated, (["GET", "n"], "2"))["linearizable"].valid is False
+    assert check_commands(store_time, (["GET", "n"], "2"))["linearizable"].valid is False
 
 
 def test_concurrent_scripts_that_write_undeclared_keys_can_be_reordered() -> None:
@@ -112,8 +112,8 @@ def test_concurrent_scripts_that_write_undeclared_keys_can_be_reordered() -> Non
 
 
 def test_a_read_after_an_unsupported_script_does_not_make_its_key_checked() -> None:
-    tidy = ["EVAL", INCR_OR_LASTSAVE, "1", "n", "tidy"]
-    found = check_commands((["SET", "n", "1"], "OK"), (tidy, 5), (["GET", "n"], "7"))
+    call_lastsave = ["EVAL", INCR_OR_LASTSAVE, "1", "n", "tidy"]
+    found = check_commands((["SET", "n", "1"], "OK"), (call_lastsave, 5), (["GET", "n"], "7"))
     assert found["judged-keys"].evidence["unjudged"] == {"EVAL": 1}
 
 

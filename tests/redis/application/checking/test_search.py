@@ -20,38 +20,38 @@ def tape(tmp_path):
     tape.open()
     tape.open(SAME_NODE)
     tape.open(NEW_PRIMARY, "n2")
-    tape.say("SET k first")
+    tape.exchange("SET k first")
     return tape
 
 
 def send_undelivered(tape, command):
     """Record a command whose reply the server sends, but the application never receives."""
-    tape.ask(command)
-    tape.tell(b"+OK\r\n", heard=False)
+    tape.request(command)
+    tape.reply(b"+OK\r\n", delivered=False)
     tape.close()
 
 
 @pytest.mark.parametrize("writes", range(MIN_SEGMENT_OPS - 3, MIN_SEGMENT_OPS + 1))
 def test_an_ignored_watch_is_found_at_the_end_of_a_segment(tape, writes):
     for number in range(writes):
-        tape.say(f"SET k {number}")
-    tape.say("WATCH k")
-    tape.say("SET k x", connection=SAME_NODE)
-    tape.say("MULTI")
-    tape.say("SET k y", QUEUED)
-    tape.say("EXEC", b"*1\r\n+OK\r\n")
-    tape.say("GET k", bulk(b"y"))
+        tape.exchange(f"SET k {number}")
+    tape.exchange("WATCH k")
+    tape.exchange("SET k x", connection=SAME_NODE)
+    tape.exchange("MULTI")
+    tape.exchange("SET k y", QUEUED)
+    tape.exchange("EXEC", b"*1\r\n+OK\r\n")
+    tape.exchange("GET k", bulk(b"y"))
     assert False in verdicts(tape).values()
 
 
 @pytest.mark.parametrize("was_executed", [False, True])
 def test_an_unanswered_write_takes_effect_in_only_one_segment(tape, was_executed):
-    tape.ask("SET k unanswered", SAME_NODE)
+    tape.request("SET k unanswered", SAME_NODE)
     tape.close(SAME_NODE)
-    tape.say("GET k", bulk(b"unanswered" if was_executed else b"first"))
+    tape.exchange("GET k", bulk(b"unanswered" if was_executed else b"first"))
     for number in range(MIN_SEGMENT_OPS + 10):
-        tape.say(f"SET k {number}")
-    tape.say("GET k", bulk(b"unanswered"))
+        tape.exchange(f"SET k {number}")
+    tape.exchange("GET k", bulk(b"unanswered"))
     assert (False in verdicts(tape).values()) == was_executed
 
 
@@ -60,19 +60,19 @@ class TestALostWriteWithAnUndeliveredReply:
     @pytest.mark.parametrize("command", ["SET k x", "FLUSHALL"])
     def test_is_not_a_violation(self, tape, reader, command):
         send_undelivered(tape, command)
-        tape.say("GET k", bulk(b"first"), reader)
+        tape.exchange("GET k", bulk(b"first"), reader)
         assert set(verdicts(tape).values()) == {True}
 
     def test_does_not_hide_the_loss_of_an_earlier_write(self, tape, reader):
-        tape.say("SET k acknowledged")
+        tape.exchange("SET k acknowledged")
         send_undelivered(tape, "SET k x")
-        tape.say("GET k", bulk(b"first"), reader)
+        tape.exchange("GET k", bulk(b"first"), reader)
         verdict = check_recording(tape)["kept-writes"]
         assert verdict.valid is False
         assert "SET k acknowledged" in verdict.why
 
     def test_is_a_violation_if_the_application_has_read_it(self, tape, reader):
         send_undelivered(tape, "SET k x")
-        tape.say("GET k", bulk(b"x"), SAME_NODE)
-        tape.say("GET k", bulk(b"first"), reader)
+        tape.exchange("GET k", bulk(b"x"), SAME_NODE)
+        tape.exchange("GET k", bulk(b"first"), reader)
         assert verdicts(tape)["linearizable"] is False

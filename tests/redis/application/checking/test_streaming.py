@@ -56,12 +56,12 @@ class MonitoredServer:
         order."""
         for number, commands in pipelines.items():
             for command in commands:
-                self.tape.ask(command, number)
+                self.tape.request(command, number)
         order = self.rng.sample(list(pipelines), len(pipelines))
         replies = {n: [self._execute(n, command) for command in pipelines[n]] for n in order}
         for number in self.rng.sample(order, len(order)):
             for reply in replies[number]:
-                self.tape.tell(reply, number)
+                self.tape.reply(reply, number)
 
     def _execute(self, number, command):
         self.tape.time += self.tape.step
@@ -159,7 +159,7 @@ def test_a_write_whose_loss_would_be_invisible_is_not_verified(server_for):
 def test_a_command_that_may_involve_any_key_keeps_the_whole_history(server_for, command):
     server = server_for(0)
     server.run(3)
-    server.tape.say(command, b"*0\r\n" if command == "KEYS *" else b":1\r\n")
+    server.tape.exchange(command, b"*0\r\n" if command == "KEYS *" else b":1\r\n")
     recording = server.tape.recording(**server.streaming_arguments())
     assert recording.seen.verified is None
     assert list(recording.operations) == list(server.tape.recording().operations)
@@ -169,7 +169,7 @@ def test_an_unanswered_write_keeps_all_operations_on_its_key(server_for):
     server = server_for(0)
     for _ in range(20):
         server.execute_pipelines({1: ["INCR a", "INCR b"]})
-    server.tape.ask("INCR a", 2)
+    server.tape.request("INCR a", 2)
     server.tape.close(2)
     operations = list(server.tape.recording(**server.streaming_arguments()).operations)
     keys = [op.value[0] for op in operations if op.type == "invoke"]

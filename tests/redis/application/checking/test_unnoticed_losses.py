@@ -312,7 +312,7 @@ def test_a_read_only_script_or_transaction_is_not_a_write_at_risk(tmp_path, in_t
     server = Server(tmp_path)
     if in_transaction:
         for line, reply in [("MULTI", b"+OK"), ("GET k", b"+QUEUED"), ("EXEC", b"*1\r\n$-1")]:
-            server.tape.say(line, reply + b"\r\n")
+            server.tape.exchange(line, reply + b"\r\n")
     else:
         server(*eval_command("T; return $('GET', 'k')"))
     evidence = check_recording(server.tape, monitor=server.monitor)["judged-keys"].evidence

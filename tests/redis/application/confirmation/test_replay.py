@@ -72,8 +72,8 @@ def wrong_model(monkeypatch: pytest.MonkeyPatch) -> None:
     """Patch the model so that it disagrees with the server about STRLEN by one."""
     shown = Keyspace.to_history_reply
 
-    def off_by_one(self: Keyspace, words: Any, reply: Any) -> Any:
-        return shown(self, words, reply + 1 if words[0] == "STRLEN" else reply)
+    def off_by_one(self: Keyspace, arguments: Any, reply: Any) -> Any:
+        return shown(self, arguments, reply + 1 if arguments[0] == "STRLEN" else reply)
 
     monkeypatch.setattr(Keyspace, "to_history_reply", off_by_one)
 
@@ -116,10 +116,10 @@ def test_a_replay_needs_one_local_binary(given: dict[str, Any]) -> None:
     assert reason_to_skip_confirmation(Spec(**given)) is not None
 
 
-def app_operation(index: int, f: str, words: Any, reply: Any, keys: str = "k") -> AppOperation:
+def app_operation(index: int, f: str, arguments: Any, reply: Any, keys: str = "k") -> AppOperation:
     """Return an operation that was recorded `index` seconds after the first one."""
-    words = tuple(words.split()) if isinstance(words, str) else words
-    value = words, reply, index * 1000, index * 1000 + 1
+    arguments = tuple(arguments.split()) if isinstance(arguments, str) else arguments
+    value = arguments, reply, index * 1000, index * 1000 + 1
     pair = Pair(Op(index, 0, "invoke", 0, f, None))
     names = frozenset(keys.encode().split())
     return AppOperation(f, value, True, index, index, names, False, pair, 0)

@@ -46,7 +46,7 @@ def test_every_documented_option_is_generated(described) -> None:
     docs = allowed_commands(described[0])
     commands = CommandGenerator(docs, TYPES, random.Random(0))
     for name, doc in docs.items():
-        generated = {word for _ in range(200) for word in commands.generate(name)}
+        generated = {argument for _ in range(200) for argument in commands.generate(name)}
         assert set(documented_tokens(doc)) <= generated, name
 
 

@@ -34,27 +34,27 @@ class Tape:
     def open(self, connection=1, node="n1"):
         self.add(frames.OPENED, connection, node.encode())
 
-    def ask(self, line, connection=1):
+    def request(self, line, connection=1):
         """Record a request, given as a list of arguments or as a space-separated string."""
         arguments = line if isinstance(line, list) else line.split(" ")
-        arguments = [w if isinstance(w, bytes) else w.encode() for w in arguments]
+        arguments = [each if isinstance(each, bytes) else each.encode() for each in arguments]
         self.add(frames.REQUEST, connection, pack(arguments))
 
-    def tell(self, reply, connection=1, *, heard=True):
-        """Record a reply from the server and, if `heard`, its delivery to the application."""
-        self.add(frames.REPLY, connection, reply)
+    def reply(self, data, connection=1, *, delivered=True):
+        """Record a reply from the server and, if `delivered`, its delivery to the application."""
+        self.add(frames.REPLY, connection, data)
         self._reply_counts[connection] = self._reply_counts.get(connection, 0) + 1
-        if heard:
+        if delivered:
             with self.path.open("ab") as file:
                 frames.write(
                     file,
                     frames.delivery_frame(connection, self.time, self._reply_counts[connection]),
                 )
 
-    def say(self, line, reply=b"+OK\r\n", connection=1):
+    def exchange(self, line, reply=b"+OK\r\n", connection=1):
         """Record a request and then its reply."""
-        self.ask(line, connection)
-        self.tell(reply, connection)
+        self.request(line, connection)
+        self.reply(reply, connection)
 
     def close(self, connection=1, by=frames.BY_APPLICATION):
         self.add(frames.CLOSED, connection, by)

@@ -32,11 +32,11 @@ BLOCKING_COMMANDS = [
 
 def write_both_keys(tape, write):
     """Record a transaction that writes key `r` and then key `q`."""
-    tape.say("MULTI")
-    tape.say(write.format("r"), QUEUED)
-    tape.say(write.format("q"), QUEUED)
+    tape.exchange("MULTI")
+    tape.exchange(write.format("r"), QUEUED)
+    tape.exchange(write.format("q"), QUEUED)
     done = bulk(b"1-1") if write.startswith("XADD") else b":1\r\n"
-    tape.say("EXEC", array(done, done))
+    tape.exchange("EXEC", array(done, done))
 
 
 @pytest.mark.parametrize(
@@ -49,13 +49,13 @@ def test_only_a_blocked_client_may_be_served_from_any_key(tmp_path, line, kind, 
     tape.open(1)
     tape.open(2)
     if waited:
-        tape.ask(line, 2)
+        tape.request(line, 2)
     write_both_keys(tape, write)
     if not waited:
-        tape.ask(line, 2)
-    tape.tell(reply, 2)
-    tape.say(f"{count} q", b":1\r\n")
-    tape.say(f"{count} r", b":1\r\n" if count == "XLEN" else b":0\r\n")
+        tape.request(line, 2)
+    tape.reply(reply, 2)
+    tape.exchange(f"{count} q", b":1\r\n")
+    tape.exchange(f"{count} r", b":1\r\n" if count == "XLEN" else b":0\r\n")
     assert (False not in verdicts(tape).values()) is waited
 
 
@@ -72,11 +72,11 @@ def test_a_blocking_pop_without_a_reply_takes_at_most_one_element_from_any_key(
     tape = Tape(tmp_path / "traffic.bin")
     tape.open(1)
     tape.open(2)
-    tape.ask(line, 2)
+    tape.request(line, 2)
     write_both_keys(tape, write)
     tape.close(2)
     for key, number in zip("qr", left, strict=True):
-        tape.say(f"{count} {key}", b":%d\r\n" % number)
+        tape.exchange(f"{count} {key}", b":%d\r\n" % number)
     assert (False not in verdicts(tape).values()) is valid
 
 
@@ -85,8 +85,8 @@ def test_a_blocked_xread_that_names_a_stream_twice_may_return_it_once(tmp_path, 
     tape = Tape(tmp_path / "traffic.bin")
     tape.open(1)
     tape.open(2)
-    tape.ask(f"XREAD BLOCK 0 STREAMS r r {ids}", 2)
-    tape.say("XADD r 1-1 f v", bulk(b"1-1"))
-    tape.tell(array(array(bulk(b"r"), ENTRIES)), 2)
-    tape.say("XLEN r", b":1\r\n")
+    tape.request(f"XREAD BLOCK 0 STREAMS r r {ids}", 2)
+    tape.exchange("XADD r 1-1 f v", bulk(b"1-1"))
+    tape.reply(array(array(bulk(b"r"), ENTRIES)), 2)
+    tape.exchange("XLEN r", b":1\r\n")
     assert False not in verdicts(tape).values()

@@ -48,13 +48,13 @@ def default_reply(arguments: tuple[bytes, ...]) -> bytes:
 
 
 def serve(
-    sock: socket.socket, answer: Callable[[tuple[bytes, ...]], bytes] = default_reply
+    sock: socket.socket, reply_to: Callable[[tuple[bytes, ...]], bytes] = default_reply
 ) -> None:
-    """Act as a server: reply to each request with `answer(arguments)` until the socket closes."""
+    """Act as a server: reply to each request with `reply_to(arguments)` until the socket closes."""
     with sock, sock.makefile("rb") as requests:
         while head := requests.peek(1):
             assert head[:1] == b"*"
-            sock.sendall(answer(unpack(read_reply(requests))))
+            sock.sendall(reply_to(unpack(read_reply(requests))))
 
 
 def frames_of(batches: Any) -> list[Any]:
@@ -106,14 +106,14 @@ def test_each_key_is_read_with_the_command_for_its_type() -> None:
 
 
 def run_final_read(
-    answer: Callable[[tuple[bytes, ...]], bytes], keys: list[bytes]
+    reply_to: Callable[[tuple[bytes, ...]], bytes], keys: list[bytes]
 ) -> tuple[list[str], dict[Any, str]]:
     """Read `keys` as the harness does at the end of a run, from a fake server.
 
     Return the commands recorded after the initial SELECT, and the keys that the server refused.
     """
     client_socket, server_socket = socket.socketpair()
-    server = Thread(target=serve, args=(server_socket, answer))
+    server = Thread(target=serve, args=(server_socket, reply_to))
     server.start()
     refused: dict[Any, str] = {}
 
@@ -131,11 +131,11 @@ def test_field_ttls_consumer_groups_and_functions_are_read() -> None:
     replies = {
         (b"TYPE", b"h"): b"+hash\r\n",
         (b"TYPE", b"s"): b"+stream\r\n",
-        (b"HGETALL", b"h"): pack([word for field in fields for word in (field, b"v")]),
+        (b"HGETALL", b"h"): pack([item for field in fields for item in (field, b"v")]),
         (b"XINFO", b"GROUPS"): b"*1\r\n*4\r\n+name\r\n+g\r\n+pending\r\n:7\r\n",
     }
     commands, refused = run_final_read(
-        lambda words: replies.get(words[:2], b"+OK\r\n"), [b"h", b"s", FUNCTIONS]
+        lambda request: replies.get(request[:2], b"+OK\r\n"), [b"h", b"s", FUNCTIONS]
     )
     assert refused == {}
     assert commands == [
@@ -156,7 +156,7 @@ def test_arrays_and_vector_sets_are_read(listing: str) -> None:
     }
     replies[listing.split()[0].encode(), b"v"] = pack([b"e"])
     commands, refused = run_final_read(
-        lambda words: replies.get(words[:2], b"+OK\r\n"), [b"a", b"v"]
+        lambda request: replies.get(request[:2], b"+OK\r\n"), [b"a", b"v"]
     )
     assert refused == {}
     assert set(commands) == {
@@ -183,7 +183,7 @@ def test_a_command_that_the_server_lacks_is_dropped_and_not_recorded() -> None:
 @pytest.mark.parametrize("wrong", [b":1\r\n", b"$-1\r\n", b"*1\r\n:1\r\n", b"*1\r\n*1\r\n*0\r\n"])
 def test_a_reply_of_the_wrong_shape_is_left_to_the_checker(wrong: bytes) -> None:
     replies = {(b"TYPE", b"h"): b"+hash\r\n", (b"TYPE", b"s"): b"+stream\r\n"}
-    commands, _ = run_final_read(lambda words: replies.get(words, wrong), [b"h", b"s", ANY])
+    commands, _ = run_final_read(lambda request: replies.get(request, wrong), [b"h", b"s", ANY])
     assert commands[-1] == "XINFO GROUPS s"
 
 
@@ -261,15 +261,15 @@ def test_unreadable_keys_are_reported_as_a_reason_for_an_unknown_verdict(
         thread.join()
     assert {frame.connection for frame in frames} == set(range(5, 5 + final_read.MAX_READ_ATTEMPTS))
     assert b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n" in [frame.data for frame in frames]
-    (doubt,) = [each.what for each in notes if isinstance(each, Doubt)]
-    assert doubt.startswith("2 of the 3 keys that the application wrote could not be read")
+    (reason,) = [each.what for each in notes if isinstance(each, Doubt)]
+    assert reason.startswith("2 of the 3 keys that the application wrote could not be read")
 
 
 def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> None:
     """A final read could return values whose writes are missing from the recording."""
     tape = Tape(tmp_path / TRAFFIC)
     tape.open()
-    tape.say("SET k 1")
+    tape.exchange("SET k 1")
     notes: list[Any] = []
     found: list[Any] = []
 
@@ -303,8 +303,8 @@ def test_a_clock_jump_is_not_reported_as_early_expiry(tmp_path: Path, moved_s: i
     """A command's time interval is widened to cover the clock before and after the jump."""
     tape = Tape(tmp_path / TRAFFIC)
     tape.open()
-    tape.say("SET k 1 EX 60")
-    tape.say("GET k", b"$-1\r\n")
+    tape.exchange("SET k 1 EX 60")
+    tape.exchange("GET k", b"$-1\r\n")
     recording = tape.recording()
     moved = list(traffic.widen_by_clock_jump(recording.operations, moved_s * 1000))
     for before, after in zip(recording.operations, moved, strict=True):

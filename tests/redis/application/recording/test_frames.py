@@ -32,12 +32,12 @@ def written(*each: Frame) -> bytes:
 
 
 @given(st.lists(FRAMES, max_size=5), st.data())
-def test_a_file_cut_anywhere_has_the_frames_before_the_cut(tmp_path_factory, each, data):
+def test_a_truncated_file_yields_all_its_complete_frames(tmp_path_factory, each, data):
     content = written(*each)
-    cut = data.draw(st.integers(0, len(content)))
-    path = tmp_path_factory.mktemp("cut") / "traffic.bin"
-    path.write_bytes(content[:cut])
-    whole = [n for n in range(len(each) + 1) if len(written(*each[:n])) <= cut]
+    length = data.draw(st.integers(0, len(content)))
+    path = tmp_path_factory.mktemp("truncated") / "traffic.bin"
+    path.write_bytes(content[:length])
+    whole = [n for n in range(len(each) + 1) if len(written(*each[:n])) <= length]
     assert list(frames.read(path)) == each[: whole[-1]]
 
 

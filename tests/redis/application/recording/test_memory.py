@@ -18,8 +18,8 @@ def tape(tmp_path):
 
 def test_a_recording_over_the_memory_limit_is_truncated_at_one_point_in_time(tape):
     for n in range(10):
-        tape.say(f"SET k{n} 1")
-        tape.say(f"GET k{n}", bulk(b"1"))
+        tape.exchange(f"SET k{n} 1")
+        tape.exchange(f"GET k{n}", bulk(b"1"))
     whole = tape.recording()
     assert whole.cut is None
 
@@ -40,17 +40,17 @@ def long_array_reply(number):
 
 def test_equal_long_replies_count_once_toward_the_memory_limit(tape):
     for number in (1, 1, 1, 1, 2, 3, 4):
-        tape.say("LRANGE a 0 -1", long_array_reply(number))
+        tape.exchange("LRANGE a 0 -1", long_array_reply(number))
     assert tape.recording(most_bytes=220_000).seen.commands == 6
 
 
 def test_long_replies_that_are_equal_are_one_object(tape, tmp_path):
     values = ["0" * 90] * 10
     for number in (1, 1, 2, 1):
-        tape.say("LRANGE a 0 -1", long_array_reply(number))
+        tape.exchange("LRANGE a 0 -1", long_array_reply(number))
     # the pushed values equal the reply to the next LRANGE
-    tape.say(["RPUSH", "b", *values], b":10\r\n")
-    tape.say("LRANGE b 0 -1", b"*10\r\n" + bulk(values[0].encode()) * 10)
+    tape.exchange(["RPUSH", "b", *values], b":10\r\n")
+    tape.exchange("LRANGE b 0 -1", b"*10\r\n" + bulk(values[0].encode()) * 10)
     ops = list(tape.recording().operations)
     first, again, other, last, _, _ = (op.value[1][1] for op in ops if op.type == "ok")
     assert first is again is last
@@ -66,10 +66,10 @@ def test_long_replies_that_are_equal_are_one_object(tape, tmp_path):
 
 
 def test_interning_shares_arguments_without_changing_operations(tape, tmp_path):
-    tape.say("SET a 1")
-    tape.say("EVAL x 1 a", b":1\r\n")
-    tape.say(["SET", "a", b"\xff"])
-    tape.ask("INCR a")
+    tape.exchange("SET a 1")
+    tape.exchange("EVAL x 1 a", b":1\r\n")
+    tape.exchange(["SET", "a", b"\xff"])
+    tape.request("INCR a")
     path = tmp_path / "history.jsonl"
     ops = tape.recording().operations
     path.write_bytes(b"".join(encode(op) + b"\n" for op in _assign_indices(ops)))
@@ -84,7 +84,7 @@ def test_the_elements_of_a_list_that_grows_are_shared(tape, tmp_path):
     names = [b"job-%d" % n for n in range(120)]
     for count in (100, 120):
         reply = b"*%d\r\n" % count + b"".join(map(bulk, names[:count]))
-        tape.say("LRANGE a 0 -1", reply)
+        tape.exchange("LRANGE a 0 -1", reply)
     ops = list(tape.recording().operations)
     path = tmp_path / "history.jsonl"
     path.write_bytes(b"".join(encode(op) + b"\n" for op in _assign_indices(ops)))

@@ -21,10 +21,10 @@ def tape(tmp_path):
 
 
 def test_plain_commands_are_reads_and_writes_of_their_keys(tape):
-    tape.say("SET a 1")
-    tape.say("GET a", bulk(b"1"))
-    tape.say("LRANGE b 0 -1", b"*2\r\n$1\r\nx\r\n:5\r\n")
-    tape.say("PING", b"+PONG\r\n")
+    tape.exchange("SET a 1")
+    tape.exchange("GET a", bulk(b"1"))
+    tape.exchange("LRANGE b 0 -1", b"*2\r\n$1\r\nx\r\n:5\r\n")
+    tape.exchange("PING", b"+PONG\r\n")
     assert tape.pairs() == [
         ("ok", "write", "a", ("SET", "a", "1"), "OK"),
         ("ok", "read", "a", ("GET", "a"), "1"),
@@ -38,7 +38,7 @@ def test_an_operation_has_the_times_of_the_request_and_of_the_reply(tmp_path):
 
     tape = Tape(tmp_path / "traffic.bin")
     tape.open(node="n2")
-    tape.say("SET a 1")
+    tape.exchange("SET a 1")
     recording = operations(
         tape.path, since=lambda t: t - MS, ahead_ms=1000, server=RecordedCommands()
     )
@@ -49,19 +49,19 @@ def test_an_operation_has_the_times_of_the_request_and_of_the_reply(tmp_path):
 
 
 def test_keys_that_were_used_together_are_one_group(tape):
-    tape.say("SET c 1")
-    tape.say("MSET a 1 b 2")
-    tape.say("RENAME b c")
-    tape.say("SET d 1")
+    tape.exchange("SET c 1")
+    tape.exchange("MSET a 1 b 2")
+    tape.exchange("RENAME b c")
+    tape.exchange("SET d 1")
     assert [group for _, _, group, *_ in tape.pairs()] == ["c", "c", "c", "d"]
 
 
 def test_commands_of_a_pipeline_overlap(tape):
     for n in range(3):
-        tape.ask(f"INCR k{n}")
+        tape.request(f"INCR k{n}")
     for n in range(3):
-        tape.tell(b":%d\r\n" % n)
-    tape.say("INCR k0", b":9\r\n")
+        tape.reply(b":%d\r\n" % n)
+    tape.exchange("INCR k0", b":9\r\n")
     ops = list(tape.recording().operations)
     # Concurrent commands of connection 1 each get their own process number.
     processes = 1, 1_000_001, 2_000_001
@@ -78,46 +78,46 @@ def test_commands_with_equal_timestamps_keep_their_order(tmp_path):
     tape = Tape(tmp_path / "traffic.bin", 0)
     tape.open()
     for command in ("SET a 1", "FLUSHALL", "SET a 2", "GET a"):
-        tape.ask(command)
+        tape.request(command)
     for reply in (b"+OK\r\n", b"+OK\r\n", b"+OK\r\n", bulk(b"2")):
-        tape.tell(reply)
+        tape.reply(reply)
     invoked = [op.value[1][0][0] for op in tape.recording().operations if op.type == "invoke"]
     assert invoked == ["SET", "FLUSHALL", "SET", "GET"]
 
 
 def test_writes_in_flight_when_the_connection_closes_are_indeterminate(tape):
-    tape.ask("SET a 1")
-    tape.ask("GET a")
-    tape.ask("BLPOP q 0")
+    tape.request("SET a 1")
+    tape.request("GET a")
+    tape.request("BLPOP q 0")
     tape.close(by=frames.BY_SERVER)
     tape.open(2)
-    tape.say("GET a", b"$-1\r\n", 2)
+    tape.exchange("GET a", b"$-1\r\n", 2)
     assert [(type, arguments[0]) for type, _, _, arguments, _ in tape.pairs()] == [
         ("info", "SET"), ("fail", "GET"), ("info", "BLPOP"), ("ok", "GET")
     ]  # fmt: skip
 
 
 def test_a_write_in_flight_at_the_end_of_the_recording_is_indeterminate(tape):
-    tape.ask("SET a 1")
+    tape.request("SET a 1")
     assert [type for type, *_ in tape.pairs()] == ["info"]
 
 
 def test_a_command_with_an_undelivered_reply_is_ok_and_marked_unheard(tape):
-    tape.say("SET a 1")
-    tape.ask("SET a 2")
-    tape.tell(b"+OK\r\n", heard=False)
+    tape.exchange("SET a 1")
+    tape.request("SET a 2")
+    tape.reply(b"+OK\r\n", delivered=False)
     tape.close()
     done = [op for op in tape.recording().operations if op.type != "invoke"]
     assert [(op.type, op.how) for op in done] == [("ok", None), ("ok", "unheard")]
 
 
 def test_keys_with_the_same_name_in_different_databases_are_distinct(tape):
-    tape.say("SET a 1")
-    tape.say("SELECT 1")
-    tape.say("SET a 2")
-    tape.say("SELECT 99", b"-ERR DB index is out of range\r\n")
-    tape.say("GET a", bulk(b"2"))
-    tape.say("MOVE a 0", b":1\r\n")
+    tape.exchange("SET a 1")
+    tape.exchange("SELECT 1")
+    tape.exchange("SET a 2")
+    tape.exchange("SELECT 99", b"-ERR DB index is out of range\r\n")
+    tape.exchange("GET a", bulk(b"2"))
+    tape.exchange("MOVE a 0", b":1\r\n")
     one, other = "a", (1, "a")
     assert [(f, group) for _, f, group, *_ in tape.pairs()] == [
         ("write", one), ("write", other), ("read", other), ("write", other), ("other", one)
@@ -138,7 +138,7 @@ def test_keys_with_the_same_name_in_different_databases_are_distinct(tape):
     ],
 )
 def test_an_error_reply_determines_the_operation_type(tape, reply, type):
-    tape.say("INCR a", reply)
+    tape.exchange("INCR a", reply)
     ((found, _, _, _, seen),) = tape.pairs()
     assert found == type
     assert (seen is None) == (type != "ok")
@@ -164,18 +164,18 @@ SCRIPT_ERROR_TEMPLATE = b"-ERR Error running script (call to f_fd758d15): @user_
     ],
 )
 def test_script_errors_keep_the_error_code_of_the_script(tape, reply, type, code):
-    tape.say("EVAL x 1 a", reply)
+    tape.exchange("EVAL x 1 a", reply)
     ((found, _, _, _, recorded_reply),) = tape.pairs()
     assert (found, recorded_reply) == (type, code and (("error", code),))
 
 
 def test_a_transaction_is_one_operation_bound_to_its_watches(tape):
-    tape.say("WATCH a b")
-    tape.say("GET a", bulk(b"1"))
-    tape.say("MULTI")
+    tape.exchange("WATCH a b")
+    tape.exchange("GET a", bulk(b"1"))
+    tape.exchange("MULTI")
     for line in ("SET c 2", "PING", "GET a"):
-        tape.say(line, b"+QUEUED\r\n")
-    tape.say("EXEC", b"*3\r\n+OK\r\n+PONG\r\n$1\r\n1\r\n")
+        tape.exchange(line, b"+QUEUED\r\n")
+    tape.exchange("EXEC", b"*3\r\n+OK\r\n+PONG\r\n$1\r\n1\r\n")
     commands = (("SET", "c", "2"), ("GET", "a"))
     assert tape.pairs() == [
         ("ok", "read", "a", ("WATCH", "1", "a", "b"), "OK"),
@@ -185,22 +185,22 @@ def test_a_transaction_is_one_operation_bound_to_its_watches(tape):
 
 
 def test_aborted_discarded_and_unanswered_transactions_get_the_right_type(tape):
-    tape.say("WATCH a")
-    tape.say("UNWATCH")
-    tape.say("WATCH a")
-    tape.say("MULTI")
-    tape.say("SET a 1", b"+QUEUED\r\n")
-    tape.say("EXEC", b"*-1\r\n")
-    tape.say("MULTI")
-    tape.say("SET a 2", b"+QUEUED\r\n")
-    tape.say("DISCARD")
-    tape.say("MULTI")
-    tape.say("SET a 3", b"-MOVED 1 x:1\r\n")
-    tape.say("GET a", b"+QUEUED\r\n")
-    tape.say("EXEC", b"-EXECABORT Transaction discarded\r\n")
-    tape.say("MULTI")
-    tape.say("SET a 4", b"+QUEUED\r\n")
-    tape.ask("EXEC")
+    tape.exchange("WATCH a")
+    tape.exchange("UNWATCH")
+    tape.exchange("WATCH a")
+    tape.exchange("MULTI")
+    tape.exchange("SET a 1", b"+QUEUED\r\n")
+    tape.exchange("EXEC", b"*-1\r\n")
+    tape.exchange("MULTI")
+    tape.exchange("SET a 2", b"+QUEUED\r\n")
+    tape.exchange("DISCARD")
+    tape.exchange("MULTI")
+    tape.exchange("SET a 3", b"-MOVED 1 x:1\r\n")
+    tape.exchange("GET a", b"+QUEUED\r\n")
+    tape.exchange("EXEC", b"-EXECABORT Transaction discarded\r\n")
+    tape.exchange("MULTI")
+    tape.exchange("SET a 4", b"+QUEUED\r\n")
+    tape.request("EXEC")
     found = [
         (type, arguments[1], arguments[2], reply)
         for type, f, _, arguments, reply in tape.pairs()
@@ -215,15 +215,15 @@ def test_aborted_discarded_and_unanswered_transactions_get_the_right_type(tape):
 
 def test_a_transaction_may_change_databases(tape):
     """Databases are checked separately, so a transaction is one operation per database."""
-    tape.say("MULTI")
+    tape.exchange("MULTI")
     for line in ("SELECT 1", "SET a 1"):
-        tape.say(line, b"+QUEUED\r\n")
-    tape.say("EXEC", b"*2\r\n+OK\r\n+OK\r\n")
-    tape.say("MULTI")
+        tape.exchange(line, b"+QUEUED\r\n")
+    tape.exchange("EXEC", b"*2\r\n+OK\r\n+OK\r\n")
+    tape.exchange("MULTI")
     for line in ("SET a 1", "SELECT 0", "SET a 2"):
-        tape.say(line, b"+QUEUED\r\n")
-    tape.say("EXEC", b"*3\r\n+OK\r\n+OK\r\n+OK\r\n")
-    tape.say("GET a", bulk(b"2"))
+        tape.exchange(line, b"+QUEUED\r\n")
+    tape.exchange("EXEC", b"*3\r\n+OK\r\n+OK\r\n+OK\r\n")
+    tape.exchange("GET a", bulk(b"2"))
     assert [(f, group, reply) for _, f, group, _, reply in tape.pairs()] == [
         ("exec", (1, "a"), ("OK",)), ("exec", (1, "a"), ("OK",)),
         ("exec", "a", ("OK",)), ("read", "a", "2"),
@@ -231,24 +231,24 @@ def test_a_transaction_may_change_databases(tape):
 
 
 def test_an_exec_reply_with_too_few_results_is_not_matched_to_commands(tape):
-    tape.say("MULTI")
-    tape.say("SET a 1", b"+QUEUED\r\n")
-    tape.say("GET a", b"+QUEUED\r\n")
-    tape.say("EXEC", b"*1\r\n+OK\r\n")
+    tape.exchange("MULTI")
+    tape.exchange("SET a 1", b"+QUEUED\r\n")
+    tape.exchange("GET a", b"+QUEUED\r\n")
+    tape.exchange("EXEC", b"*1\r\n+OK\r\n")
     assert [(f, reply) for _, f, _, _, reply in tape.pairs()] == [("other", ("a",))]
 
 
 def test_script_source_is_resolved_from_anywhere_in_the_recording(tape):
     text = "return redis.call('GET', KEYS[1])"
     sha = hashlib.sha1(text.encode()).hexdigest()
-    tape.say(["EVALSHA", sha.upper(), "1", "a"], b"$-1\r\n")
-    tape.say(["EVALSHA", "f" * 40, "1", "a"], b"$-1\r\n")
+    tape.exchange(["EVALSHA", sha.upper(), "1", "a"], b"$-1\r\n")
+    tape.exchange(["EVALSHA", "f" * 40, "1", "a"], b"$-1\r\n")
     tape.open(2)
-    tape.say(["SCRIPT", "LOAD", text], bulk(sha.encode()), 2)
-    tape.say(["EVAL", text, "1", "a"], b"$-1\r\n")
-    tape.say("MULTI")
-    tape.say(["EVAL_RO", text, "1", "a"], b"+QUEUED\r\n")
-    tape.say("EXEC", b"*1\r\n$-1\r\n")
+    tape.exchange(["SCRIPT", "LOAD", text], bulk(sha.encode()), 2)
+    tape.exchange(["EVAL", text, "1", "a"], b"$-1\r\n")
+    tape.exchange("MULTI")
+    tape.exchange(["EVAL_RO", text, "1", "a"], b"+QUEUED\r\n")
+    tape.exchange("EXEC", b"*1\r\n$-1\r\n")
     script = ("EVALSHA", sha, "1", "a")
     assert tape.pairs() == [
         ("ok", "script", "a", script, None),
@@ -261,25 +261,25 @@ def test_script_source_is_resolved_from_anywhere_in_the_recording(tape):
 
 
 def test_unknown_commands_change_the_keys_that_they_name(tape):
-    tape.say("SET a 1")
-    tape.say("SET b 1")
-    tape.say("JSON.MERGE new x a")
-    tape.say("MIGRATE host 6379 b 0 1000")
-    tape.say("JSON.SET b x", b"-ERR unknown command\r\n")
+    tape.exchange("SET a 1")
+    tape.exchange("SET b 1")
+    tape.exchange("JSON.MERGE new x a")
+    tape.exchange("MIGRATE host 6379 b 0 1000")
+    tape.exchange("JSON.SET b x", b"-ERR unknown command\r\n")
     others = [(type, reply) for type, f, _, _, reply in tape.pairs() if f == "other"]
     assert others == [("ok", ("new", "a")), ("ok", ("b",)), ("fail", ("b",))]
 
 
 def test_consecutive_flushes_appear_once_in_each_key_group(tape):
-    tape.say("SET a 1")
-    tape.say("SELECT 1")
-    tape.say("SET c 1")
+    tape.exchange("SET a 1")
+    tape.exchange("SELECT 1")
+    tape.exchange("SET c 1")
     for _ in range(5):
-        tape.say("FLUSHDB")
-    tape.say("SELECT 0")
-    tape.say("SET b 1")
-    tape.say("FLUSHALL")
-    tape.say("GET a", b"$-1\r\n")
+        tape.exchange("FLUSHDB")
+    tape.exchange("SELECT 0")
+    tape.exchange("SET b 1")
+    tape.exchange("FLUSHALL")
+    tape.exchange("GET a", b"$-1\r\n")
     found = [
         (arguments[0], group)
         for _, _, group, arguments, _ in tape.pairs()
@@ -292,65 +292,67 @@ def test_consecutive_flushes_appear_once_in_each_key_group(tape):
     "reply", [b"*-1\r\n", b"_\r\n", b"-EXECABORT\r\n", b"*2\r\n+OK\r\n-ERR syntax error\r\n"]
 )
 def test_a_flush_that_the_server_did_not_execute_is_omitted(tape, reply):
-    tape.say("SET a 1")
-    tape.say("FLUSHDB now", b"-ERR syntax error\r\n")
-    tape.say("MULTI")
-    tape.say("SET a 2", b"+QUEUED\r\n")
-    tape.say("FLUSHDB", b"+QUEUED\r\n")
-    tape.say("EXEC", reply)
-    tape.say("GET a", bulk(b"1"))
+    tape.exchange("SET a 1")
+    tape.exchange("FLUSHDB now", b"-ERR syntax error\r\n")
+    tape.exchange("MULTI")
+    tape.exchange("SET a 2", b"+QUEUED\r\n")
+    tape.exchange("FLUSHDB", b"+QUEUED\r\n")
+    tape.exchange("EXEC", reply)
+    tape.exchange("GET a", bulk(b"1"))
     assert [arguments[0] for *_, arguments, _ in tape.pairs()] == ["SET", "EXEC", "GET"]
 
 
 def test_a_flush_in_the_middle_of_a_transaction_splits_the_transaction(tape):
     for lines in (["SET a 1", "FLUSHDB", "SET b 1"], ["FLUSHDB", "SET a 1", "SET b 1"]):
-        tape.say("MULTI")
+        tape.exchange("MULTI")
         for line in lines:
-            tape.say(line, b"+QUEUED\r\n")
-        tape.say("EXEC", b"*3\r\n+OK\r\n+OK\r\n+OK\r\n")
+            tape.exchange(line, b"+QUEUED\r\n")
+        tape.exchange("EXEC", b"*3\r\n+OK\r\n+OK\r\n+OK\r\n")
     found = [f for _, f, _, arguments, _ in tape.pairs() if arguments[0] == "EXEC"]
     assert found == ["exec", "exec", "exec"]
 
 
 def test_swapdb_is_an_unmodeled_write_to_the_keys_of_its_databases(tape):
-    tape.say("SET a 1")
-    tape.say("SWAPDB 0 1")
-    tape.say("GET a", b"$-1\r\n")
+    tape.exchange("SET a 1")
+    tape.exchange("SWAPDB 0 1")
+    tape.exchange("GET a", b"$-1\r\n")
     assert [(f, reply) for _, f, _, _, reply in tape.pairs()] == [
         ("write", "OK"), ("other", ("a",)), ("read", None)
     ]  # fmt: skip
 
 
 def test_resp3_replies_are_normalized_to_resp2(tape):
-    tape.say("HELLO 3", b"%1\r\n$5\r\nproto\r\n:3\r\n")
-    tape.say("HGETALL h", b"%1\r\n$1\r\nf\r\n$1\r\nv\r\n")
-    tape.tell(b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nh\r\n")
-    tape.say("ZSCORE z m", b",1.5\r\n")
-    tape.say("ZRANGE z 0 -1 WITHSCORES", b"*1\r\n*2\r\n$1\r\nm\r\n,1.5\r\n")
-    tape.say("SMEMBERS s", b"~2\r\n$1\r\nb\r\n$1\r\na\r\n")
-    tape.say("GET a", b"_\r\n")
-    tape.say("XREAD STREAMS x 0", b"%1\r\n$1\r\nx\r\n*1\r\n*2\r\n$3\r\n1-1\r\n*2\r\n+a\r\n+b\r\n")
+    tape.exchange("HELLO 3", b"%1\r\n$5\r\nproto\r\n:3\r\n")
+    tape.exchange("HGETALL h", b"%1\r\n$1\r\nf\r\n$1\r\nv\r\n")
+    tape.reply(b">2\r\n$10\r\ninvalidate\r\n*1\r\n$1\r\nh\r\n")
+    tape.exchange("ZSCORE z m", b",1.5\r\n")
+    tape.exchange("ZRANGE z 0 -1 WITHSCORES", b"*1\r\n*2\r\n$1\r\nm\r\n,1.5\r\n")
+    tape.exchange("SMEMBERS s", b"~2\r\n$1\r\nb\r\n$1\r\na\r\n")
+    tape.exchange("GET a", b"_\r\n")
+    tape.exchange(
+        "XREAD STREAMS x 0", b"%1\r\n$1\r\nx\r\n*1\r\n*2\r\n$3\r\n1-1\r\n*2\r\n+a\r\n+b\r\n"
+    )
     assert [reply for *_, reply in tape.pairs()] == [
         ("f", "v"), "1.5", ("m", "1.5"), ("a", "b"), None, (("x", (("1-1", ("a", "b")),)),)
     ]  # fmt: skip
 
 
 def test_push_messages_and_suppressed_replies_do_not_shift_replies(tape):
-    tape.say("SUBSCRIBE c d", b"*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n")
-    tape.tell(b"*3\r\n$9\r\nsubscribe\r\n$1\r\nd\r\n:2\r\n")
-    tape.tell(b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n")
-    tape.say("UNSUBSCRIBE", b"*3\r\n$11\r\nunsubscribe\r\n$1\r\nc\r\n:1\r\n")
-    tape.tell(b"*3\r\n$11\r\nunsubscribe\r\n$1\r\nd\r\n:0\r\n")
-    tape.say("GET a", bulk(b"1"))
-    tape.ask("CLIENT REPLY SKIP")
-    tape.ask("SET a 2")
-    tape.say("GET a", bulk(b"2"))
-    tape.ask("CLIENT REPLY OFF")
-    tape.ask("SET a 3")
-    tape.say("CLIENT REPLY ON")
-    tape.say("MONITOR")
-    tape.tell(b'+1339518083.1 [0 127.0.0.1:6] "GET" "a"\r\n')
-    tape.say("GET a", bulk(b"3"))
+    tape.exchange("SUBSCRIBE c d", b"*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n")
+    tape.reply(b"*3\r\n$9\r\nsubscribe\r\n$1\r\nd\r\n:2\r\n")
+    tape.reply(b"*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n")
+    tape.exchange("UNSUBSCRIBE", b"*3\r\n$11\r\nunsubscribe\r\n$1\r\nc\r\n:1\r\n")
+    tape.reply(b"*3\r\n$11\r\nunsubscribe\r\n$1\r\nd\r\n:0\r\n")
+    tape.exchange("GET a", bulk(b"1"))
+    tape.request("CLIENT REPLY SKIP")
+    tape.request("SET a 2")
+    tape.exchange("GET a", bulk(b"2"))
+    tape.request("CLIENT REPLY OFF")
+    tape.request("SET a 3")
+    tape.exchange("CLIENT REPLY ON")
+    tape.exchange("MONITOR")
+    tape.reply(b'+1339518083.1 [0 127.0.0.1:6] "GET" "a"\r\n')
+    tape.exchange("GET a", bulk(b"3"))
     assert [(type, reply) for type, _, _, _, reply in tape.pairs()] == [
         ("ok", "1"), ("info", None), ("ok", "2"), ("info", None), ("ok", "3")
     ]  # fmt: skip
@@ -358,32 +360,32 @@ def test_push_messages_and_suppressed_replies_do_not_shift_replies(tape):
 
 def test_inline_commands_are_parsed(tape):
     tape.add(frames.REQUEST, 1, b'set a "x\\x41\\n" \r\n')
-    tape.tell(b"+OK\r\n")
+    tape.reply(b"+OK\r\n")
     tape.add(frames.REQUEST, 1, b"\r\n")
     tape.add(frames.REQUEST, 1, b"GET 'a'\r\n")
-    tape.tell(b"$3\r\nxA\n\r\n")
+    tape.reply(b"$3\r\nxA\n\r\n")
     assert [(arguments, reply) for _, _, _, arguments, reply in tape.pairs()] == [
         (("set", "a", "xA\n"), "OK"), (("GET", "a"), "xA\n")
     ]  # fmt: skip
 
 
 def test_arguments_may_contain_arbitrary_bytes(tape):
-    tape.say([b"SET", b"\xff", "ü"])
+    tape.exchange([b"SET", b"\xff", "ü"])
     assert [arguments for _, _, _, arguments, _ in tape.pairs()] == [("SET", ("ÿ",), "ü")]
     assert History(tape.recording().operations)[0].value[0] == "\\xff"
 
 
 def test_the_traffic_summary_counts_connections_commands_and_losses(tape):
-    tape.say("SET a 1")
-    tape.say("JSON.SET b x")
-    tape.say("PING", b"+PONG\r\n")
+    tape.exchange("SET a 1")
+    tape.exchange("JSON.SET b x")
+    tape.exchange("PING", b"+PONG\r\n")
     tape.open(2)
-    tape.say("GET a", bulk(b"1"), 2)
+    tape.exchange("GET a", bulk(b"1"), 2)
     tape.open(3)
     tape.add(frames.LOST, 3, b"what is said is no RESP")
-    tape.ask("SET c 1", 3)
+    tape.request("SET c 1", 3)
     tape.open(4)
-    tape.tell(b"+OK\r\n", 4)
+    tape.reply(b"+OK\r\n", 4)
     assert tape.recording().seen == TrafficSeen(
         connections=4, commands=4, idle=3, asked={"PING": 1}, written=2, unknown={"JSON.SET": 1},
         lost={"what is said is no RESP": 1, "the server sent an unsolicited reply": 1},
@@ -391,14 +393,14 @@ def test_the_traffic_summary_counts_connections_commands_and_losses(tape):
     )  # fmt: skip
 
 
-def read_roles(tape, *primaries, said=()):
+def read_roles(tape, *primaries, reported_roles=()):
     """Return the (node, role) of each read operation.
 
     Args:
         primaries: The changes of primary, as (time, shard, node).
-        said: The roles that the nodes reported.
+        reported_roles: The roles that the nodes reported.
     """
-    recording = tape.recording(primaries=primaries, said=said)
+    recording = tape.recording(primaries=primaries, said=reported_roles)
     pairs = [p for p in History(recording.operations).pairs() if p.invoke.f == "read"]
     assert all((p.invoke.node is None) == (p.done.role is None) for p in pairs)
     return [(p.done.node, p.done.role) for p in pairs]
@@ -406,21 +408,21 @@ def read_roles(tape, *primaries, said=()):
 
 def test_reads_are_marked_as_replica_reads_if_the_application_chose_a_replica(tape):
     """An application chooses a replica by sending READONLY or by connecting to a non-primary."""
-    tape.say("SET a 1")
+    tape.exchange("SET a 1")
     for connection, node in ((2, "n1"), (3, "n2"), (4, "n2")):
         tape.open(connection, node)
         if connection < 4:
-            tape.say("READONLY", connection=connection)
-        tape.say("GET a", bulk(b"1"), connection)
+            tape.exchange("READONLY", connection=connection)
+        tape.exchange("GET a", bulk(b"1"), connection)
     assert read_roles(tape) == [("n1", "replica"), ("n2", "replica"), ("n2", None)]
     changes = (0, "s1", "n1"), (0, "s2", "n3"), (5000 * MS, "s1", "n2")
     assert read_roles(tape, *changes) == [("n1", None), ("n2", "replica"), ("n2", "replica")]
     tape.time = 4900 * MS  # the new primary may not be known yet
-    tape.say("GET a", bulk(b"1"), 2)
+    tape.exchange("GET a", bulk(b"1"), 2)
     tape.time = 7000 * MS
     tape.open(5, "n2")
-    tape.say("GET a", bulk(b"1"), 5)
-    tape.say("GET a", bulk(b"1"))
+    tape.exchange("GET a", bulk(b"1"), 5)
+    tape.exchange("GET a", bulk(b"1"))
     assert read_roles(tape, *changes)[3:] == [("n1", "replica"), ("n2", None), ("n1", None)]
 
 
@@ -437,12 +439,12 @@ def test_reads_are_marked_as_replica_reads_if_the_application_chose_a_replica(ta
     ],
 )
 def test_transactions_scripts_and_pfcount_may_be_replica_reads(tape, lines, readonly):
-    tape.say("SET a 1")
+    tape.exchange("SET a 1")
     tape.open(2, "n2")
     if readonly:
-        tape.say("READONLY", connection=2)
+        tape.exchange("READONLY", connection=2)
     for line in lines:
-        tape.say(line, b"*1\r\n:1\r\n" if line == "EXEC" else b":1\r\n", 2)
+        tape.exchange(line, b"*1\r\n:1\r\n" if line == "EXEC" else b":1\r\n", 2)
     pairs = History(list(tape.recording(primaries=[(0, "s1", "n1")]).operations)).pairs()
     assert pairs[0].done.role is None
     assert {p.done.role for p in pairs[1:]} == {"replica"}
@@ -452,11 +454,11 @@ def test_a_connection_opened_during_a_failover_reads_from_the_primary_afterwards
     changes = (0, "s1", "n1"), (2000 * MS, "s1", "n2")
     tape.time = 1500 * MS
     tape.open(2, "n2")
-    tape.say("GET a", bulk(b"1"), 2)
-    tape.say("EVAL x 1 a", bulk(b"1"), 2)  # the script may have written
+    tape.exchange("GET a", bulk(b"1"), 2)
+    tape.exchange("EVAL x 1 a", bulk(b"1"), 2)  # the script may have written
     tape.time = 2000 * MS
-    tape.say("GET a", bulk(b"1"), 2)
-    tape.say("EVAL x 1 a", bulk(b"1"), 2)
+    tape.exchange("GET a", bulk(b"1"), 2)
+    tape.exchange("EVAL x 1 a", bulk(b"1"), 2)
     pairs = History(list(tape.recording(primaries=changes).operations)).pairs()
     assert [(p.invoke.f, p.done.role) for p in pairs] == [
         ("read", "replica"), ("other", None), ("read", None), ("script", None)
@@ -478,24 +480,24 @@ def test_a_connection_opened_just_before_a_primary_is_replaced_makes_primary_rea
     ]
     tape.time = opened_ms * MS
     tape.open(2, "n2")
-    tape.say("GET a", bulk(b"1"), 2)
-    assert read_roles(tape, (0, "s1", "n2"), (2000 * MS, "s1", "n1"), said=reported_roles) == [
-        ("n2", role)
-    ]
+    tape.exchange("GET a", bulk(b"1"), 2)
+    assert read_roles(
+        tape, (0, "s1", "n2"), (2000 * MS, "s1", "n1"), reported_roles=reported_roles
+    ) == [("n2", role)]
 
 
 def test_the_history_ends_at_an_unparsable_connection_because_it_may_have_written(tape):
     tape.open(2)
     tape.open(3)
-    tape.say("PSYNC ? -1", b"+FULLRESYNC\r\n", 3)
+    tape.exchange("PSYNC ? -1", b"+FULLRESYNC\r\n", 3)
     tape.add(frames.LOST, 3, b"it follows the server as a replica")
-    tape.say("SET a 1")
-    tape.ask("GET a")
-    tape.ask("INCR b")
+    tape.exchange("SET a 1")
+    tape.request("GET a")
+    tape.request("INCR b")
     tape.add(frames.LOST, 2, b"what is said is encrypted")
-    tape.tell(bulk(b"5"))
-    tape.tell(b":5\r\n")
-    tape.say("GET a", bulk(b"6"))
+    tape.reply(bulk(b"5"))
+    tape.reply(b":5\r\n")
+    tape.exchange("GET a", bulk(b"6"))
     assert [(type, arguments[0]) for type, _, _, arguments, _ in tape.pairs()] == [
         ("ok", "SET"), ("fail", "GET"), ("info", "INCR")
     ]  # fmt: skip
@@ -504,9 +506,9 @@ def test_the_history_ends_at_an_unparsable_connection_because_it_may_have_writte
 
 def test_a_refused_connection_does_not_count_as_unparsable(tape):
     tape.open(2)
-    tape.tell(b"-ERR max number of clients reached\r\n", 2)
+    tape.reply(b"-ERR max number of clients reached\r\n", 2)
     tape.close(2, frames.BY_SERVER)
-    tape.say("SET a 1")
+    tape.exchange("SET a 1")
     assert [type for type, *_ in tape.pairs()] == ["ok"]
     assert tape.recording().seen.lost == {}
 
@@ -524,7 +526,7 @@ def test_a_script_that_begins_with_a_write_was_executed_by_a_primary(tape, scrip
     """Otherwise, every such script right after a failover would go unchecked."""
     tape.time = 1500 * MS
     tape.open(2, "n2")
-    tape.say(["EVAL", script, "1", "a"], b":1\r\n", 2)
+    tape.exchange(["EVAL", script, "1", "a"], b":1\r\n", 2)
     changes = (0, "s1", "n1"), (2000 * MS, "s1", "n2")
     pairs = History(list(tape.recording(primaries=changes).operations)).pairs()
     assert [(p.invoke.f, p.done.role) for p in pairs] == [(f, None)]

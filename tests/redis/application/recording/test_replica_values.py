@@ -18,7 +18,7 @@ def tape_with_replica_connection(path):
     tape = Tape(path / "traffic.bin")
     tape.open()
     tape.open(2, "n2")
-    tape.say("READONLY", connection=2)
+    tape.exchange("READONLY", connection=2)
     return tape
 
 
@@ -27,7 +27,7 @@ def check_replica_values(tape, **options):
 
 
 @pytest.mark.parametrize(
-    ("write", "answer", "read", "right", "wrong"),
+    ("write", "write_reply", "read", "correct", "wrong"),
     [
         ("SET a 1", b"+OK\r\n", "GET a", bulk(b"1"), bulk(b"2")),
         ("set a é", b"+OK\r\n", "get a", bulk("é".encode()), bulk(b"e")),
@@ -40,14 +40,16 @@ def check_replica_values(tape, **options):
     ],
     ids=lambda given: given[:10] if isinstance(given, str) else "",
 )
-def test_an_old_value_is_right_and_another_is_not(tmp_path, write, answer, read, right, wrong):
+def test_a_stale_value_is_valid_but_an_unwritten_value_is_not(
+    tmp_path, write, write_reply, read, correct, wrong
+):
     tape = tape_with_replica_connection(tmp_path)
-    tape.say(write, answer)
-    tape.say("DEL a", ONE)
-    tape.say(read, right, 2)
+    tape.exchange(write, write_reply)
+    tape.exchange("DEL a", ONE)
+    tape.exchange(read, correct, 2)
     verdict = check_replica_values(tape)
     assert (verdict.valid, verdict.judged) == (True, True)
-    tape.say(read, wrong, 2)
+    tape.exchange(read, wrong, 2)
     verdict = check_replica_values(tape)
     assert verdict.valid is False
     assert "at n2" in verdict.why
@@ -56,17 +58,17 @@ def test_an_old_value_is_right_and_another_is_not(tmp_path, write, answer, read,
 
 def test_a_value_whose_write_came_later_or_was_refused_is_invalid(tmp_path):
     tape = tape_with_replica_connection(tmp_path)
-    tape.say("SET a 1", b"-OOM command not allowed\r\n")
-    tape.say("GET a", bulk(b"1"), 2)
-    tape.say("SET a 1")
+    tape.exchange("SET a 1", b"-OOM command not allowed\r\n")
+    tape.exchange("GET a", bulk(b"1"), 2)
+    tape.exchange("SET a 1")
     assert check_replica_values(tape).valid is False
 
 
 def test_a_write_without_a_reply_may_be_visible(tmp_path):
     tape = tape_with_replica_connection(tmp_path)
-    tape.ask("SET a 1")
+    tape.request("SET a 1")
     tape.close()
-    tape.say("GET a", bulk(b"1"), 2)
+    tape.exchange("GET a", bulk(b"1"), 2)
     assert check_replica_values(tape).valid is True
 
 
@@ -86,18 +88,18 @@ def test_a_write_without_a_reply_may_be_visible(tmp_path):
 def test_values_that_the_server_may_have_computed_are_not_checked(tmp_path, write, together):
     tape = tape_with_replica_connection(tmp_path)
     if together:
-        tape.say("MULTI")
-        tape.say(write, QUEUED)
-        tape.say("EXEC", b"*1\r\n" + ONE)
+        tape.exchange("MULTI")
+        tape.exchange(write, QUEUED)
+        tape.exchange("EXEC", b"*1\r\n" + ONE)
     else:
-        tape.say(write, ONE)
-    tape.say("GET a", bulk(b"7 and more"), 2)
+        tape.exchange(write, ONE)
+    tape.exchange("GET a", bulk(b"7 and more"), 2)
     verdict = check_replica_values(tape)
     assert (verdict.valid, verdict.judged) == (True, False)
 
 
 def test_replica_values_are_not_checked_if_the_servers_were_not_empty(tmp_path):
     tape = tape_with_replica_connection(tmp_path)
-    tape.say("GET a", bulk(b"old"), 2)
+    tape.exchange("GET a", bulk(b"old"), 2)
     assert check_replica_values(tape).valid is False
     assert check_replica_values(tape, empty=False).judged is False

@@ -22,48 +22,48 @@ class Server:
 
     Attributes:
         reads: The expected reply to each GET, or None if CLIENT REPLY suppresses it.
-        said: The commands in order, each with the messages that the server then sends.
+        exchanges: The commands in order, each with the messages that the server then sends.
     """
 
     def __init__(self):
         self.reads = []
-        self.said = []  # (command, replies); the command is None for a push message
+        self.exchanges = []  # (command, replies); the command is None for a push message
 
-    def get(self, quiet=False):
+    def get(self, suppressed=False):
         text = b"%d" % len(self.reads)
-        self.reads.append(None if quiet else text.decode())
-        self.said.append((f"GET {text.decode()}", [] if quiet else [bulk(text)]))
+        self.reads.append(None if suppressed else text.decode())
+        self.exchanges.append((f"GET {text.decode()}", [] if suppressed else [bulk(text)]))
 
-    def say(self, step):
+    def add_step(self, step):
         """Append the commands and replies of a named exchange, such as "skip" or "channels"."""
         match step:
             case "skip":
-                self.said.append(("CLIENT REPLY SKIP", []))
-                self.get(quiet=True)
+                self.exchanges.append(("CLIENT REPLY SKIP", []))
+                self.get(suppressed=True)
             case "off":
-                self.said.append(("CLIENT REPLY OFF", []))
-                self.get(quiet=True)
-                self.get(quiet=True)
-                self.said.append(("CLIENT REPLY ON", [b"+OK\r\n"]))
+                self.exchanges.append(("CLIENT REPLY OFF", []))
+                self.get(suppressed=True)
+                self.get(suppressed=True)
+                self.exchanges.append(("CLIENT REPLY ON", [b"+OK\r\n"]))
             case "channels":
                 one, two = (
                     subscription_confirmation(b"subscribe", b"c", 1),
                     subscription_confirmation(b"subscribe", b"d", 2),
                 )
-                self.said.append(("SUBSCRIBE c d", [one, two, MESSAGE]))
+                self.exchanges.append(("SUBSCRIBE c d", [one, two, MESSAGE]))
                 unsubscribed = [
                     subscription_confirmation(b"unsubscribe", b"d", 1),
                     subscription_confirmation(b"unsubscribe", b"c", 0),
                 ]
-                self.said.append(("UNSUBSCRIBE", [MESSAGE, *unsubscribed]))
+                self.exchanges.append(("UNSUBSCRIBE", [MESSAGE, *unsubscribed]))
             case "nothing left":
-                self.said.append(
+                self.exchanges.append(
                     ("PUNSUBSCRIBE", [subscription_confirmation(b"punsubscribe", b"", 0)])
                 )
             case "refused":
-                self.said.append(("SUBSCRIBE c", [b"-NOPERM no\r\n"]))
+                self.exchanges.append(("SUBSCRIBE c", [b"-NOPERM no\r\n"]))
             case "push":
-                self.said.append((None, [PUSH]))
+                self.exchanges.append((None, [PUSH]))
             case _:
                 self.get()
 
@@ -75,26 +75,26 @@ STEPS = st.sampled_from(
 
 @settings(max_examples=amount(60))
 @given(st.lists(STEPS, max_size=12), st.data())
-def test_replies_are_not_shifted_by_what_is_said_unasked(tmp_path_factory, steps, data):
-    tape, server = Tape(tmp_path_factory.mktemp("said") / "traffic.bin"), Server()
+def test_unsolicited_messages_do_not_shift_replies(tmp_path_factory, steps, data):
+    tape, server = Tape(tmp_path_factory.mktemp("recording") / "traffic.bin"), Server()
     tape.open()
     for step in steps:
-        server.say(step)
+        server.add_step(step)
     ahead = data.draw(st.integers(0, 5))  # commands in a pipeline
     waiting = []
-    for command, replies in server.said:
+    for command, replies in server.exchanges:
         if command is not None:
-            tape.ask(command)
+            tape.request(command)
         waiting.append(replies)
         if len(waiting) > ahead:
             for reply in waiting.pop(0):
-                tape.tell(reply)
+                tape.reply(reply)
     for reply in (each for replies in waiting for each in replies):
-        tape.tell(reply)
+        tape.reply(reply)
     tape.close()
     recording = tape.recording()
     assert recording.seen.lost == {}
-    assert [(words[1], reply) for _, _, _, words, reply in tape.pairs()] == [
+    assert [(arguments[1], reply) for _, _, _, arguments, reply in tape.pairs()] == [
         (str(number), reply) for number, reply in enumerate(server.reads)
     ]
 

@@ -25,7 +25,7 @@ def test_a_script_on_a_primary_that_the_topology_missed_may_have_written(tmp_pat
     tape = Tape(tmp_path / "traffic.bin")
     tape.time = 5000 * MS
     tape.open(1, "n2")
-    tape.say("EVAL x 1 a", b":1\r\n")
+    tape.exchange("EVAL x 1 a", b":1\r\n")
     reported_roles = [
         NodeRole(since=int(s * 1000 * MS), node="n2", role=reported_role)
         for s, reported_role in reports

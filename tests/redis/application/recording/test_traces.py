@@ -85,12 +85,12 @@ class Server:
         return call.run(_encode_arguments(arguments)), call.trace
 
     def __call__(self, *arguments):
-        self.tape.ask(list(_encode_arguments(arguments)))
+        self.tape.request(list(_encode_arguments(arguments)))
         reply, trace = self.execute_unrecorded(*arguments)
         self._add_monitor_line("127.0.0.1:7", _encode_arguments(arguments))
         for command in trace:
             self._add_monitor_line("lua", command)
-        self.tape.tell(encode(reply, 2))
+        self.tape.reply(encode(reply, 2))
         return reply
 
     def execute_without_reply(self, *commands, durable):
@@ -102,7 +102,7 @@ class Server:
         self.tape.open(2)
         self.tape.add(frames.PORT, 2, b"8")
         for arguments in commands:
-            self.tape.ask(list(_encode_arguments(arguments)), 2)
+            self.tape.request(list(_encode_arguments(arguments)), 2)
         state, self.state = self.state, self.state if durable else State()
         for arguments in commands:
             self._add_monitor_line("127.0.0.1:8", _encode_arguments(arguments))

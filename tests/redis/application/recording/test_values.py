@@ -23,12 +23,12 @@ def tape(tmp_path):
 
 
 def test_a_value_that_is_only_set_and_read_is_stored_as_a_digest(tape):
-    tape.say(["SET", "a", LONG])
-    tape.say("GET a", bulk(LONG.encode()))
-    tape.say(["SET", "b", LONG + "!"])
-    tape.say("MULTI")
-    tape.say(["RPUSH", "c", "x", LONG], b"+QUEUED\r\n")
-    tape.say("EXEC", b"*1\r\n:2\r\n")
+    tape.exchange(["SET", "a", LONG])
+    tape.exchange("GET a", bulk(LONG.encode()))
+    tape.exchange(["SET", "b", LONG + "!"])
+    tape.exchange("MULTI")
+    tape.exchange(["RPUSH", "c", "x", LONG], b"+QUEUED\r\n")
+    tape.exchange("EXEC", b"*1\r\n:2\r\n")
     digest = shorten_reply_string(LONG.encode().decode("latin-1"))
     (_, _, _, written, _), (*_, seen), (_, _, _, other, _), (_, _, _, done, _) = tape.pairs()
     assert written == ("SET", "a", digest)
@@ -37,19 +37,19 @@ def test_a_value_that_is_only_set_and_read_is_stored_as_a_digest(tape):
 
 
 def test_a_value_whose_content_a_command_inspects_is_stored_in_full(tape):
-    tape.say("MULTI")
-    tape.say("PING", b"+QUEUED\r\n")
-    tape.say(["SET", "a", LONG], b"+QUEUED\r\n")
-    tape.say("EXEC", b"*2\r\n+PONG\r\n+OK\r\n")
-    tape.say("STRLEN a", b":4000\r\n")
-    tape.say("GET a", bulk(LONG.encode()))
+    tape.exchange("MULTI")
+    tape.exchange("PING", b"+QUEUED\r\n")
+    tape.exchange(["SET", "a", LONG], b"+QUEUED\r\n")
+    tape.exchange("EXEC", b"*2\r\n+PONG\r\n+OK\r\n")
+    tape.exchange("STRLEN a", b":4000\r\n")
+    tape.exchange("GET a", bulk(LONG.encode()))
     (*_, arguments, _), *_, (*_, seen) = tape.pairs()
     assert arguments[2] == (("SET", "a", LONG),)
     assert seen == shorten_reply_string(LONG.encode().decode("latin-1"))
 
 
 def test_setrange_arguments_and_long_keys_are_stored_in_full(tape):
-    tape.say([b"SETRANGE", "k" * 200, "0", b"\xff" * 200], b":200\r\n")
+    tape.exchange([b"SETRANGE", "k" * 200, "0", b"\xff" * 200], b":200\r\n")
     ((_, _, group, arguments, _),) = tape.pairs()
     assert arguments == ("SETRANGE", "k" * 200, "0", ("ÿ" * 200,))
     assert len(group) < 100
@@ -76,14 +76,14 @@ def write_and_read_history(tape, path, **options):
 
 def test_long_values_are_removed_from_a_stored_history(tape, tmp_path):
     secret = "secret " * 100
-    tape.say(["SET", "whole", secret])
-    tape.say(["SET", "part", secret])
-    tape.say("STRLEN part", b":700\r\n")
-    tape.say("MULTI")
-    tape.say(["APPEND", "part", secret], b"+QUEUED\r\n")
-    tape.say("GET k", b"+QUEUED\r\n")
-    tape.say("EXEC", b"*2\r\n:1400\r\n$-1\r\n")
-    tape.say(["GET", "key" * 100], b"$-1\r\n")
+    tape.exchange(["SET", "whole", secret])
+    tape.exchange(["SET", "part", secret])
+    tape.exchange("STRLEN part", b":700\r\n")
+    tape.exchange("MULTI")
+    tape.exchange(["APPEND", "part", secret], b"+QUEUED\r\n")
+    tape.exchange("GET k", b"+QUEUED\r\n")
+    tape.exchange("EXEC", b"*2\r\n:1400\r\n$-1\r\n")
+    tape.exchange(["GET", "key" * 100], b"$-1\r\n")
     path = tmp_path / "history.jsonl"
     before = write_and_read_history(tape, path)
     assert remove_long_values(path, RecordedCommands()) == 2
@@ -103,13 +103,13 @@ def test_long_values_are_removed_from_a_stored_history(tape, tmp_path):
 
 
 def test_long_values_are_stored_in_full_on_request(tape, tmp_path):
-    tape.say(["SET", "a", LONG])
+    tape.exchange(["SET", "a", LONG])
     history = write_and_read_history(tape, tmp_path / "history.jsonl", whole=True)
     assert history[0].value[1][0] == ["SET", "a", LONG]
 
 
 def test_a_history_that_cannot_be_rewritten_is_left_unchanged(tape, tmp_path):
-    tape.say(["APPEND", "a", LONG], b":4000\r\n")
+    tape.exchange(["APPEND", "a", LONG], b":4000\r\n")
     path = tmp_path / "history.jsonl"
     before = write_and_read_history(tape, path)
     (tmp_path / "history.jsonl.shorter").mkdir()

@@ -20,7 +20,9 @@ from tests.redis.application.recording.recording_builder import MS, Tape, bulk
 from tests.support.exploration import amount
 
 QUEUED = b"+QUEUED\r\n"
-WORDS = st.sampled_from(["SET a 1", "SET a 2", "SET b 1", "GET a", "GET b", "FLUSHDB", "FLUSHALL"])
+COMMAND_LINES = st.sampled_from(
+    ["SET a 1", "SET a 2", "SET b 1", "GET a", "GET b", "FLUSHDB", "FLUSHALL"]
+)
 
 
 def verdicts(tape, *, empty=True):
@@ -67,13 +69,13 @@ class Database:
     def transaction(self, lines, *, aborted):
         """Record MULTI ... EXEC. If `aborted`, connection 2 first modifies a watched key."""
         if aborted:
-            self.tape.say("WATCH a")
-            self.tape.say("SET a 3", self.reply("SET a 3"), 2)
-        self.tape.say("MULTI")
+            self.tape.exchange("WATCH a")
+            self.tape.exchange("SET a 3", self.reply("SET a 3"), 2)
+        self.tape.exchange("MULTI")
         for line in lines:
-            self.tape.say(line, QUEUED)
+            self.tape.exchange(line, QUEUED)
         replies = [] if aborted else [self.reply(line) for line in lines]
-        self.tape.say(
+        self.tape.exchange(
             "EXEC", b"*-1\r\n" if aborted else b"*%d\r\n" % len(lines) + b"".join(replies)
         )
 
@@ -81,11 +83,12 @@ class Database:
 @settings(max_examples=amount(60))
 @given(
     st.lists(
-        WORDS | st.tuples(st.lists(WORDS, min_size=1, max_size=3), st.booleans()), max_size=12
+        COMMAND_LINES | st.tuples(st.lists(COMMAND_LINES, min_size=1, max_size=3), st.booleans()),
+        max_size=12,
     ),
     st.sampled_from([MS, MS // 100]),
 )
-def test_flushes_are_told_apart_and_happen_only_if_the_server_says_so(steps, step):
+def test_flushes_are_distinguished_and_apply_only_if_acknowledged(steps, step):
     with tempfile.TemporaryDirectory() as folder:
         tape = Tape(Path(folder) / "traffic.bin", step)
         tape.open(1)
@@ -93,11 +96,11 @@ def test_flushes_are_told_apart_and_happen_only_if_the_server_says_so(steps, ste
         database = Database(tape)
         for each in steps:
             if isinstance(each, str):
-                tape.say(each, database.reply(each))
+                tape.exchange(each, database.reply(each))
             else:
                 database.transaction(each[0], aborted=each[1])
         for key in "ab":
-            tape.say(f"GET {key}", database.reply(f"GET {key}"))
+            tape.exchange(f"GET {key}", database.reply(f"GET {key}"))
         assert False not in verdicts(tape).values()
 
 
@@ -106,24 +109,24 @@ def test_flushes_are_told_apart_and_happen_only_if_the_server_says_so(steps, ste
 def test_a_known_command_with_more_arguments_may_have_written(tmp_path, newer, in_transaction):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
-    tape.say("MSET a 1 b 6")
-    tape.say("GET a", bulk(b"1"))
+    tape.exchange("MSET a 1 b 6")
+    tape.exchange("GET a", bulk(b"1"))
     if in_transaction:
-        tape.say("MULTI")
-        tape.say(newer, QUEUED)
-        tape.say("EXEC", b"*1\r\n+OK\r\n")
+        tape.exchange("MULTI")
+        tape.exchange(newer, QUEUED)
+        tape.exchange("EXEC", b"*1\r\n+OK\r\n")
     else:
-        tape.say(newer)
-    tape.say("GET a", bulk(b"6"))
+        tape.exchange(newer)
+    tape.exchange("GET a", bulk(b"6"))
     assert False not in verdicts(tape).values()
 
 
 def test_a_command_with_rejected_arguments_writes_nothing(tmp_path):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
-    tape.say("SET a 1")
-    tape.say("INCR a BY 5", b"-ERR wrong number of arguments for 'incr' command\r\n")
-    tape.say("GET a", bulk(b"6"))
+    tape.exchange("SET a 1")
+    tape.exchange("INCR a BY 5", b"-ERR wrong number of arguments for 'incr' command\r\n")
+    tape.exchange("GET a", bulk(b"6"))
     assert False in verdicts(tape).values()
 
 
@@ -149,15 +152,15 @@ def test_scripts_may_use_keys_that_they_do_not_declare(
 ):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
-    tape.say("SET a 1")
-    tape.say("GET a", bulk(b"1"))
+    tape.exchange("SET a 1")
+    tape.exchange("GET a", bulk(b"1"))
     if in_transaction:
-        tape.say("MULTI")
-        tape.say(script, QUEUED)
-        tape.say("EXEC", b"*1\r\n" + reply)
+        tape.exchange("MULTI")
+        tape.exchange(script, QUEUED)
+        tape.exchange("EXEC", b"*1\r\n" + reply)
     else:
-        tape.say(script, reply)
-    tape.say("GET a", b"$-1\r\n" if a is None else bulk(a))
+        tape.exchange(script, reply)
+    tape.exchange("GET a", b"$-1\r\n" if a is None else bulk(a))
     assert (False not in verdicts(tape).values()) is valid
     assert tape.recording().seen.written == 1
 
@@ -202,12 +205,12 @@ def test_a_key_listing_must_contain_exactly_the_existing_keys(tmp_path, commands
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
     for key in ("a1", "a2", "b", "gone"):
-        tape.say(f"SET {key} 1")
-    tape.say("DEL gone", b":1\r\n")
+        tape.exchange(f"SET {key} 1")
+    tape.exchange("DEL gone", b":1\r\n")
     for line, reply in commands:
-        tape.say(line, reply)
-    tape.say("SET late 1")
-    tape.say("GET a1", bulk(b"1"))
+        tape.exchange(line, reply)
+    tape.exchange("SET late 1")
+    tape.exchange("GET a1", bulk(b"1"))
     assert (False not in verdicts(tape).values()) is valid
 
 
@@ -220,12 +223,12 @@ def test_a_key_listing_may_include_or_omit_a_concurrently_written_key(tmp_path, 
         tape = Tape(tmp_path / f"{number}.bin")
         tape.open()
         tape.open(2)
-        tape.say("SET z 1")
-        tape.ask(line)
-        tape.ask("SET a 1", 2)
-        tape.tell(b"+OK\r\n", 2)
-        tape.tell(reply)
-        tape.say("GET a", bulk(b"1"))
+        tape.exchange("SET z 1")
+        tape.request(line)
+        tape.request("SET a 1", 2)
+        tape.reply(b"+OK\r\n", 2)
+        tape.reply(reply)
+        tape.exchange("GET a", bulk(b"1"))
         assert False not in verdicts(tape).values()
 
 
@@ -240,9 +243,9 @@ def test_a_key_listing_may_include_or_omit_a_concurrently_written_key(tmp_path, 
 def test_a_key_listing_of_a_non_empty_server_may_include_unknown_keys(tmp_path, line, reply):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
-    tape.say("SET a 1")
-    tape.say(line, reply)
-    tape.say("GET a", bulk(b"1"))
+    tape.exchange("SET a 1")
+    tape.exchange(line, reply)
+    tape.exchange("GET a", bulk(b"1"))
     assert False not in verdicts(tape, empty=False).values()
     assert False in verdicts(tape).values()
 
@@ -251,9 +254,9 @@ def test_a_key_missing_from_a_listing_is_not_reported_as_a_lost_write(tmp_path):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
     for count in range(1, 9):
-        tape.say("INCR a", b":%d\r\n" % count)
-    tape.say("KEYS *", keys_reply())
-    tape.say("INCR a", b":9\r\n")
+        tape.exchange("INCR a", b":%d\r\n" % count)
+    tape.exchange("KEYS *", keys_reply())
+    tape.exchange("INCR a", b":9\r\n")
     found = verdicts(tape)
     assert (found["kept-writes"], found["linearizable"]) == (True, False)
 
@@ -275,40 +278,40 @@ KEY_LISTINGS = [
 ]
 
 
-@pytest.mark.parametrize("odd", UNMODELED_COMMANDS, ids=str)
+@pytest.mark.parametrize("unmodeled", UNMODELED_COMMANDS, ids=str)
 @pytest.mark.parametrize("listed", KEY_LISTINGS, ids=str)
-@pytest.mark.parametrize("how", ["answered", "under way", "unanswered"])
-def test_an_unmodeled_command_explains_unknown_keys_until_a_flush(tmp_path, odd, listed, how):
+@pytest.mark.parametrize("how", ["answered", "in flight", "unanswered"])
+def test_an_unmodeled_command_explains_unknown_keys_until_a_flush(tmp_path, unmodeled, listed, how):
     """The reply that lists the keys shows a key that no recorded command has named."""
     for number, flushed in enumerate((False, True)):
         tape = Tape(tmp_path / f"{number}.bin")
         tape.open()
         tape.open(2)
-        tape.say("SET a 1")
-        tape.say("GET a", bulk(b"1"))
-        tape.ask(odd[0], 2)
+        tape.exchange("SET a 1")
+        tape.exchange("GET a", bulk(b"1"))
+        tape.request(unmodeled[0], 2)
         if how == "answered" or flushed:
-            tape.tell(odd[1], 2)
+            tape.reply(unmodeled[1], 2)
         if flushed:
-            tape.say("FLUSHALL")
-        tape.say("SET a 1")
-        tape.say(*listed)
-        if how == "under way" and not flushed:
-            tape.tell(odd[1], 2)
-        tape.say("GET a", bulk(b"1"))
+            tape.exchange("FLUSHALL")
+        tape.exchange("SET a 1")
+        tape.exchange(*listed)
+        if how == "in flight" and not flushed:
+            tape.reply(unmodeled[1], 2)
+        tape.exchange("GET a", bulk(b"1"))
         assert (False in verdicts(tape).values()) is flushed
 
 
 def test_a_script_may_see_keys_that_no_command_named(tmp_path):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
-    tape.say("SET a 1")
-    tape.say("GET a", bulk(b"1"))
-    tape.say("FCALL f 0", b":1\r\n")
-    tape.say("MSET a 1 n 0")
+    tape.exchange("SET a 1")
+    tape.exchange("GET a", bulk(b"1"))
+    tape.exchange("FCALL f 0", b":1\r\n")
+    tape.exchange("MSET a 1 n 0")
     count = "return redis.call('set', KEYS[1], #redis.call('keys', '*'))"
-    tape.say(["EVAL", count, "1", "n"])
-    tape.say("GET n", bulk(b"3"))
+    tape.exchange(["EVAL", count, "1", "n"])
+    tape.exchange("GET n", bulk(b"3"))
     assert False not in verdicts(tape).values()
 
 
@@ -334,18 +337,18 @@ def test_scripts_may_affect_other_databases(tmp_path, script, b, valid, how):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open(1)
     tape.open(2)
-    tape.say("SELECT 1")
-    tape.say("SET b 1")
-    tape.say("GET b", bulk(b"1"))
+    tape.exchange("SELECT 1")
+    tape.exchange("SET b 1")
+    tape.exchange("GET b", bulk(b"1"))
     if how == "in a transaction":
-        tape.say("MULTI", connection=2)
-        tape.say(script, QUEUED, 2)
-        tape.say("EXEC", b"*1\r\n$-1\r\n", 2)
+        tape.exchange("MULTI", connection=2)
+        tape.exchange(script, QUEUED, 2)
+        tape.exchange("EXEC", b"*1\r\n$-1\r\n", 2)
     else:
-        tape.ask(script, 2)
+        tape.request(script, 2)
     if how == "alone":
-        tape.tell(b"$-1\r\n", 2)
-    tape.say("GET b", b"$-1\r\n" if b is None else bulk(b))
+        tape.reply(b"$-1\r\n", 2)
+    tape.exchange("GET b", b"$-1\r\n" if b is None else bulk(b))
     assert (False not in verdicts(tape).values()) is valid
 
 
@@ -353,10 +356,10 @@ def test_scripts_may_affect_other_databases(tmp_path, script, b, valid, how):
 def test_flushall_in_a_script_is_modeled_exactly_in_the_selected_database(tmp_path, a, valid):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
-    tape.say("SET a 1")
-    tape.say("GET a", bulk(b"1"))
-    tape.say(["EVAL", "redis.call('flushall')", "0"], b"$-1\r\n")
-    tape.say("GET a", b"$-1\r\n" if a is None else bulk(a))
+    tape.exchange("SET a 1")
+    tape.exchange("GET a", bulk(b"1"))
+    tape.exchange(["EVAL", "redis.call('flushall')", "0"], b"$-1\r\n")
+    tape.exchange("GET a", b"$-1\r\n" if a is None else bulk(a))
     assert (False not in verdicts(tape).values()) is valid
 
 
@@ -369,16 +372,16 @@ def test_a_script_without_a_reply_may_have_written_undeclared_keys(
     tape = Tape(tmp_path / "traffic.bin")
     tape.open(1)
     tape.open(2)
-    tape.say("SET k 1")
-    tape.say("GET k", bulk(b"1"))
+    tape.exchange("SET k 1")
+    tape.exchange("GET k", bulk(b"1"))
     script = ["EVAL", "return redis.call('set', 'k', '2')", *declared]
     if in_transaction:
-        tape.say("MULTI", connection=2)
-        tape.say(script, QUEUED, 2)
+        tape.exchange("MULTI", connection=2)
+        tape.exchange(script, QUEUED, 2)
         script = "EXEC"
-    tape.ask(script, 2)
+    tape.request(script, 2)
     tape.close(2)
-    tape.say("GET k", bulk(k))
+    tape.exchange("GET k", bulk(k))
     assert (False not in verdicts(tape).values()) is valid
 
 
@@ -389,27 +392,27 @@ def test_a_script_without_a_reply_may_have_written_undeclared_keys(
 def test_move_and_copy_may_create_a_key_in_another_database(tmp_path, command, key, alone):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
-    tape.say("SET db 7")
+    tape.exchange("SET db 7")
     if alone:
-        tape.say(command, b":1\r\n")
+        tape.exchange(command, b":1\r\n")
     else:
-        tape.say("MULTI")
-        tape.say(command, QUEUED)
-        tape.say("EXEC", b"*1\r\n:1\r\n")
-    tape.say("SELECT 1")
-    tape.say(f"GET {key}", bulk(b"7"))
+        tape.exchange("MULTI")
+        tape.exchange(command, QUEUED)
+        tape.exchange("EXEC", b"*1\r\n:1\r\n")
+    tape.exchange("SELECT 1")
+    tape.exchange(f"GET {key}", bulk(b"7"))
     assert False not in verdicts(tape).values()
 
 
 def test_the_verdict_counts_the_excluded_replica_reads(tmp_path):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
-    tape.say("SET a 1")
-    tape.say("GET a", bulk(b"1"))
+    tape.exchange("SET a 1")
+    tape.exchange("GET a", bulk(b"1"))
     tape.open(2, "n2")
-    tape.say("READONLY", connection=2)
+    tape.exchange("READONLY", connection=2)
     for _ in range(3):
-        tape.say("GET a", b"$-1\r\n", 2)
+        tape.exchange("GET a", b"$-1\r\n", 2)
     verdict = check_recording(tape)["linearizable"]
     assert verdict.valid is True
     assert "2 commands are linearizable; this excludes 3 replica reads" in verdict.why
@@ -420,8 +423,8 @@ def test_the_verdict_counts_the_excluded_replica_reads(tmp_path):
 def test_exec_must_return_one_result_for_each_command(tmp_path, commands, results):
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
-    tape.say("MULTI")
+    tape.exchange("MULTI")
     for command in commands:
-        tape.say(command, QUEUED)
-    tape.say("EXEC", b"*%d\r\n" % results + b"+OK\r\n" * results)
+        tape.exchange(command, QUEUED)
+    tape.exchange("EXEC", b"*%d\r\n" % results + b"+OK\r\n" * results)
     assert check_recording(tape)["replies"].valid is (results == len(commands))
