@@ -506,7 +506,7 @@ declare namespace data {
    *
    * Attributes:
    *     time: In nanoseconds.
-   *     fault: The fault's number; None if the target changed its primary by itself.
+   *     fault: The fault's number; None if the target initiated the change of primary.
    */
   interface Mark {
     label: string;
