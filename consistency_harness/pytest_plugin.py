@@ -147,7 +147,9 @@ def harness_database(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator
     found = find_spec("harness")
     # Do not import a user's `harness.py`: it may be a script that exits pytest.
     if found is not None and not search_path.is_installed(found.origin or ""):
-        pytest.fail(f"harness_database: {search_path.name_conflict_advice('harness')}", pytrace=False)
+        pytest.fail(
+            f"harness_database: {search_path.name_conflict_advice('harness')}", pytrace=False
+        )
     try:
         from harness.errors import HarnessError
         from harness.testing.database import Database

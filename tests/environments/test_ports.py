@@ -25,7 +25,7 @@ def test_two_runs_never_get_the_same_port(tmp_path: Path) -> None:
         assert len(set(taken)) == 10
         with pytest.raises(OSError, match="in use"):
             other.take(taken[0])
-        code = "from harness.environments.ports import PortReservations; print(PortReservations().take())"
+        code = "from harness.environments import ports; print(ports.PortReservations().take())"
         env = {**os.environ, "TMPDIR": str(tmp_path)}
         shown = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True,
                                env=env, check=True).stdout  # fmt: skip
