@@ -22,7 +22,7 @@ from harness.report.template import TEMPLATES, VIEWER
 PICTURE_CSS_RULE = re.compile(r"^(?::root|\.picture) [^{>]*\{[^}]+\}", re.MULTILINE)
 
 
-EDGE_KIND_NAMES = graph.KINDS | {graph.KEYTIME: "realtime of a key"}
+EDGE_KIND_NAMES = graph.KINDS | {graph.KEYTIME: "per-key realtime"}
 
 
 class ExampleOperation(NamedTuple):
@@ -129,8 +129,8 @@ def txn(
 TRANSACTIONS = (
     AnomalyExample(
         "G0", "Dirty write",
-        "Two transactions write the same keys, and each key ends with another order of them. It "
-        "comes from writes that are applied one by one, without a lock or a common order.",
+        "Two transactions write the same keys, and the keys apply the writes in different orders, "
+        "because no lock orders the transactions.",
         "read-uncommitted",
         [txn(0, 0, 2, ("append", "x", 1), ("append", "y", 1)),
          txn(1, 1, 3, ("append", "x", 2), ("append", "y", 2)),
@@ -138,39 +138,41 @@ TRANSACTIONS = (
     ),
     AnomalyExample(
         "G1a", "Aborted read",
-        "A transaction reads what another one wrote that was rolled back, or refused.",
+        "A transaction reads a value that an aborted transaction wrote.",
         "read-committed",
         [txn(0, 0, 2, ("w", "x", 1), outcome="fail"), txn(1, 1, 3, ("r", "x", 1))],
     ),
     AnomalyExample(
         "G1b", "Intermediate read",
-        "A transaction reads a value that its writer has replaced before it committed.",
+        "A transaction reads a value that the writing transaction overwrote before committing.",
         "read-committed",
         [txn(0, 0, 2, ("w", "x", 1), ("w", "x", 2)), txn(1, 1, 3, ("r", "x", 1))],
     ),
     AnomalyExample(
         "G1c", "Circular information flow",
-        "Two transactions read from each other, so neither can have been first.",
+        "Two transactions read each other's writes, so neither transaction can have run first.",
         "read-committed",
         [txn(0, 0, 2, ("w", "x", 1), ("r", "y", 1)), txn(1, 1, 3, ("w", "y", 1), ("r", "x", 1))],
     ),
     AnomalyExample(
         "G-single", "Read skew",
-        "A transaction sees one half of another one, and then misses the other half.",
+        "A transaction reads one write of another transaction, and then misses a second write of "
+        "that transaction.",
         "snapshot-isolation",
         [txn(0, 0, 2, ("w", "x", 1), ("w", "y", 1)), txn(1, 1, 3, ("r", "x", 1), ("r", "y", None))],
     ),
     AnomalyExample(
         "G-single", "Fractured read",
-        "A transaction misses one half of another one, and then sees the other half.",
+        "A transaction misses one write of another transaction, and then reads a second write of "
+        "that transaction.",
         "snapshot-isolation",
         [txn(0, 0, 2, ("w", "x", 1), ("w", "y", 1)), txn(1, 1, 3, ("r", "y", None), ("r", "x", 1))],
         "fractured-read",
     ),
     AnomalyExample(
         "G-nonadjacent", "Long fork",
-        "Two readers see two independent writes in opposite orders, as from replicas that got them "
-        "by different ways.",
+        "Two readers observe two independent writes in opposite orders, for example on different "
+        "replicas.",
         "snapshot-isolation",
         [txn(0, 0, 4, ("w", "x", 1)), txn(1, 1, 5, ("w", "y", 1)),
          txn(2, 2, 6, ("r", "x", 1), ("r", "y", None)),
@@ -178,97 +180,95 @@ TRANSACTIONS = (
     ),
     AnomalyExample(
         "G2-item", "Write skew",
-        "Each of two transactions reads what the other one changes. Two doctors go off duty, as "
-        "each sees that the other one is there. Snapshot isolation allows it.",
+        "Each of two concurrent transactions reads a key that the other transaction changes, and "
+        "misses the change.",
         "serializable",
         [txn(0, 0, 2, ("r", "x", None), ("w", "y", 1)),
          txn(1, 1, 3, ("r", "y", None), ("w", "x", 1))],
     ),
     AnomalyExample(
         "lost-update", "Lost update",
-        "Two transactions read the same version and replace it; the first one's change is gone. On "
-        "Redis it is a GET and a SET without WATCH.",
+        "Two transactions read the same version of a key and both overwrite it, as with GET and "
+        "SET without WATCH.",
         "snapshot-isolation",
         [txn(0, 0, 2, ("r", "x", None), ("w", "x", 1)),
          txn(1, 1, 3, ("r", "x", None), ("w", "x", 2))],
     ),
     AnomalyExample(
         "non-repeatable-read", "Non-repeatable read",
-        "A transaction reads a key twice and gets two versions, although it wrote none of them.",
+        "A transaction reads two different values from a key that it has not written.",
         "repeatable-read",
         [txn(0, 0, 2, ("w", "x", 1)), txn(1, 1, 3, ("r", "x", None), ("r", "x", 1))],
     ),
     AnomalyExample(
         "internal", "Internal inconsistency",
-        "A transaction does not see its own write.",
+        "A transaction does not see its own earlier write.",
         "read-committed",
         [txn(0, 0, 1, ("w", "x", 1), ("r", "x", None))],
     ),
     AnomalyExample(
-        "future-read", "Read from the future",
-        "A transaction reads what it writes only later.",
+        "future-read", "Future read",
+        "A transaction reads a value before writing that value itself.",
         "read-committed",
         [txn(0, 0, 1, ("r", "x", 1), ("w", "x", 1))],
     ),
     AnomalyExample(
         "dirty-update", "Dirty update",
-        "A committed version is built on one that was rolled back.",
+        "A committed write builds on the write of an aborted transaction.",
         "read-committed",
         [txn(0, 0, 2, ("append", "x", 1), outcome="fail"), txn(1, 1, 3, ("append", "x", 2)),
          txn(2, 4, 5, ("r", "x", [1, 2]))],
     ),
     AnomalyExample(
         "incompatible-order", "Incompatible orders",
-        "Two reads of a list disagree on its elements, as after a split brain: no list had both.",
+        "Two reads return lists of which neither is a prefix of the other, for example after a "
+        "split brain.",
         "read-committed",
         [txn(0, 0, 2, ("append", "x", 1)), txn(1, 1, 3, ("append", "x", 2)),
          txn(2, 4, 6, ("r", "x", [1])), txn(3, 5, 7, ("r", "x", [2]))],
     ),
     AnomalyExample(
         "duplicate-elements", "Duplicate elements",
-        "One append was executed twice, as by a client or a proxy that tried again.",
+        "One append takes effect twice, for example because a client or proxy retried it.",
         "read-uncommitted",
         [txn(0, 0, 1, ("append", "x", 1)), txn(1, 2, 3, ("r", "x", [1, 1]))],
     ),
     AnomalyExample(
         "cyclic-versions", "Cyclic versions",
-        "The appends of one transaction are in an order in which it did not make them.",
+        "A list contains one transaction's appends in the wrong order.",
         "read-uncommitted",
         [txn(0, 0, 1, ("append", "x", 1), ("append", "x", 2)), txn(1, 2, 3, ("r", "x", [2, 1]))],
     ),
     AnomalyExample(
-        "thin-air", "Value out of thin air",
-        "A transaction reads what nobody wrote.",
+        "thin-air", "Thin-air read",
+        "A transaction reads a value that was never written.",
         "read-uncommitted",
         [txn(0, 0, 1, ("w", "x", 1)), txn(1, 2, 3, ("r", "x", 9))],
     ),
     AnomalyExample(
-        "G1c-process", "A session that reads its future",
-        "A transaction reads what its own client writes only in a later one. Levels without "
-        "sessions allow it.",
+        "G1c-process", "Session future read",
+        "A transaction reads a value that the same client writes in a later transaction.",
         "strong-session-serializable",
         [txn(0, 0, 1, ("r", "x", 1)), txn(0, 2, 3, ("w", "x", 1))],
     ),
     AnomalyExample(
-        "G-single-process", "Reads that go backwards in a session",
-        "With `-process` a cycle needs the order of one client's transactions: here it sees an "
-        "older version after a newer one. Serializability allows it, strong session "
-        "serializability does not.",
+        "G-single-process", "Non-monotonic read",
+        "A client reads a newer version of a key, and then an older version in a later "
+        "transaction.",
         "strong-session-serializable",
         [txn(0, 0, 1, ("w", "x", 1)), txn(0, 2, 3, ("w", "x", 2)), txn(1, 4, 5, ("r", "x", 2)),
          txn(1, 6, 7, ("r", "x", 1))],
     ),
     AnomalyExample(
         "G-single-realtime", "Stale read",
-        "With `-realtime` a cycle needs the order of real time: a transaction began after another "
-        "one had ended, and does not see it.",
+        "A transaction misses a write that committed before the transaction began.",
         "strict-serializable",
         [txn(0, 0, 1, ("w", "x", 1)), txn(1, 2, 3, ("r", "x", None))],
     ),
     AnomalyExample(
         "G-single-realtime", "Causal reverse",
-        "Two writes of different keys follow each other, and a reader sees the second without the "
-        "first. Clocks of two shards that differ a little suffice.",
+        "A reader sees only the later of two consecutive writes to different keys. Clock skew "
+        "between shards can cause this anomaly.",
         "strict-serializable",
         [txn(0, 1, 2, ("w", "x", 1)), txn(1, 3, 4, ("w", "y", 1)),
          txn(2, 0, 5, ("r", "y", 1), ("r", "x", None))],
@@ -280,8 +280,8 @@ OBJECTS = (
     AnomalyExample(
         "stale-read",
         "Stale read",
-        "A write was acknowledged, and a later read does not see it: replicas of Redis answer so, "
-        "and a primary that does not know yet that it was replaced.",
+        "A read misses a write that was acknowledged before the read began. Redis replicas and "
+        "stale primaries return stale reads.",
         "linearizable",
         [
             ExampleOperation(0, 0, 1, "write", 1),
@@ -291,10 +291,10 @@ OBJECTS = (
     ),
     AnomalyExample(
         "lost-read",
-        "A value that was read is missing",
-        "A client reads a value whose write was not acknowledged yet. The primary fails, and "
-        "nobody has the value any more: what was read has never been. MemoryDB answers such a read "
-        "only when the log has the write; `harness demo` shows both.",
+        "Observed value lost",
+        "A client reads a value whose write is not yet acknowledged, and a failover then loses "
+        "that value. MemoryDB prevents this anomaly by delaying the read's reply until the write "
+        "is in the transaction log. `harness demo` shows both behaviors.",
         "linearizable",
         [
             ExampleOperation(0, 0, 1, "write", 1),
@@ -305,15 +305,17 @@ OBJECTS = (
     ),
     AnomalyExample(
         "read-your-writes",
-        "A client does not see its own write",
-        "It writes at the primary and reads at a replica that lags behind.",
+        "Own write missing",
+        "A client misses its own write, for example because it writes to the primary and reads "
+        "from a lagging replica.",
         "read-your-writes",
         [ExampleOperation(0, 0, 1, "append", 1), ExampleOperation(0, 2, 3, "read", [])],
     ),
     AnomalyExample(
         "monotonic-reads",
-        "Reads that go backwards",
-        "A client reads at one replica, then at another one that knows less.",
+        "Reads go backwards",
+        "A client reads older data than it read before, for example after switching to a lagging "
+        "replica.",
         "monotonic-reads",
         [
             ExampleOperation(0, 0, 1, "append", 1),
@@ -323,8 +325,8 @@ OBJECTS = (
     ),
     AnomalyExample(
         "monotonic-writes",
-        "A client's writes in another order",
-        "The second write is there, the first one is not.",
+        "Writes out of order",
+        "A reader sees a client's second write without that client's first write.",
         "monotonic-writes",
         [
             ExampleOperation(0, 0, 1, "append", 1),
@@ -334,9 +336,9 @@ OBJECTS = (
     ),
     AnomalyExample(
         "writes-follow-reads",
-        "An answer without its question",
-        "A client sees a write and makes another one upon it. Somebody sees the second without the "
-        "first.",
+        "Effect without cause",
+        "A client reads one write and then makes a second write. Another client sees only the "
+        "second write.",
         "writes-follow-reads",
         [
             ExampleOperation(0, 0, 1, "append", 1),
@@ -357,18 +359,11 @@ def section(examples: Sequence[AnomalyExample]) -> Callable[[], str]:
             assert verdict.valid is False, each.name
             evidence = verdict.evidence
             yield f"### {each.title}: `{each.name}`\n\n{each.text}\n\n"
-            yield f"![The operations of the example](anomalies/{each.slug}.svg)\n\n"
+            yield f"![Timeline](anomalies/{each.slug}.svg)\n\n"
             yield f"> {_checker_explanation(each, verdict)}\n\n"
             if "broken" in evidence:
-                summary = (
-                    f"The weakest that forbids it: {_format_as_code_list(evidence['broken'])}."
-                )
-                if evidence["holds"]:
-                    summary = (
-                        "The strongest that allows it: "
-                        f"{_format_as_code_list(evidence['holds'])}. {summary}"
-                    )
-                yield f"{summary}\n\n"
+                weakest = _format_as_code_list(evidence["broken"])
+                yield f"Forbidden by {weakest} and stronger levels.\n\n"
 
     return lambda: "".join(markdown_parts())
 
@@ -390,12 +385,11 @@ def levels() -> Iterator[tuple[str, ...]]:
 
     for name, definition in isolation.LEVELS.items():
         kinds = ", ".join(text for kind, text in EDGE_KIND_NAMES.items() if definition.kinds & kind)
-        apart = ", without two rw in a row" if definition.snapshots else ""
-        sees = f"; a read sees {definition.sees}" if definition.sees else ""
+        exception = " (unless two rw edges are adjacent)" if definition.snapshots else ""
         yield (
             f"`{name}`",
             definition.promises,
-            f"{kinds}{apart}{sees}",
+            f"{kinds}{exception}",
             _format_as_code_list(definition.implies),
             definition.source,
             example_links(name, "broken"),
