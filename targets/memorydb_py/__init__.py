@@ -2,12 +2,25 @@
 
 The server, which imports little from `harness` beyond the `Host` protocol:
 
-- `log`: the transaction log, replicated over three availability zones (AZs).
-- `entries`: the format of log entries.
-- `node`: a primary or replica of a shard. `targets.engine` implements its data commands.
-- `snapshots`: off-box snapshots, from which nodes recover.
-- `slots`: slot ownership and migration between shards.
-- `processes`, `__main__`: assemble and run one process.
+- `log/`: the transaction log, replicated over three availability zones (AZs).
+- `entries.py`: the format of log entries.
+- `node/`: a primary or replica of a shard. `targets.engine` implements its data commands.
+- `snapshots/`: off-box snapshots. `snapshots/snapshotter.py` takes them, `snapshots/snapshot.py`
+  encodes them, `snapshots/object_store.py` stores them, and `snapshots/recovery.py` selects one.
+- `slots/`: slot ownership and migration between shards.
+- `invariants.py`: the runtime checks of each process.
+- `arguments.py`, `__main__.py`: the command line of one process.
+- `processes.py`: assembles a process. Replace the engine or the log here.
 
-The other modules connect the server to the harness; start with `target`.
+The other modules connect the server to the harness:
+
+- `target.py`: the target `MemoryDB`; start here.
+- `configuration.py`: the values of `--option`.
+- `deployment.py`: which processes exist, and how each is started.
+- `topology.py`: the primary and the slots of each shard.
+- `operator.py`: restarts, upgrades, planned failovers, slot migrations and membership changes.
+- `audit/`: `audit/collector.py` reads the log, `audit/reconstruction.py` replays it,
+  `audit/auditor.py` compares the result with nodes and snapshots, and `audit/differences.py`
+  reports the keys that differ.
+- `bugs/`: the deliberate bugs of `--bug`.
 """

@@ -2,7 +2,7 @@
 
 Format 1 (release 0.1) has one log per directory, in the files `meta` and `segment-…`. Format 2
 (release 0.2) has several logs and prefixes each file with the log's name, as in `s1-meta`. The file
-contents are the same; `storage.migration` then converts them to format 3.
+contents are the same; `storage.format_conversion` then converts them to format 3.
 
 The format 1 log becomes the log `s1` by renaming: segments first and `meta` last, each step durable
 before the next. While `meta` exists, some segments may already be renamed, and the next startup
@@ -14,6 +14,11 @@ disk and never became a voter again, so its term is still 0. That empty store is
 
 Release 0.1 erases all files in a directory without `meta`. The upgrade therefore leaves the `meta`
 of a wiped AZ behind, which makes release 0.1 wait for the other AZs and erase nothing.
+
+If a directory contains both a format 1 log and a later log that has been used, the AZ opens the
+later log and logs how to open the older one. The AZ exits with code 1 and changes no file, even
+with `--create`, if `meta` is damaged or belongs to another program, if format 1 segments have no
+`meta`, or if it finds format 1 but does not host the shard `s1`.
 """
 
 from __future__ import annotations

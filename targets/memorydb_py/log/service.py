@@ -1,6 +1,9 @@
 """The process of an AZ: hosts a replica of each shard's log and manages its connections.
 
 `serving/` handles requests from nodes, and `replica` runs Raft with the other two AZs.
+
+If the log of a new shard cannot be created, the AZ logs the error, keeps serving the other logs,
+and tries again on the next request.
 """
 
 from __future__ import annotations

@@ -6,6 +6,26 @@ files are renamed to `damaged-…` and the AZ is treated as if it had lost its d
 and renames only its own files, because other stores may share the directory.
 
 The parts are in `storage/`.
+
+What a crash leaves after each step on the disk:
+
+- A record is written but not synced: a prefix of the last records, perhaps with a torn record,
+  which the next start truncates. None of those records was acknowledged.
+- A record is synced but not acknowledged: the leader learns of it with its next append.
+- A record is durable only on the leader: it may be truncated later, and was not acknowledged.
+- A vote is saved but not sent: nobody counts the vote, and the next term decides.
+- A truncation has removed segments: some may reappear, but never beside their replacements, which
+  are written only after the removal is durable.
+- A segment is full: the next segment is created only after the full one is durable, so a broken
+  record in any segment but the last is damage, not a torn write.
+- A new base is saved in `meta`: the next start removes the segments before the base, and segments
+  of an older generation.
+- A new store has a segment but no `meta`, or a damaged store was set aside: the AZ counts as wiped.
+- A damaged record is noted in `meta` but not yet removed: the next start repeats the recovery.
+
+Memory changes only after the disk operation that can fail, except that a new term takes effect
+immediately. Truncating, trimming, installing a base and syncing run one at a time, so that memory
+and disk agree. A trimmed segment that cannot be removed stays until the next trim or start.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 A message is delivered when its log entry is committed, on the primary as on replicas. Clients that
 are not connected at that time miss it.
+
+A subscriber of a node that rebuilds its data receives the messages that were committed meanwhile,
+or is disconnected if a snapshot skips them. The same holds on a node that has just started.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 `Execution.log_outcome` decides which log position a reply waits for. Commands, transactions,
 unblocked clients and expired keys all go through that method.
+
+EXEC waits for every key that it read or wrote, even if a watched key aborted it. A script waits for
+the keys that it accessed, declared or not. An unblocked client waits for its own effect and for the
+write that unblocked it. A read that finds a key expired waits for the resulting DEL, because
+another node could still return the key if that DEL were lost.
 """
 
 from __future__ import annotations

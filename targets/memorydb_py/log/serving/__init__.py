@@ -1,5 +1,5 @@
 """The services that an AZ offers to nodes, on the connections of `log.service`.
 
 `requests` handles appends and reads of the log's tail, `feeds` streams committed entries, and
-`peers` relays information between nodes.
+`node_registry` relays information between nodes.
 """

@@ -3,5 +3,5 @@
 - `connections`, `azs`: the node's connections to the AZs.
 - `requests`: appends and tail reads, sent to the leader.
 - `entry_stream`: the stream of committed entries.
-- `peers`: announcements and applied positions of other nodes.
+- `node_directory`: announcements and applied positions of other nodes.
 """

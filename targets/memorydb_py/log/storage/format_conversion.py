@@ -4,6 +4,9 @@ Converted copies are written beside the segments, then `meta` gets the new forma
 replace the segments. Saving `meta` is the commit point: before it the earlier release can still
 open the log, and after it the next startup finishes the renames. Converting in place would need
 less disk space, but a disk that filled up halfway would leave a log that neither release can open.
+
+A broken last record of format 2 counts as torn only if it is cut short or ends with zeros, and no
+single flipped bit explains that. Any other broken record sets the store aside, unconverted.
 """
 
 from __future__ import annotations

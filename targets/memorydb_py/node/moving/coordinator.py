@@ -1,4 +1,15 @@
-"""Starts slot migrations, and resumes those that earlier primaries left in the log."""
+"""Starts slot migrations, and resumes those that earlier primaries left in the log.
+
+What new primaries do after a crash depends on the last durable entry:
+
+- `Export` or `Copied`: the source owns the slots and appends `Abort`. The target reads that entry
+  and appends `Drop`.
+- `Commit` was sent with an unknown outcome: the source's new primary has read the whole log before
+  it leads, so it knows whether the entry was committed.
+- `Commit`: the target owns the slots and appends `Own`. The source waits for the new owner.
+- `Own`: the target serves the slots, and the source appends `Closed`. If the slots are to migrate
+  back, the source appends `Closed` first.
+"""
 
 from __future__ import annotations
 

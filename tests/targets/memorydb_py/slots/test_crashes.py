@@ -21,7 +21,7 @@ SLOTS = (0, 4000)
 CLIENTS = 6
 
 # The steps of a migration, each with a predicate on the state of source and target that detects it.
-# The table in docs/slot-migration.md gives the last durable log entry at each step.
+# The docstring of node/moving/coordinator.py describes the recovery from each step.
 Step = Callable[[MigrationState, MigrationState, bool], bool]
 STEPS: dict[str, Step] = {
     "nothing is copied": lambda source, target, frozen: bool(source.outgoing),
