@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 from tests.conftest import ROOT
+from tests.repository.pages import blocks
 from tests.support.clean_system import CleanSystem, unavailable_reason
 
 pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
@@ -39,29 +40,32 @@ def test_the_tour_runs_and_finds_a_violation_on_an_external_redis(
     tour = (ROOT / "docs/tour.md").read_text()
     blocks = re.findall(r"```sh\n(.*?)```", tour, re.DOTALL)
     commands = "".join(blocks).replace("\\\n", " ").splitlines()
-    assert len(commands) == 14
+    assert len(commands) == 15
     (orders,) = re.findall(r"```python\n(.*?)```", tour, re.DOTALL)
     (clean.home / "orders.py").write_text(orders)
+    (test_file,) = re.findall(r"```toml\n(.*?)```", tour, re.DOTALL)
+    (clean.home / "test.toml").write_text(test_file)
     script = "\n".join(f'{each}\necho "exit code $?"' for each in commands)
     result = clean.run(f"set +e\n{script}", alone=True)
     codes = [int(code) for code in re.findall("^exit code (.*)", result.stdout, re.MULTILINE)]
-    # Four runs find a violation. The last of them tests a Redis that the reader started.
-    assert codes == [0, 0, 1, 1, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0], result.stdout + result.stderr
-    assert (
-        "the target's settings allow data loss when a node is killed"
-        in (clean.home / "results/latest/results.json").read_text()
-    )
+    # Five runs find a violation. The fourth of them tests a Redis that the reader started.
+    assert codes == [0, 0, 1, 1, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 1], result.stdout + result.stderr
+    (external,) = clean.home.glob("results/*-restart-primary/2*/results.json")
+    assert "the target's settings allow data loss when a node is killed" in external.read_text()
 
 
 def test_the_documented_github_workflow_succeeds(tmp_path: Path, wheel: Path) -> None:
     """Run each step verbatim, and emulate the GitHub actions."""
     clean = make_clean_system(tmp_path / "system", wheel, "sudo")
-    text, _ = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/ci.md").read_text(), re.DOTALL)
+    page = blocks("docs/ci.md")
+    (text,) = (block.text for block in page if block.language == "yaml")
+    (test_file,) = (block.text for block in page if block.values("file") == ["test.toml"])
     env = {"GITHUB_STEP_SUMMARY": "/root/summary.md"}
     done = []
     for step in yaml.safe_load(text)["jobs"]["consistency"]["steps"]:
         action = step.get("uses", "").partition("@")[0]
         if action == "actions/checkout":
+            (clean.home / "test.toml").write_text(test_file)
             (clean.home / "wheels").mkdir()
             shutil.copy(wheel, clean.home / "wheels")
         elif action == "actions/setup-python":
