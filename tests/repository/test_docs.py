@@ -33,9 +33,8 @@ from tests.support.live_redis import redis_server
 
 DOCS = Path(__file__).parents[2] / "docs"
 # Tests execute every Python block of these pages.
-EXECUTED = {"any-language.md", "applications.md", "checking.md", "drivers.md", "extending.md",
-            "hunting.md", "library.md", "my-application.md", "results.md",
-            "simulation.md"}  # fmt: skip
+EXECUTED = {"checking.md", "drivers.md", "extending.md", "hunting.md", "library.md",
+            "my-application.md", "results.md", "simulation.md"}  # fmt: skip
 
 
 def python_blocks(name: str) -> list[str]:
@@ -46,6 +45,18 @@ def python_blocks(name: str) -> list[str]:
         for block in pages.blocks(f"docs/{name}")
         if block.language == "python" and not block.values("generated")
     ]
+
+
+def application_examples() -> SimpleNamespace:
+    """Return the Python blocks of my-application.md by purpose. A test executes each of them."""
+    sentinel, *with_plugin, with_harness_up, recording, stock = python_blocks("my-application.md")
+    return SimpleNamespace(
+        sentinel=sentinel,
+        with_plugin=with_plugin,
+        with_harness_up=with_harness_up,
+        recording=recording,
+        stock=stock,
+    )
 
 
 def execute_page(name: str) -> dict[str, Any]:
@@ -108,7 +119,9 @@ def test_the_example_application_finds_the_primary(
             (name,) = sentinel.sentinel_masters()
         monkeypatch.setenv("REDIS_SENTINELS", addresses(ports))
         monkeypatch.setenv("REDIS_SENTINEL_MASTER", name)
-        with execute_page("applications.md")["shop"] as shop:
+        names: dict[str, Any] = {}
+        exec(compile(application_examples().sentinel, "my-application.md", "exec"), names)
+        with names["shop"] as shop:
             assert shop.incr("orders") == 1
 
 
@@ -174,12 +187,12 @@ def test_the_examples_of_the_library_run(tmp_path: Path) -> None:
 def test_an_application_is_recorded_as_the_documents_show(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    recording, use = python_blocks("my-application.md")[-2:]
-    (tmp_path / "recording.py").write_text(recording)
+    examples = application_examples()
+    (tmp_path / "recording.py").write_text(examples.recording)
     monkeypatch.chdir(tmp_path)
     monkeypatch.syspath_prepend(tmp_path)
     names: dict[str, Any] = {}
-    exec(compile(use, "my-application.md", "exec"), names)
+    exec(compile(examples.stock, "my-application.md", "exec"), names)
     names["recording"]._file.close()
     history, _ = harness.read_history(tmp_path / "stock.jsonl")
     verdict = harness.check_linearizable(history, harness.load("harness.models", "register")())
@@ -190,7 +203,7 @@ def test_an_application_is_recorded_as_the_documents_show(
 @pytest.mark.real
 def test_the_tests_of_an_application_pass_as_the_documents_show_them(tmp_path: Path) -> None:
     require_server_binary("redis-7.0")
-    for number, block in enumerate(python_blocks("my-application.md")[:-2]):
+    for number, block in enumerate(application_examples().with_plugin):
         (tmp_path / f"test_{number}.py").write_text(block)
     done = subprocess.run([sys.executable, "-m", "pytest", "-p", "no:cacheprovider"], cwd=tmp_path,
                           capture_output=True, text=True, check=False)  # fmt: skip

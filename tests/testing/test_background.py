@@ -25,7 +25,7 @@ from harness.errors import Unreachable, UsageError
 from harness.testing.launcher import stop_background_database
 from harness.testing.state_file import DatabaseState, StateFile, boot_id, find_database
 from tests.conftest import processes_using_folder
-from tests.repository.test_docs import python_blocks
+from tests.repository.test_docs import application_examples
 from tests.support.conditions import wait_until
 from tests.support.exploration import amount
 
@@ -91,7 +91,7 @@ def test_killed_primary_restarts_empty_and_the_lost_write_is_reported(harness: H
 def test_documented_example_that_kills_a_primary_passes(
     harness: Harness, nothing_left: Path
 ) -> None:
-    (example,) = python_blocks("any-language.md")
+    example = application_examples().with_harness_up
     (nothing_left / "shop" / "test_shop.py").write_text(example)
     variables = start_database(harness, "--target", "sentinel")["variables"]
     state = str(nothing_left / "state")

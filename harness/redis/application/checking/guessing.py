@@ -8,6 +8,10 @@ reply that does not fit is discarded: a guess never proves a violation.
 
 For example, a script runs SPOP on the set {a, b}, and the final read returns {a}. A replay that
 guesses that `a` was popped is discarded. A replay that guesses `b` explains the final read.
+
+A replay also guesses that an unanswered script which the model cannot interpret did not run, that a
+script which departs from its trace has read other data (so that another order is tried), and that
+no idempotency record of a stream is a duplicate (so that `iids-added` counts the records).
 """
 
 from __future__ import annotations
