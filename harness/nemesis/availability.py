@@ -143,7 +143,7 @@ def target_is(summary: str, condition: Callable[[Any], object], otherwise: str) 
 
 def min_nodes(count: int) -> Requirement:
     return Requirement(
-        f"{count} nodes", lambda target, env: unavailable_reason(target, env, nodes=count)
+        f"at least {count} nodes", lambda target, env: unavailable_reason(target, env, nodes=count)
     )
 
 

@@ -44,7 +44,10 @@ class ClockJump(Definition):
     requires = (CLOCKS,)
     parameters = {
         "victim": ANY_NODE,
-        "ms": Parameter(integer(-(10**12), 10**12), "30 ms to a minute; negative for a jump back"),
+        "ms": Parameter(
+            integer(-(10**12), 10**12),
+            "the size of the jump, negative for a jump back (random: 30 ms to one minute)",
+        ),
     }
     records = ("node", "clock_ms")
     measures = ("node", "ahead_ms")
@@ -96,7 +99,8 @@ class ClockDrift(Definition):
     parameters = {
         "ppm": Parameter(
             integer(-MAX_PPM, MAX_PPM),
-            "parts per million; up to 5 % too fast or slow",
+            "the drift in parts per million, negative for a slow clock (random: up to 5% fast "
+            "or slow)",
             _random_drift_ppm,
         ),
         "victim": ANY_NODE,
@@ -154,18 +158,21 @@ class ClockFreeze(Definition):
     parameters = {
         "victim": ANY_NODE,
         "ms": Parameter(
-            integer(1, MAX_FREEZE_MS), "half to twice the time of a failover", _random_freeze_ms
+            integer(1, MAX_FREEZE_MS),
+            "how long the host is frozen (random: half to twice the target's failover time)",
+            _random_freeze_ms,
         ),
         "corrected": Parameter(
             bool,
-            "the wall clock is corrected on waking, so that only the monotonic clock is behind",
+            "whether the wall clock is corrected as soon as the host resumes, so that only the "
+            "monotonic clock stays behind",
             lambda chance, system: chance.rng.random() < 0.5,
         ),
     }
     waits = ("ms",)
     records = ("node", "clock_ms", "corrected")
     measures = ("node", "ahead_ms", "replied", "monotonic_clock")
-    effective_if = "the clocks lost 1 ms or more, and the node did not reply"
+    effective_if = "the clocks fell at least 1 ms behind, and the frozen node did not reply"
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:

@@ -377,7 +377,8 @@ class PartitionTurn(Compound):
     parameters = {
         "deaf_ms": Parameter(
             integer(0, 10_000),
-            "the time until the direction changes; 100 to 250 ms",
+            "how long traffic to the primary is blocked before the direction is reversed "
+            "(random: 100 to 250 ms)",
             uniform(MIN_DEAF_MS, MAX_DEAF_MS),
         ),
         "victim": PRIMARY,
@@ -422,7 +423,8 @@ class SplitAndKill(Compound):
         "number": LOG_REPLICA,
         "after_ms": Parameter(
             integer(1, 10_000),
-            "the time from the partition to the kill; up to 400 ms, about one election of the log",
+            "the time from the partition to the kill (random: up to 400 ms, which is about one "
+            "leader election in the transaction log)",
             uniform(1, 400),
         ),
     }
@@ -459,19 +461,20 @@ class PauseAndKill(Compound):
         "victim": PRIMARY,
         "behind_ms": Parameter(
             integer(1, 10_000),
-            "the time until the kill; up to one lease",
+            "the time from pausing the replicas to killing the primary (random: up to one "
+            "leader lease)",
             _random_ms_up_to_leases(1),
         ),
         "silent_ms": Parameter(
             integer(1, 10_000),
-            "the time from the kill until the replicas resume; up to two leases",
+            "the time from the kill until the replicas resume (random: up to two leader leases)",
             _random_ms_up_to_leases(2),
         ),
     }
     waits = ("behind_ms", "silent_ms")
     records = ("node", "was_primary", "paused")
     measures = (*Kill.measures, "replied")
-    effective_if = "the process was dead, and no paused replica replied"
+    effective_if = "the primary was confirmed dead, and no paused replica replied"
     sentence, detail = "{victim} was killed", "while {paused:were} paused"
 
 
@@ -488,12 +491,16 @@ class MoveAndKill(Compound):
     requires = (KILLS, *MoveSlots.requires)
     parameters = {
         **MoveSlots.parameters,
-        "whose": Parameter(Literal["source", "target"], "the shard whose primary is killed"),
+        "whose": Parameter(
+            Literal["source", "target"],
+            "the shard whose primary is killed: the `source` or the `target` of the migration",
+        ),
         "after_ms": Parameter(
             integer(0, 60_000),
-            "the time from the start of the migration to the kill; up to 160 ms, about one "
-            "migration. It is mostly short for the source, whose first steps are the shortest, "
-            "and at least 80 ms for the target, which receives nothing earlier",
+            "the time from the start of the migration to the kill (random: up to 160 ms, about "
+            "the duration of one migration). Random times are mostly short for the source "
+            "shard, whose first steps are brief, and at least 80 ms for the target shard, "
+            "which receives no data earlier",
         ),
     }
     records = ("node", "was_primary", *MoveSlots.records)
@@ -537,11 +544,14 @@ class WipeBehind(Compound):
     requires = (WIPES, LOG, NODE_LINKS)
     parameters = {
         "number": replace(
-            LOG_REPLICA, doc="the log replica that lags, counted from 1; the next one is killed"
+            LOG_REPLICA,
+            doc="the number of the transaction log replica that lags, starting at 1; the next log "
+            "replica is killed",
         ),
         "behind_ms": Parameter(
             integer(1, 10_000),
-            "how long it lags; 250 to 450 ms, since the others may have to elect a leader first",
+            "how long the lagging log replica is partitioned (random: 250 to 450 ms, because "
+            "the other log replicas may have to elect a leader first)",
             uniform(250, 450),
         ),
     }

@@ -67,16 +67,20 @@ def _choose_disk_victim(chance: DrawContext, system: System[Any, Any]) -> str:
 
 
 DISK_VICTIM = Parameter(
-    victims.Name, "a log replica, or a node if there is no log", _choose_disk_victim
+    victims.Name,
+    "the process whose disk is affected (random: a transaction log replica, or a node "
+    "if the target has no transaction log)",
+    _choose_disk_victim,
 )
 LOG_REPLICA = Parameter(
     integer(1),
-    "the log replica, counted from 1 among those whose loss is tolerated",
+    "the number of the affected transaction log replica, starting at 1; only log "
+    "replicas whose loss the target can currently tolerate are counted",
     lambda chance, system: chance.rng.randint(1, len(system.azs)),
 )
 BIT_POSITION = Parameter(
     Annotated[int, Meta(ge=0, lt=BIT_POSITIONS)],
-    "the position of the bit, as a fraction in units of 2^-20",
+    "the relative position of the flipped bit, from 0 (start) to 1048575 (end)",
     lambda chance, system: chance.rng.randrange(BIT_POSITIONS),
 )
 
@@ -127,14 +131,14 @@ class SlowDisk(Definition):
     parameters = {
         "fsync_ms": Parameter(
             integer(1, 10_000),
-            "a sync takes between this time and twice this time; 5 to 60 ms, or up to a tenth of "
-            "a lease",
+            "each fsync takes between this time and twice this time (random: 5 to 60 ms, or up "
+            "to a tenth of the leader lease if that is longer)",
             _random_fsync_ms,
         )
     }
     records = ("fsync_ms",)
     measures = ("syncs",)
-    effective_if = "a sync was delayed"
+    effective_if = "at least one fsync was delayed"
     sentence = "every disk sync took {fsync_ms:duration}"
 
     async def inject(
@@ -166,13 +170,13 @@ class StalledDisk(Definition):
         "victim": DISK_VICTIM,
         "sync_ms": Parameter(
             integer(1, 60_000),
-            "a sync takes between this time and twice this time; 1 to 5 s",
+            "each fsync takes between this time and twice this time (random: 1 to 5 s)",
             uniform(1000, 5000),
         ),
     }
     records = ("node", "sync_ms")
     measures = ("node", "syncs")
-    effective_if = "a sync was delayed"
+    effective_if = "at least one fsync was delayed"
     sentence = "a disk sync on {node} stalled for {sync_ms:duration}"
 
     async def inject(
@@ -213,7 +217,7 @@ class DiskError(Definition):
     parameters = {"victim": DISK_VICTIM}
     records: ClassVar[Sequence[str]] = ("node", "fails")
     measures = ("node", "failed_calls", "gave_up")
-    effective_if = "a system call failed"
+    effective_if = "at least one system call failed with the injected disk error"
     call: ClassVar[DiskCall]
 
     async def inject(
@@ -252,7 +256,11 @@ class UnreadableDisk(DiskError):
     requires = (FAILS, KILLS)
     parameters = {
         "victim": DISK_VICTIM,
-        "percent": Parameter(integer(0, 99), "the readable part of a file", uniform(0, 99)),
+        "percent": Parameter(
+            integer(0, 99),
+            "the percentage of a file that can be read before reads fail",
+            uniform(0, 99),
+        ),
     }
     records = ("node", "fails", "percent")
     call = "read"
@@ -351,7 +359,7 @@ class Wipe(Definition):
     parameters = {"number": LOG_REPLICA}
     records = ("process",)
     measures = ("process", "readmitted_ms")
-    effective_if = "the process was dead"
+    effective_if = "the process was confirmed dead after the kill"
     sentence, detail = "{process} was killed", "and its disk was erased"
 
     async def inject(self, system: System[CanWipe, HasLog], arguments: Arguments) -> LostReplica:
@@ -376,14 +384,14 @@ class Damage(Definition):
         "place": BIT_POSITION,
         "last": Parameter(
             bool,
-            "the bit is in the last 256 bytes of the log, not in the first half of the largest "
-            "file",
+            "whether to flip a bit in the last 256 bytes of the transaction log, instead of in "
+            "the first half of the largest file",
             optional=True,
         ),
     }
     records = ("process", "file")
     measures = ("process", "readmitted_ms", "noticed")
-    effective_if = "the process was dead, and the bit was in a record that it had to read"
+    effective_if = "the log replica was killed, and had to read the corrupted record on restart"
     sentence, detail = "{process} was killed", "and a bit was flipped in its file {file}"
 
     def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
@@ -499,7 +507,7 @@ class DamageSnapshot(Definition):
     requires = (
         DAMAGES,
         target_is(
-            "a snapshot store",
+            "a target that has a snapshot store",
             lambda target: target.features.store is not None,
             "target {name} has no snapshot store process in this configuration",
         ),
@@ -507,7 +515,7 @@ class DamageSnapshot(Definition):
     parameters = {
         "number": Parameter(
             integer(1),
-            "the replica, counted from 1",
+            "the number of the replica to restart, starting at 1",
             lambda chance, system: chance.rng.randint(1, max(1, len(system.env.nodes) - 1)),
         ),
         "place": BIT_POSITION,

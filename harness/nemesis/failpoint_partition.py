@@ -40,34 +40,41 @@ LINKS = {"both": links_around_victim, "in": links_to_victim, "out": links_from_v
 
 
 class Ambush(Definition):
-    """Partition a process from its peers just as it takes a rare step, such as a planned failover.
-    Clients can still reach the process."""
+    """Partition a process from its peers when it reaches a failpoint. A failpoint is a marked rare
+    step in the server's code, such as a planned failover. Clients can still reach the process."""
 
     name = "ambush"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False, widens=True)
     tags = frozenset({"lasting", "deferred"})
     requires = (
         environment_can(CanWatchFailpoints, "observe failpoints in servers"),
-        target_feature("marks_points", "failpoints", "has no failpoints in its code"),
+        target_feature(
+            "marks_points",
+            "a target with failpoints (marked rare steps) in its code",
+            "has no failpoints in its code",
+        ),
     )
     parameters = {
         "way": Parameter(
             Literal["both", "in", "out", "turn"],
-            "the links to block: `in`, `out`, `both`, or `turn` as in `partition-turn`",
+            "the traffic to block: `in` (to the process), `out` (from the process), `both`, or "
+            "`turn` (first `in`, then `out`)",
             one_of(*LINKS, "turn"),
         ),
         "after_ms": Parameter(
             integer(0, 10_000),
-            "the time from the failpoint to the partition; 0 to 50 ms",
+            "the time from reaching the failpoint to the partition (random: 0 to 50 ms)",
             one_of(0, 0, 2, 10, 50),
         ),
         "seed": Parameter(
-            int, "the seed for choosing a failpoint", lambda chance, _: chance.rng.getrandbits(30)
+            int,
+            "the random seed that selects the triggering failpoint",
+            lambda chance, _: chance.rng.getrandbits(30),
         ),
     }
     records = ("way",)
     measures = ("struck", *Partition.measures)
-    effective_if = "a failpoint triggered it, and the blocked links held bytes"
+    effective_if = "a failpoint triggered the partition, and the partition blocked traffic"
     sentence, detail = "{links} were blocked", "just as {point}"
 
     @classmethod

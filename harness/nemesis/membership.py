@@ -47,7 +47,7 @@ class MoveReplica(Definition):
         STARTS,
         target_has(MovesReplicas, "moving a replica to another shard"),
         target_is(
-            "2 shards and a replica",
+            "at least 2 shards and a replica",
             lambda target: len(target.topology().shards) > 1 and _has_replica(target),
             "it needs two shards and at least one replica; increase --nodes",
         ),
@@ -58,7 +58,7 @@ class MoveReplica(Definition):
     }
     records = ("node", "left", "for")
     measures = ("node", "joined")
-    effective_if = "the replica followed the other primary"
+    effective_if = "the replica began to replicate from the destination shard's primary"
     sentence = "replica {node} moved from {left} to {for}"
 
     def draw(self, chance: DrawContext, system: System[Environment, MovesReplicas]) -> Arguments:
@@ -122,12 +122,14 @@ class Membership(Definition):
         STARTS,
         KILLS,
         target_has(ChangesMembers, "adding or removing nodes while it runs"),
-        target_is("a replica", _has_replica, "no shard has a replica; increase --nodes"),
+        target_is("at least one replica", _has_replica, "no shard has a replica; increase --nodes"),
     )
     parameters = {
         **MoveSlots.parameters,
         "replica": Parameter(victims.Name, "the replica to remove"),
-        "founds": Parameter(bool, "the node forms a new shard, which receives the slots"),
+        "founds": Parameter(
+            bool, "whether the removed node becomes the primary of a new shard and receives slots"
+        ),
     }
     records = ("node", "left", "founded", *MoveSlots.records)
     measures = ("node", "joined")

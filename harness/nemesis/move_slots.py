@@ -47,36 +47,39 @@ class MoveSlots(Definition):
     requires = (
         target_has(MovesSlots, "slot migration"),
         target_is(
-            "2 shards",
+            "at least 2 shards",
             lambda target: len(target.topology().shards) >= 2,
             "slot migration needs at least two shards; pass --option shards=2",
         ),
     )
     parameters = {
         "slot": Parameter(
-            Annotated[int, Meta(ge=0, lt=SLOTS)], "a slot in the range", uniform(0, SLOTS - 1)
+            Annotated[int, Meta(ge=0, lt=SLOTS)],
+            "the hash slot around which the migrated range is chosen",
+            uniform(0, SLOTS - 1),
         ),
         "count": Parameter(
             integer(1, SLOTS),
-            "the maximum length of the range; from an eighth of all slots to all slots of a shard",
+            "the maximum number of slots to migrate, all from one shard (random: an eighth to "
+            "two thirds of all slots)",
             uniform(SLOTS // 8, 2 * SLOTS // 3),
         ),
         "to": Parameter(
             integer(0),
-            "the destination, counted from 0 among the other shards",
+            "the index of the destination shard, starting at 0 and skipping the source shard",
             _choose_destination,
         ),
         "aimed": Parameter(
             bool,
-            "move the range to slots that have keys, and trim it to begin and end with such slots "
-            "if that keeps half of it; true in random plans",
+            "whether to shift the slot range so that it contains keys, and to trim empty slots "
+            "from its ends if more than half of the range remains (true in random plans)",
             lambda chance, system: True,
             optional=True,
         ),
     }
     records = ("first", "last", "source", "target")
     measures = ("moves", "taken_back", "goes_on")
-    effective_if = "slots changed their owner"
+    effective_if = "at least one slot moved to another shard"
     sentence = "slots {first} to {last} migrated from {source} to {target}"
 
     async def inject(

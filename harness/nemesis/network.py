@@ -45,7 +45,9 @@ Way = Literal["both", "in", "out"]
 Links = list[tuple[str, str]]  # directed pairs (from, to)
 LINK_FAULT_TRAITS = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}))
 WAY = Parameter(
-    Way, "`in` for the links to the victim, `out` for those from it, or `both`", optional=True
+    Way,
+    "the affected traffic: `in` (to the victim), `out` (from the victim) or `both`",
+    optional=True,
 )
 
 
@@ -71,7 +73,7 @@ class LinkFault(Definition):
     traits = replace(LINK_FAULT_TRAITS, in_all=False)
     tags = frozenset({"lasting"})
     measures = ("node", "delayed_bytes")
-    effective_if = "bytes were delayed"
+    effective_if = "traffic on the affected links was delayed"
     level: ClassVar[str | None] = None
     counter: ClassVar[str] = "delayed"
     default_way: ClassVar[Way | None] = None
@@ -140,7 +142,9 @@ class SlowLinks(LinkFault):
     requires = (ANY_LINKS,)
     parameters = {
         "delay_ms": Parameter(
-            integer(1, 60_000), "10 to 100 ms, with a jitter of up to a quarter", _random_delay_ms
+            integer(1, 60_000),
+            "the added latency; jitter is up to a quarter of this value (random: 10 to 100 ms)",
+            _random_delay_ms,
         ),
         "victim": ANY_PROCESS,
         "way": WAY,
@@ -170,7 +174,9 @@ class Throttle(LinkFault):
     parameters = {
         "victim": ANY_NODE,
         "kb_per_s": Parameter(
-            integer(1, 10**7), "10 to 300 kB/s on each link", one_of(10, 30, 100, 300)
+            integer(1, 10**7),
+            "the bandwidth limit of each link in kB/s (random: 10 to 300)",
+            one_of(10, 30, 100, 300),
         ),
         "way": replace(WAY, draw=one_of(*get_args(Way))),
     }
@@ -197,7 +203,7 @@ class LossyLinks(LinkFault):
     parameters = {
         "percent": Parameter(
             integer(1, 90),
-            "1 to 20 % of the segments",
+            "the percentage of TCP segments to drop (random: 1 to 20)",
             lambda chance, system: chance.rng.randint(1, min(80, chance.scaled(20))),
         ),
         "victim": ANY_PROCESS,
@@ -207,7 +213,7 @@ class LossyLinks(LinkFault):
     counter = "lost"
     records = ("node", "percent", "way")
     measures = ("node", "lost_segments")
-    effective_if = "segments were lost"
+    effective_if = "at least one TCP segment was dropped"
     sentence = "{links} lost {percent:g} % of their TCP segments"
 
     async def apply(
@@ -224,7 +230,11 @@ class Garble(LinkFault):
     name = "garble"
     requires = (environment_can(CanReorderPackets, "duplicate or reorder packets"), min_nodes(2))
     parameters = {
-        "percent": Parameter(integer(1, 90), "5 to 50 % of the packets", uniform(5, 50)),
+        "percent": Parameter(
+            integer(1, 90),
+            "the percentage of packets to duplicate or reorder (random: 5 to 50)",
+            uniform(5, 50),
+        ),
         "victim": ANY_PROCESS,
         "way": WAY,
     }
@@ -267,7 +277,7 @@ class HalfOpen(LinkFault):
     counter = "held_total"
     records = ("node", "only")
     measures = ("node", "bytes_held")
-    effective_if = "the blocked connections held bytes"
+    effective_if = "traffic was blocked on at least one existing connection"
     sentence = "the connections of {node} became half-open"
 
     def limitation(self, system: System[Any, Any], node: str) -> str | None:

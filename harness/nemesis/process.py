@@ -88,7 +88,7 @@ class Kill(Definition):
     parameters = {"victim": ANY_PROCESS}
     records = ("node", "was_primary")
     measures = ("node", "exit_code", "outlived")
-    effective_if = "the process was dead"
+    effective_if = "the process was confirmed dead after the kill"
     sentence = "{victim} was killed"
 
     async def inject(
@@ -140,7 +140,7 @@ class Restart(Definition):
     parameters = {"victim": ANY_PROCESS}
     records = ("node", "was_primary")
     measures = ("node", "away_ms")
-    effective_if = "the process was dead"
+    effective_if = "the process was confirmed dead after the kill"
     sentence, detail = "{victim} was killed", "and restarted at once"
 
     async def inject(
@@ -214,7 +214,7 @@ class Pause(Definition):
     parameters = {"victim": ANY_PROCESS}
     records = ("node", "was_primary")
     measures = ("node", REPLIED)
-    effective_if = "the process was stopped, and the node did not reply"
+    effective_if = "the process was paused, and did not reply while paused"
     sentence = "{victim} was paused"
 
     async def inject(self, system: System[CanPause, Database], arguments: Arguments) -> Injection:
@@ -252,20 +252,26 @@ class PauseAtLease(Definition):
 
     name = "pause-lease"
     traits = PAUSE_TRAITS
-    requires = (PAUSES, target_feature("lease_ms", "leader leases", "does not use leader leases"))
+    requires = (
+        PAUSES,
+        target_feature(
+            "lease_ms", "a target that uses leader leases", "does not use leader leases"
+        ),
+    )
     parameters = {
         "pauses_ms": Parameter(
             Annotated[
                 list[Annotated[int, Meta(ge=1, le=MAX_PAUSE_MS)]],
                 Meta(min_length=1, max_length=PAUSE_COUNT),
             ],
-            "the length of each pause; three pauses of 0.5 to 2.5 leases",
+            "a list with the duration of each pause (random: three pauses of 0.5 to 2.5 leader "
+            "leases)",
             _random_pause_lengths,
         )
     }
     records = ("pauses",)
     measures = (REPLIED,)
-    effective_if = "the process was stopped at least once, and never replied while paused"
+    effective_if = "the primary was paused at least once, and never replied while paused"
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
@@ -335,14 +341,16 @@ class Upgrade(Definition):
         KILLS,
         target_has(Upgradable, "upgrades"),
         target_is(
-            "a version to upgrade to",
+            "a server version to upgrade to",
             lambda target: target.features.upgradable,
             "there is no version to upgrade to; pass --option upgrade-to=PATH",
         ),
     )
     parameters = {
         "between_ms": Parameter(
-            integer(0, 60_000), "the wait after each process; up to 500 ms", uniform(0, 500)
+            integer(0, 60_000),
+            "how long to wait after restarting each process (random: up to 500 ms)",
+            uniform(0, 500),
         )
     }
     records = ("processes",)
@@ -425,7 +433,7 @@ class PowerLoss(Definition):
     parameters = {"victim": ANY_NODE}
     records = ("nodes", "was_primary")
     measures = ("nodes", "lost_bytes", "lost_names", "bypassed")
-    effective_if = "all processes on the hosts were dead"
+    effective_if = "all processes on the affected hosts were confirmed dead"
     sentence = "{nodes:list} lost power"
 
     def hosts(self, system: System[CanCutPower, Database], arguments: Arguments) -> list[str]:

@@ -51,7 +51,7 @@ from harness.topology import Shard
 
 ADMIN_COMMANDS = target_has(
     TakesCommands,
-    "administrative commands",
+    "servers that accept administrative commands from the harness",
     "does not accept administrative commands from the harness",
 )
 FAILOVER_TIMEOUT_S = 10.0  # The time allowed for a planned failover or an election.
@@ -81,14 +81,14 @@ class ServerFailover(Definition):
     )
     tags = frozenset({"hands-over"})
     requires = (
-        Requirement("a failover command", _check_supports_failover),
+        Requirement("servers that have a failover command", _check_supports_failover),
         ADMIN_COMMANDS,
         min_nodes(2),
     )
     parameters = {"to": NEW_PRIMARY}
     records = ("how", "old", "asked_for")
     measures = ("new", "took_ms")
-    effective_if = "clients have another primary"
+    effective_if = "clients are directed to a different primary"
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
@@ -275,7 +275,7 @@ class DebugSleep(Definition):
     parameters = {
         "ms": Parameter(
             integer(1, 20_000),
-            "the duration; 0.5 to 3 s",
+            "how long the server is blocked (random: 0.5 to 3 s)",
             lambda chance, system: chance.rng.randint(500, max(501, chance.scaled(3000))),
         ),
         "victim": ANY_NODE,
@@ -315,14 +315,14 @@ class ConfigSet(Definition):
     parameters = {
         "setting": Parameter(
             Literal[tuple(SETTINGS)],
-            "one of " + ", ".join(f"`{setting}`" for setting in SETTINGS),
+            "the directive to change: one of " + ", ".join(f"`{setting}`" for setting in SETTINGS),
             one_of(*sorted(SETTINGS)),
         ),
         "victim": ANY_NODE,
     }
     records = ("node", "setting", "to", "from")
     measures = ("node", "was")
-    effective_if = "the setting still had another value"
+    effective_if = "the changed value was still in effect when the fault was healed"
     sentence, detail = "{setting} of {node} was set to {to}", "from {from}"
 
     async def inject(

@@ -36,7 +36,9 @@ MAX_KEY_DELAY_US = 100_000
 RESYNC_START_TIMEOUT_NS = 3 * 10**9
 SystemWithCommands = System[Environment, TakesCommands]
 DURATION_PARAMETER = Parameter(
-    integer(0, 20_000), "the approximate run time of the child; 0.5 to 3 s", uniform(500, 3000)
+    integer(0, 20_000),
+    "the approximate duration of the background save or rewrite (random: 0.5 to 3 s)",
+    uniform(500, 3000),
 )
 
 
