@@ -1,7 +1,8 @@
 """Each extension in `tests/extensions` works as a single file, without changes to the harness.
 
-The extensions are an environment, a fault, a minimizer of fault plans, a report format, a two-shard
-target, a transaction log, a command engine, an event listener and a run phase.
+The workload, checker, fault, model and database of docs/extending.md must each pass on a correct
+target and detect a defect. The other extensions are an environment, a minimizer of fault plans, a
+report format, a two-shard target, a transaction log, a command engine, a listener and a run phase.
 """
 
 from __future__ import annotations
@@ -9,11 +10,12 @@ from __future__ import annotations
 import gc
 import io
 from pathlib import Path
+from typing import Any
 
 import msgspec
 import pytest
 
-from harness import Plan, Run, Spec, pipeline
+from harness import Plan, Results, Run, Spec, pipeline
 from harness.cli import run_command
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.record import PlannedFault
@@ -21,6 +23,7 @@ from harness.report.data import document
 from harness.running.assembly import assemble
 from harness.running.events import PhaseBegan
 from harness.topology import slot_of
+from targets.replicated.vanilla import Redis
 from tests.conftest import require_server_binary
 from tests.extensions.live_rate import LiveRate
 from tests.extensions.plain_text import plain_text
@@ -32,11 +35,103 @@ from tests.support.fault_plans import LOSSY_FAILOVER, plan_file
 
 ENVIRONMENT = "tests.extensions.environment:InProcess"
 FAULT = "tests.extensions.reset:Reset"
+LOW_MEMORY = "tests.extensions.low_memory:LowMemory"
+EXAMPLES = Path(__file__).with_name("extensions")
 
 
 def run_redis_model(results: Path, *arguments: str) -> int:
     return run_command(["run", "--target", "redis-model", "--time-limit", "3", "--rate", "100",
                         "--results", str(results), *arguments])  # fmt: skip
+
+
+def run_example(results: Path, arguments: str) -> Results:
+    run_command(["run", "--seed", "1", "--results", str(results), *arguments.split()])
+    return Run(results / "latest").read_results()
+
+
+@pytest.mark.parametrize(
+    ("workload", "check"), [("hello:Hello", "linearizable"), ("tickets:Tickets", "unique")]
+)
+@pytest.mark.parametrize(
+    ("target", "valid"),
+    [("redis-model", True), ("tests.extensions.faulty_servers:TargetDropsWrites", False)],
+)
+def test_example_workload_and_checker_detect_dropped_writes(
+    tmp_path: Path, workload: str, check: str, target: str, valid: bool
+) -> None:
+    results = run_example(
+        tmp_path,
+        f"--target {target} --workload tests.extensions.{workload} "
+        "--env simulated --time-limit 3 --rate 200",
+    )
+    assert (results.valid, results.claims[check].valid) == (valid, valid), results.why
+
+
+class FlushesUnderMemoryPressure(Redis):
+    """A Redis target that discards its data when a memory limit is set."""
+
+    async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
+        if command[:3] == ("CONFIG", "SET", "maxmemory") and int(command[3]):
+            await super().ask(node, "FLUSHALL")
+        return await super().ask(node, *command, timeout_s=timeout_s)
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    ("target", "valid"), [("redis", True), (f"{__name__}:FlushesUnderMemoryPressure", False)]
+)
+def test_example_fault_exposes_data_loss_under_memory_pressure(
+    tmp_path: Path, target: str, valid: bool
+) -> None:
+    require_server_binary("redis-7.0")
+    arguments = {"victim": "primary", "kb": 200}
+    fault = PlannedFault(at_s=1, fault=LOW_MEMORY, until_s=1.5, arguments=arguments)
+    results = run_example(
+        tmp_path,
+        f"--target {target} --workload set --plan {plan_file(tmp_path, fault)} "
+        "--time-limit 4 --rate 200",
+    )
+    assert (results.valid, results.claims["set"].valid) == (valid, valid), results.why
+    events = pipeline.judge(Run(tmp_path / "latest")).recorded.events
+    assert [e.what.did for e in events.of(FaultBegan)] == [{"node": "n1", "kb": 200}]
+    assert [e.what.effective for e in events.of(FaultEnded)] == [True]
+
+
+@pytest.mark.real
+def test_example_fault_takes_its_parameter_from_the_command_line(tmp_path: Path) -> None:
+    require_server_binary("redis-7.0")
+    run_example(
+        tmp_path,
+        f"--target redis --workload set --nemesis {LOW_MEMORY}:kb=200 --time-limit 4 --interval 1",
+    )
+    plan = Run(tmp_path / "latest").read_record().plan
+    assert {fault.arguments["kb"] for fault in plan} == {200}
+
+
+@pytest.mark.parametrize(("read", "code"), [(2, 0), (1, 1)])
+def test_example_model_accepts_only_the_highest_value(tmp_path: Path, read: int, code: int) -> None:
+    path = tmp_path / "history.edn"
+    path.write_text(
+        "".join(
+            f"{{:type :{kind}, :process 0, :f :{f}, :value {value}}}\n"
+            for f, value in (("write", 2), ("write", 1), ("read", read))
+            for kind in ("invoke", "ok")
+        )
+    )
+    assert run_command(["check", "--model", "tests.extensions.highest:Highest", str(path)]) == code
+
+
+@pytest.mark.parametrize(("quorum", "valid"), [(2, True), (1, False)])
+def test_example_database_is_linearizable_only_with_a_majority_quorum(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, quorum: int, valid: bool
+) -> None:
+    monkeypatch.syspath_prepend(EXAMPLES)
+    results = run_example(
+        tmp_path,
+        f"--target paxos:Paxos --option quorum={quorum} --nemesis partition,kill "
+        "--env simulated --time-limit 4 --interval 1 --rate 50",
+    )
+    assert (results.valid, results.claims["linearizable"].valid) == (valid, valid), results.why
 
 
 # The servers expect to be killed, so they do not close their sockets when their tasks are

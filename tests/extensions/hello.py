@@ -1,44 +1,32 @@
-"""Reads and writes of one register: a workload in one file."""
-
-from __future__ import annotations
-
-from collections.abc import Mapping, Sequence
+"""A workload that reads and writes one register."""
 
 import harness
 from harness.generators import Repeat, mix
 
 
-class Hello:
+class Hello(harness.Workload):
     """Checks that reads and writes are linearizable."""
 
     name = "hello"
-    depends_on: frozenset[str] = frozenset()  # no assumptions beyond those of the target
-    reads = frozenset({"read"})  # kinds of operation that can't write
-    forms: Mapping[str, str] = {}  # none is a script or a transaction
+    reads = frozenset({"read"})  # these operations never write, so any error means `fail`
     minimum = {"read": 20, "write": 20}  # with fewer successes, the verdict is unknown
 
-    def __init__(self, options: harness.WorkloadOptions) -> None:
-        self.key = f"{options.prefix}hello"
-
     def generator(self) -> harness.Generator:
-        reads = Repeat(lambda rng: ("read", [0, None]))
+        reads = Repeat(lambda rng: ("read", [0, None]))  # (op.f, op.value)
         writes = Repeat(lambda rng: ("write", [0, rng.getrandbits(40)]))
         return mix(reads, writes)
 
-    def final(self) -> harness.Generator | None:
-        return None  # no reads after the faults
-
-    def keys_of(self, op: harness.Op) -> Sequence[str]:
-        return [self.key]  # routes the operation to the shard of this key
+    def keys_of(self, op: harness.Op) -> list[str]:
+        return [f"{self.options.prefix}hello"]  # the keys select the shard
 
     async def apply(self, connection: harness.RedisConnection, op: harness.Op) -> harness.Op:
+        (key,) = self.keys_of(op)
         if op.f == "write":
-            await connection.call("SET", self.key, op.value[1])
+            await connection.call("SET", key, op.value[1])
             return op.completed("ok")
-        reply, role = await harness.with_role(connection, "GET", self.key)
-        value = None if reply is None else int(reply)
-        return op.completed("ok", value=[0, value], role=role)
+        reply, role = await harness.with_role(connection, "GET", key)
+        return op.completed("ok", value=[0, None if reply is None else int(reply)], role=role)
 
-    def claims(self) -> Mapping[str, harness.Checker]:
+    def claims(self) -> dict[str, harness.Checker]:
         model = harness.load("harness.models", "register")()
         return {"linearizable": harness.Linearizable(model)}

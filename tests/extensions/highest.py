@@ -1,6 +1,4 @@
-"""The highest value that was written so far: a model in one file."""
-
-from __future__ import annotations
+"""A model of a register that keeps the highest value written."""
 
 from typing import Any
 
@@ -10,7 +8,7 @@ from harness.models.base import INCONSISTENT
 class Highest:
     """`write` of a number, and `read` of the highest one. Initially 0."""
 
-    recurs = False  # a state that was left does not come back
+    recurs = False  # optional: an earlier state never returns, which shortens the search
 
     def init(self) -> int:
         return 0

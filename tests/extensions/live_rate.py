@@ -1,4 +1,4 @@
-"""A listener that draws the rate of the last second in the terminal, as a bar."""
+"""A listener that prints the number of operations per second as a bar."""
 
 from __future__ import annotations
 

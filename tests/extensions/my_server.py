@@ -1,4 +1,4 @@
-"""Your own server with a primary and replicas: a target in one file."""
+"""A target for your own server, with one primary and its replicas."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from targets.replicated.operator import OperatorFailover
 
 
 class MyServer(OperatorFailover):
-    """`mydb`, which speaks Redis' protocol, and knows INFO, ROLE and REPLICAOF."""
+    """`mydb`, which speaks Redis' protocol, and supports INFO, ROLE and REPLICAOF."""
 
     name = "my-server"
     version = "1.0"
 
     def spec(self, node: str) -> harness.ProcessSpec:
-        host, port = self.env.control_address(node)  # where the node is to listen
+        host, port = self.env.control_address(node)  # the node listens here
         argv = ["mydb", "--listen", f"{host}:{port}", "--data", "."]
         primary = self.primary_of(node)
         if primary != node:

@@ -46,7 +46,7 @@ class Paxos(harness.Database):
         quorum = int(self.options.options.get("quorum", len(nodes) // 2 + 1))
         argv = [sys.executable, paxos_store.__file__, node, str(quorum)]
         for peer in nodes:
-            # A node listens on its control address, and reaches its peers by links that faults cut.
+            # A node listens on its control address, and faults affect the links to its peers.
             own = self.env.control_address(node)
             host, port = own if peer == node else self.env.address(peer, seen_from=node)
             argv.append(f"{peer}={host}:{port}")

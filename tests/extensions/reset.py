@@ -1,4 +1,4 @@
-"""Resets the connections of clients to a node: a fault in one file."""
+"""A fault that implements the `Fault` protocol directly, without `Definition`."""
 
 from __future__ import annotations
 
