@@ -37,7 +37,7 @@ nightly-hunt-%: $(VENV)/installed
 	$(BIN)/harness hunt --target $* --env simulated --seed $(SEED) --for $(HUNT_FOR) --results $(NIGHT)/$*
 
 nightly-bugs: $(VENV)/installed
-	$(BIN)/harness selftest --budget $(HUNT_FOR) --seed $(SEED) --results $(NIGHT)/bugs
+	$(BIN)/harness selftest --for $(HUNT_FOR) --seed $(SEED) --results $(NIGHT)/bugs
 
 nightly-properties: $(VENV)/installed-test
 	$(EXPLORE) --numprocesses=$(CPUS) --timeout=1800 -m 'seeded and not (real or build or soak)'

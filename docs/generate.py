@@ -8,17 +8,20 @@ be available on the machine (see `harness doctor`).
 
 from __future__ import annotations
 
+import inspect
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 
 import anomalies
-import click
 
-from harness.cli.commands import COMMANDS, cli
-from harness.cli.list_ import deployments_supporting, environment_option_help, find_deployments
+from harness.cli.list_ import (
+    deployments_supporting,
+    environment_option_help,
+    find_deployments,
+    first_sentence,
+)
 from harness.nemesis import catalogue
-from harness.nemesis.definition import Definition
 from harness.registry import load, names
 from harness.running.resolving import workload_class
 from harness.violations import TYPES, ViolationType
@@ -26,15 +29,6 @@ from harness.workloads.base import WorkloadOptions
 
 DOCS = Path(__file__).resolve().parent
 ROOT = DOCS.parent
-EXAMPLES = (
-    "hello.py",
-    "highest.py",
-    "reset.py",
-    "paxos.py",
-    "my_server.py",
-    "environment.py",
-    "live_rate.py",
-)
 MARK = re.compile(r"(<!-- generated: ([a-z_. ]+) -->\n).*?(<!-- end -->)", re.DOTALL)
 
 
@@ -49,53 +43,26 @@ def _escape_cell(text: str) -> str:
 
 
 def faults_table() -> str:
-    rows = [
-        [f"`{fault.name}`", (type(fault).__doc__ or "").split("\n\n")[0]]
-        for fault in catalogue.all_faults()
-    ]
-    return markdown_table(("fault", "what it does"), rows)
+    """Return a row for each fault. `harness list faults NAME` prints the details."""
+    rows = []
+    for fault in catalogue.all_faults():
+        # The presets of `partition` take their only parameters from their names.
+        parameters = () if fault.name.startswith("partition-") else fault.takes.__annotations__
+        summary = f"{first_sentence(type(fault).__doc__)}."
+        rows.append([f"`{fault.name}`", summary, ", ".join(f"`{each}`" for each in parameters)])
+    return markdown_table(("fault", "what it does", "parameters"), rows)
 
 
-def _format_as_code_list(names: Iterable[str]) -> str:
-    return ", ".join(f"`{name}`" for name in names)
-
-
-def _table_by_fault(head: Sequence[str], cells: Callable[[Definition], Sequence[str]]) -> str:
-    """Return a table with a row for each fault. Faults with equal cells share a row."""
-    rows: dict[tuple[str, ...], list[str]] = {}
-    for fault in sorted(catalogue.all_faults(), key=lambda each: each.name):
-        assert isinstance(fault, Definition)
-        rows.setdefault(tuple(cells(fault)), []).append(fault.name)
-    return markdown_table(
-        ("fault", *head), ([_format_as_code_list(same), *row] for row, same in rows.items())
-    )
-
-
-def fault_requirements_table() -> str:
-    return _table_by_fault(
-        ["needs"], lambda fault: ["; ".join(each.summary for each in fault.requires)]
-    )
-
-
-def fault_arguments_table() -> str:
-    def describe_arguments(fault: Definition) -> str:
-        return "<br>".join(
-            f"`{name}`{' (optional)' if parameter.optional else ''}: {parameter.doc}"
-            for name, parameter in fault.parameters.items()
-        )
-
-    return _table_by_fault(["arguments"], lambda fault: [describe_arguments(fault) or "none"])
-
-
-def fault_effects_table() -> str:
-    return _table_by_fault(
-        ["`did`", "`effect`", "it had an effect if"],
-        lambda fault: [
-            _format_as_code_list(fault.records),
-            _format_as_code_list(fault.measures),
-            fault.effective_if,
-        ],
-    )
+def models_table() -> str:
+    """Return a row for each model, without the paragraphs about its internal state."""
+    rows: dict[str, list[str]] = {}
+    for name in names("harness.models"):
+        paragraphs = inspect.cleandoc(load("harness.models", name).__doc__ or "").split("\n\n")
+        # Users do not write the histories of these two models, which only workloads record.
+        shown = paragraphs[:1] if name in ("application", "redis") else paragraphs
+        text = " ".join(each for each in shown if not each.startswith(("The state", "A state")))
+        rows.setdefault(text, []).append(f"`{name}`")
+    return markdown_table(("model", "operations"), ([", ".join(n), t] for t, n in rows.items()))
 
 
 def violations_table() -> str:
@@ -170,7 +137,7 @@ def guarantees_table() -> str:
                 says = promise.says if promise.binds else f"**nothing**: {promise.says}"
                 rows.setdefault((shown, says), []).append(f"`{fault.name}`")
     lines = [[shown, ", ".join(kinds), says] for (shown, says), kinds in rows.items()]
-    return markdown_table(("target", "under", "it promises"), lines)
+    return markdown_table(("target", "faults", "guarantee"), lines)
 
 
 def workloads_table() -> str:
@@ -179,17 +146,12 @@ def workloads_table() -> str:
         options = WorkloadOptions(nodes=("n1", "n2", "n3"), concurrency=10)
         claims = workload_class(name, "redis")(options).claims()
         rows.append([f"`{name}`", ", ".join(f"`{claim}`" for claim in claims)])
-    return markdown_table(("workload", "claims"), rows)
-
-
-def models_table() -> str:
-    rows = [[f"`{n}`", load("harness.models", n).__doc__ or ""] for n in names("harness.models")]
-    return markdown_table(("model", "operations"), rows)
+    return markdown_table(("workload", "checks"), rows)
 
 
 def isolation_levels_table() -> str:
-    heads = ("level", "promise", "has no cycle of", "implies", "source",
-             "forbids, unlike those", "allows, unlike stronger ones")  # fmt: skip
+    heads = ("level", "guarantee", "forbids cycles of", "implies", "source",
+             "weakest level to forbid", "strongest level to allow")  # fmt: skip
     return markdown_table(heads, anomalies.levels())
 
 
@@ -222,31 +184,13 @@ def _merged_option_rows(options: Mapping[str, Mapping[str, str]]) -> list[list[s
     return [[", ".join(owners), f"`{option}`", text] for (option, text), owners in rows.items()]
 
 
-def options() -> str:
-    parent = click.Context(cli, info_name="harness", terminal_width=88)
-    text = f"## harness\n\n```\n{click.unstyle(cli.get_help(parent))}\n```\n\n"
-    for name in COMMANDS:
-        command = cli.get_command(parent, name)
-        assert command is not None
-        context = click.Context(command, parent=parent, info_name=name)
-        text += f"## harness {name}\n\n```\n{click.unstyle(command.get_help(context))}\n```\n\n"
-    return text.rstrip() + "\n"
-
-
-def example_code_generator(name: str) -> Callable[[], str]:
-    """Return a function that formats an example from tests/extensions as a code block.
-
-    `tests/test_extensions.py` runs these examples.
-    """
-    file = ROOT / "tests" / "extensions" / name
-    return lambda: f"```python\n{file.read_text()}```\n"
+def example_code(name: str) -> str:
+    """Return a file of tests/extensions as a code block. `tests/test_extensions.py` runs it."""
+    return f"```python\n{(ROOT / 'tests' / 'extensions' / name).read_text()}```\n"
 
 
 TABLES: Mapping[str, Callable[[], str]] = {
     "faults": faults_table,
-    "requirements of faults": fault_requirements_table,
-    "arguments of faults": fault_arguments_table,
-    "effects of faults": fault_effects_table,
     "violations": violations_table,
     "faults outside all": list_faults_excluded_from_all,
     "places of faults": fault_support_table,
@@ -257,16 +201,18 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "targets": targets,
     "target options": target_options_table,
     "environment options": environment_options_table,
-    "options": options,
     "anomalies of transactions": anomalies.section(anomalies.TRANSACTIONS),
     "anomalies of objects": anomalies.section(anomalies.OBJECTS),
-    **{name: example_code_generator(name) for name in EXAMPLES},
 }
 
 
 def generated(text: str) -> str:
     """Return a document's text with all its generated parts rewritten."""
-    return MARK.sub(lambda m: f"{m[1]}{TABLES[m[2]]()}{m[3]}", text)
+
+    def content(name: str) -> str:
+        return example_code(name) if name.endswith(".py") else TABLES[name]()
+
+    return MARK.sub(lambda m: f"{m[1]}{content(m[2])}{m[3]}", text)
 
 
 def main() -> None:

@@ -15,6 +15,7 @@ from harness.inputs.credentials import merge_credentials
 from harness.inputs.deployment_options import Place as Place  # re-exported for compatibility
 from harness.inputs.deployment_options import environment_of as environment_of
 from harness.inputs.deployment_options import named_node_count, node_naming_option
+from harness.inputs.fault_parameters import format_nemesis, parameter_text, parse_nemesis
 from harness.inputs.quantities import parse_duration_s, split_list
 
 DEFAULT_NODE_COUNT = 3
@@ -138,6 +139,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             workload's default.
         client_processes: The number of processes to run the workers in; None for the harness's own
             process.
+        fault_parameters: The fixed parameters of each fault in `nemesis`, as text. Parameters that
+            are passed in `nemesis`, as in `slow:delay_ms=50`, move here.
     """
 
     target: str = "redis"
@@ -186,6 +189,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     rest_s: float | None = None
     storm: bool = False
     client_processes: int | None = None
+    fault_parameters: dict[str, dict[str, str]] = {}
 
     def __post_init__(self) -> None:
         if isinstance(self.nodes, str):
@@ -194,9 +198,9 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             self._normalize_addresses(self.addresses)
         self._overwrite_fields(
             environment=environment_of(self.environment, self.place, self.addresses),
-            nemesis=normalize_fault_names(self.nemesis),
             workload=self.workload or default_workload(self.application, self.driver),
         )
+        self._parse_nemesis()
         if self.application is not None:
             self._apply_application_time_limit()
         self._validate()
@@ -205,6 +209,18 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         """Set fields of this frozen struct during `__post_init__`."""
         for name, value in fields.items():
             msgspec.structs.force_setattr(self, name, value)
+
+    def _parse_nemesis(self) -> None:
+        """Move parameters from `nemesis` to `fault_parameters`, and drop those of other faults."""
+        names, inline = parse_nemesis(self.nemesis)
+        if inline.keys() & {ALL, NONE}:
+            raise UsageError(f"--nemesis {self.nemesis}: only a named fault takes parameters")
+        parameters = {
+            name: {key: parameter_text(value) for key, value in values.items()}
+            for name in names.split(",")
+            if (values := self.fault_parameters.get(name, {}) | inline.get(name, {}))
+        }
+        self._overwrite_fields(nemesis=names, fault_parameters=parameters)
 
     def _parse_nodes(self, text: str) -> None:
         """Parse a string value of `nodes`: a number, or a list of addresses."""
@@ -375,7 +391,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             self.target,
             *([] if self.application is not None else ["--workload", self.workload]),
             "--nemesis",
-            self.nemesis,
+            format_nemesis(self.nemesis, self.fault_parameters),
             "--seed",
             str(self.seed),
         ]

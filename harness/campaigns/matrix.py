@@ -25,6 +25,7 @@ from harness.campaigns.journal import StateFile
 from harness.campaigns.workers import collect_files, run_process, unpack
 from harness.errors import UsageError
 from harness.history.sentences import format_count
+from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
 from harness.inputs.search_path import python_command
 from harness.inputs.user_errors import describe_exception
@@ -72,7 +73,9 @@ class Cell(NamedTuple):
 
     @property
     def name(self) -> str:
-        return directory_name(self.target, self.workload or DEFAULT_WORKLOAD, self.nemesis)
+        return directory_name(
+            self.target, self.workload or DEFAULT_WORKLOAD, parse_nemesis(self.nemesis)[0]
+        )
 
     def error_entry(self, why: str) -> Entry:
         """Return the entry in `failed.json` of a run without a verdict."""

@@ -1,4 +1,4 @@
-"""`harness run --test-count` and `--repeat`: one test with consecutive seeds."""
+"""`harness run --runs` and `--until-invalid`: one test with consecutive seeds."""
 
 from __future__ import annotations
 

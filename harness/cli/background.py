@@ -49,8 +49,8 @@ def fault(words: tuple[str, ...], for_s: str | None, name: str | None, as_json: 
 
     The database is the one that `harness up` started. The fault lasts until you run `harness heal`,
     unless you pass --for. NODE is `primary`, `replica` or the name of a node. Arguments that you
-    omit are chosen at random. See `harness list faults` for the faults, and docs/faults.md for
-    their arguments.
+    omit are chosen at random. `harness list faults` lists the faults, and `harness list faults
+    FAULT` describes the arguments of one.
     """
     positional = [word for word in words if "=" not in word]
     arguments = dict(word.split("=", 1) for word in words if "=" in word)

@@ -22,7 +22,7 @@ from harness.cli.field_mapping import field_options, mapping_options
 from harness.cli.output.checks import Row, error_row, print_csv, print_json, print_rows
 from harness.cli.output.screen import VERBOSE_OPTION
 from harness.cli.output.text import LiveLine
-from harness.cli.parameters import SYSTEM_OPTIONS, Command, Time
+from harness.cli.parameters import SYSTEM_OPTIONS, Command, RenamedOption, Time
 from harness.errors import HistoryError, Interrupted, UsageError
 from harness.formats import FORMATS
 from harness.formats.folders import find_history_files, is_run_folder
@@ -54,7 +54,7 @@ if TYPE_CHECKING:
         "Common options": "--model --explain --report --merge",
         "Reading files": "--format --field --operation --outcome --independent --initial "
         "--initial-per-key --nil-is-a-value --differed",
-        "Limits": "--seconds --memory",
+        "Limits": "--time-limit --memory",
         "Output": "--verbose --json --csv --junit",
     },
     examples={
@@ -134,7 +134,10 @@ if TYPE_CHECKING:
     ),
 )
 @click.option(
+    "--time-limit",
     "--seconds",
+    "seconds",
+    cls=RenamedOption,
     type=Time(least=0.001),
     default=None,
     help="Time budget for checking each file. Requires --model.  [default: a limit on the number "

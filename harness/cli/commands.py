@@ -24,6 +24,7 @@ from harness.verdicts import CRASH, INTERRUPTED, UNREACHABLE, USAGE
 # a plug-in: see the entry points of `harness.commands`.
 COMMANDS: Mapping[str, tuple[str | None, str]] = {
     "run": ("run", "Run a workload under faults and check the history for violations."),
+    "init": ("init", "Write a commented test file to start from."),
     "demo": (None, "Show a lost read on Redis, and how MemoryDB prevents it."),
     "hunt": ("hunt", "Fuzz a target with random workloads, faults and settings."),
     "check": ("check", "Check recorded histories, including those of other tools."),
@@ -45,7 +46,7 @@ COMMANDS: Mapping[str, tuple[str | None, str]] = {
 }
 # The command groups in `harness --help`. `harness -h` describes only the first group's commands.
 GROUPS: Mapping[str, str] = {
-    "Common commands": "run demo hunt check list doctor",
+    "Common commands": "run init demo hunt check list doctor",
     "Background database": "up fault heal down",
     "Results": "shrink replay report compare serve export",
     "Batches and benchmarks": "matrix selftest bench",

@@ -20,9 +20,10 @@ from harness.campaigns.hunt.page import write_page
 from harness.campaigns.journal import writing_to
 from harness.campaigns.outcome import PASSWORD_ENV_VAR
 from harness.campaigns.workers import workers
+from harness.cli.file_options import CommandWithTestFile
 from harness.cli.output.hunts import HuntProgress, print_hunt
 from harness.cli.output.text import RESULTS, LiveLine
-from harness.cli.parameters import SCHEDULER_OPTION, Command, Time
+from harness.cli.parameters import SCHEDULER_OPTION, RenamedOption, Time
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import read_application, read_faults, read_login, unresolved_spec
@@ -36,7 +37,7 @@ DEFAULT_BUDGET_S = 600.0
 # run.
 EXCLUDED_RUN_OPTIONS = frozenset(
     {"seed", "test_count", "repeat", "repeat_s", "trace", "results_dir", "expect", "form", "junit",
-     "summary", "baseline", "allow_unknown"}
+     "summary", "baseline", "allow_unknown", "until_invalid"}
 )  # fmt: skip
 ALLOWED_WITH_RESUME = frozenset(
     {"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose"}
@@ -50,10 +51,10 @@ HELP_DEFAULTS = {
 
 @click.command(
     name="hunt",
-    cls=Command,
+    cls=CommandWithTestFile,
     groups={
         "Common options": "--target --for --runs --until-invalid --workload --nemesis --resume",
-        "Fuzzing": "--seed --no-shrink --at-once --scheduler",
+        "Fuzzing": "--seed --no-shrink --jobs --scheduler",
         "Each run": "--time-limit --nodes --application",
         **{title: flags for title, flags in RUN_GROUPS.items() if title != "Common options"},
     },
@@ -84,7 +85,10 @@ HELP_DEFAULTS = {
     help="Seed from which all runs are generated.  [default: random]",
 )
 @click.option(
+    "--jobs",
     "--at-once",
+    "at_once",
+    cls=RenamedOption,
     type=click.IntRange(min=1),
     metavar="N",
     help="Number of runs in parallel.  [default: one per CPU; 1 for existing servers]",
@@ -114,7 +118,7 @@ def command(
     A hunt executes many runs and groups their failures by the kind of violation. It minimizes the
     first simulated failure of each group and writes a regression test. An option that `harness run`
     also has, such as --workload, applies to every run; the workload, faults and settings that you
-    omit are chosen at random.
+    omit are chosen at random. FILE is a test file, as for `harness run`.
 
     The exit code is 0 if no violation was found, 1 if one was found, and 2 if every run was
     inconclusive.

@@ -13,7 +13,9 @@ import click
 from harness.checkers import convergence
 from harness.checkers.consistency import MODELS
 from harness.checkers.isolation import LEVELS
+from harness.cli.completion import name_completer
 from harness.cli.help import Row, format_two_columns
+from harness.cli.output.fault_details import describe_fault
 from harness.cli.parameters import Command
 from harness.db import Database, TargetOptions
 from harness.environments.protocol import CanStart, Environment, EnvironmentOptions
@@ -39,23 +41,33 @@ KINDS = ("targets", "bugs", "environments", "workloads", "models", "faults")
     cls=Command,
     examples={
         "List the faults that --nemesis accepts": "harness list faults",
+        "Show a fault's parameters and requirements": "harness list faults partition",
         "Show where each target can run": "harness list targets --verbose",
     },
 )
 @click.argument("kind", type=click.Choice(KINDS), required=False, metavar="[KIND]")
+@click.argument(
+    "name", required=False, metavar="[FAULT]", shell_complete=name_completer("harness.faults")
+)
 @click.option(
     "-v",
     "--verbose",
     is_flag=True,
     help="Also show where each target and fault is available.  [default: on without KIND]",
 )
-def command(kind: str | None, verbose: bool) -> int:
+def command(kind: str | None, name: str | None, verbose: bool) -> int:
     """List the available targets, workloads, faults and models.
 
     KIND is targets, bugs, environments, workloads, models or faults. Without KIND, everything is
-    listed; if that output is piped, each entry stays on one line.
+    listed; if that output is piped, each entry stays on one line. `harness list faults FAULT`
+    shows the parameters and requirements of one fault, with an example.
     """
     width = shutil.get_terminal_size().columns - 1
+    if name is not None:
+        if kind != "faults":
+            raise UsageError(f"only faults can be described by name: run `harness list {kind}`")
+        _print_fault(catalogue.fault(name), width)
+        return 0
     wraps = kind is not None or sys.stdout.isatty()
     found = (
         find_deployments() if kind is None or (verbose and kind in ("targets", "faults")) else None
@@ -63,10 +75,25 @@ def command(kind: str | None, verbose: bool) -> int:
     for each in KINDS if kind is None else (kind,):
         for title, rows in sections(each, found):
             echo(Styled(title, bold=True))
-            whole = (f"  {name:18} {text}".rstrip() for name, text in rows)
+            whole = (f"  {term:18} {text}".rstrip() for term, text in rows)
             for line in format_two_columns(rows, width) if wraps else whole:
                 echo(line)
     return 0
+
+
+def _print_fault(fault: Fault, width: int) -> None:
+    """Print a fault's description, with an example for a target that supports the fault."""
+    supported = deployments_supporting(fault, find_deployments()[0])
+    pairs = [(target, env.name) for target, where in supported.items() for _, env in where]
+    # Prefer what runs everywhere, without an installed server or root.
+    everywhere = [("memorydb", "local"), ("memorydb", "simulated"), ("redis", "local")]
+    options = []
+    if pairs:
+        target, environment = next((each for each in everywhere if each in pairs), pairs[0])
+        options = ["--target", target, *(["--env", environment] if environment != "local" else [])]
+    for line in describe_fault(fault, format_deployments(supported) or UNAVAILABLE, options, width):
+        plain = click.unstyle(line)
+        echo(plain if plain == line else Styled(plain, bold=True))
 
 
 def sections(kind: str, located: Deployments | None) -> Iterator[tuple[str, list[Row]]]:

@@ -14,11 +14,12 @@ from harness.campaigns.engine import Executor
 from harness.campaigns.matrix import STATE, Matrix, MatrixState, read_matrix, read_state, run_matrix
 from harness.campaigns.workers import workers
 from harness.cli.completion import name_completer, name_list_completer
+from harness.cli.file_options import CommandWithTestFile
 from harness.cli.output import screen
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.output.verdict import links
-from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER_OPTION, Command
+from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER_OPTION, RenamedOption
 from harness.cli.run import command as run_options
 from harness.errors import UsageError
 from harness.history.sentences import format_count
@@ -31,13 +32,13 @@ from harness.verdicts import worst_code
 # Options of `harness run` that `harness matrix` sets itself. They are rejected after `--`.
 MATRIX_OPTIONS = frozenset(
     {"target", "workload", "nemesis", "seed", "test_count", "repeat", "results_dir", "form",
-     "junit", "summary", "baseline", "allow_unknown", "verbose"}
+     "junit", "summary", "baseline", "allow_unknown", "verbose", "until_invalid"}
 )  # fmt: skip
 
 
 @click.command(
     name="matrix",
-    cls=Command,
+    cls=CommandWithTestFile,
     context_settings={"ignore_unknown_options": False},
     refused={
         flag: f"options of `harness run` go after --: harness matrix -- {flag} …"
@@ -47,8 +48,8 @@ MATRIX_OPTIONS = frozenset(
         for flag in option.opts
     },
     groups={
-        "Common options": "--target --workload --nemesis --seeds --file --jobs",
-        "Execution": "--seed --scheduler --resume",
+        "Common options": "--target --workload --nemesis --runs --jobs",
+        "Execution": "--seed --file --scheduler --resume",
         **OUTPUT_GROUPS,
     },
     examples={
@@ -56,9 +57,9 @@ MATRIX_OPTIONS = frozenset(
             "harness matrix --target redis --target memorydb --nemesis partition"
         ),
         "Try five seeds, with ten seconds per run": (
-            "harness matrix --workload set --nemesis kill --seeds 5 -- --time-limit 10"
+            "harness matrix --workload set --nemesis kill --runs 5 -- --time-limit 10"
         ),
-        "Read the combinations from a file": "harness matrix --file matrix.toml --jobs 2",
+        "Read the options and the combinations from a file": "harness matrix test.toml --jobs 2",
     },
 )
 @click.option(
@@ -87,10 +88,13 @@ MATRIX_OPTIONS = frozenset(
     "faults.  [default: none]",
 )
 @click.option(
+    "--runs",
     "--seeds",
+    "seeds",
+    cls=RenamedOption,
     type=click.IntRange(min=1),
     metavar="N",
-    help="Number of seeds per combination.  [default: 1]",
+    help="Number of runs of each combination, with consecutive seeds.  [default: 1]",
 )
 @click.option("--seed", type=int, metavar="N", help="First seed.  [default: 1]")
 @click.option(
@@ -120,7 +124,7 @@ MATRIX_OPTIONS = frozenset(
 )
 @output_options
 @RESULTS
-@click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[-- RUN_OPTIONS]")
+@click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[FILE] [-- RUN_OPTIONS]")
 def command(
     outputs: Outputs,
     results_dir: Path,
@@ -134,8 +138,11 @@ def command(
     """Run every combination of targets, workloads, faults and seeds.
 
     Prints a table of the verdicts and writes an overview page. RUN_OPTIONS are options of `harness
-    run` that apply to every run. The exit code is that of the worst verdict.
+    run` that apply to every run. FILE is a test file, as for `harness run`; its table [matrix]
+    lists the alternatives. The exit code is that of the worst verdict.
     """
+    if options and not options[0].startswith("-"):
+        options = options[1:]  # the test file, which has already been translated into options
     if outputs.form == "text" and not screen.is_verbose():
         outputs.form = "brief"
     axes = {name: value for name, value in params.items() if value not in (None, ())}
@@ -143,7 +150,7 @@ def command(
         if axes or file is not None or options:
             raise UsageError(
                 "--resume reuses the original options: remove --target, --workload, --nemesis, "
-                "--seed, --seeds, --file and any options after --"
+                "--seed, --runs, --file and any options after --"
             )
         folder = STATE.find(resume, results_dir)
         state, folder = read_state(folder), folder.resolve()
@@ -175,7 +182,7 @@ def _load_matrices(
     if file is not None and axes:
         raise UsageError(
             "--file defines the combinations: remove --target, --workload, --nemesis, --seed and "
-            "--seeds"
+            "--runs"
         )
     matrices = (
         [msgspec.convert({**axes, "options": options}, Matrix)]
@@ -196,7 +203,9 @@ def _validate_run_options(options: Sequence[str]) -> None:
     for name in sorted(MATRIX_OPTIONS):
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
             option = "json or --quiet" if name == "form" else name.removesuffix("_dir")
-            option = option.replace("_", "-")
+            option = option.replace("_", "-").replace("test-count", "runs")
+            if name in ("repeat", "until_invalid"):
+                raise UsageError("a matrix runs every combination: remove --until-invalid")
             raise UsageError(f"--{option} applies to the whole matrix: pass it before --")
 
 

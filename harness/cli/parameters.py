@@ -101,11 +101,19 @@ SYNONYMS = (
     "--results --output --out --dir --store",
     "--rate --rps --qps --throughput",
     "--model --checker --consistency --isolation",
-    "--option --config --set",
+    "--option --options --config --set",
     "--no-shrink --no-minimize",
     "--until-invalid --repeat --fail-fast --exitfirst",
     "--tls --ssl",
 )
+
+
+class RenamedOption(click.Option):
+    """An option whose help shows only its first flag. Its other flags are those of releases."""
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        record = super().get_help_record(ctx)
+        return record and (record[0].replace(", ".join(self.opts), self.opts[0]), record[1])
 
 
 class Command(GroupedHelp):
@@ -125,18 +133,7 @@ class Command(GroupedHelp):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if ctx.resilient_parsing:  # shell completion must print no warnings
             return super().parse_args(ctx, args)
-        try:
-            values, _, passed_params = self.make_parser(ctx).parse_args(args=list(args))
-        except click.NoSuchOption as e:
-            flag = self._suggest_flag(e.option_name)
-            if flag in self.refused:
-                guess = "" if flag == e.option_name else f" (did you mean {flag!r}?)"
-                raise UsageError(f"{e.option_name}{guess}: {self.refused[flag]}") from e
-            raise click.NoSuchOption(
-                e.option_name,
-                f"No such option {e.option_name!r}." + (f" Did you mean {flag!r}?" if flag else ""),
-                ctx=ctx,
-            ) from e
+        values, passed_params = self._parse_without_conversion(ctx, args)
         for option in dict.fromkeys(passed_params):
             if (option.metavar or "").startswith(("NAME=", "NAME ")):
                 _warn_repeated_names(option, values[option.name])
@@ -145,13 +142,44 @@ class Command(GroupedHelp):
                 warn_if_repeated(option.opts[0], passed_params.count(option))
         return super().parse_args(ctx, args)
 
-    def _suggest_flag(self, typed: str) -> str:
+    def typed_options(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[dict[str, Any], dict[str, Any]]:
+        """Return the raw values of all parameters, and those of the options in `args`, by name."""
+        values, passed_params = self._parse_without_conversion(ctx, args)
+        names = (str(each.name) for each in passed_params if isinstance(each, click.Option))
+        return values, {name: values[name] for name in names}
+
+    def _parse_without_conversion(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[dict[str, Any], list[click.Parameter]]:
+        """Return the raw values by name, and a parameter for each occurrence in `args`."""
+        try:
+            values, _, passed_params = self.make_parser(ctx).parse_args(args=list(args))
+        except click.NoSuchOption as e:
+            flag = self.suggest_flag(e.option_name)
+            if flag in self.refused:
+                guess = "" if flag == e.option_name else f" (did you mean {flag!r}?)"
+                raise UsageError(f"{e.option_name}{guess}: {self.refused[flag]}") from e
+            raise click.NoSuchOption(
+                e.option_name,
+                f"No such option {e.option_name!r}." + (f" Did you mean {flag!r}?" if flag else ""),
+                ctx=ctx,
+            ) from e
+        return values, passed_params
+
+    def suggest_flag(self, typed: str) -> str:
         """Return the flag that the user most likely meant by an unknown flag, or "".
 
         Among synonyms, the flag that comes first in the help wins.
         """
         grouped = self.grouped_options().values()
-        flags = [flag for group in grouped for option in group for flag in option.opts]
+        flags = [
+            flag
+            for group in grouped
+            for option in group
+            for flag in (option.opts[:1] if isinstance(option, RenamedOption) else option.opts)
+        ]
         flags += [*self.refused, "--help"]
         meanings: dict[str, str] = {}
         for family in map(str.split, SYNONYMS):

@@ -13,13 +13,14 @@ from click.core import ParameterSource
 from harness import pipeline
 from harness.campaigns.repeat import run_seeds
 from harness.cli.completion import name_completer, name_list_completer
+from harness.cli.file_options import TEST_FILE_ARGUMENT, CommandWithTestFile
 from harness.cli.interrupts import Interrupts
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import (
     OUTPUT_GROUPS,
-    Command,
     Number,
+    RenamedOption,
     Size,
     Time,
     WholeNumber,
@@ -46,6 +47,7 @@ from harness.inputs.deployment_options import Place
 from harness.inputs.deployment_options import (
     environment_of as environment_of,  # kept for old imports
 )
+from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
 from harness.inputs.files import read_toml
 from harness.nemesis import catalogue
 from harness.nemesis.user_command import parse_command
@@ -58,7 +60,6 @@ from harness.spec import (
     default_server_port,
     default_workload,
     directory_name,
-    normalize_fault_names,
     parse_concurrency,
     parse_options,
     system_name,
@@ -76,7 +77,7 @@ GROUPS = {
     "--fault-commands",
     "Thresholds": "--max-loss --max-unavailable --max-recovery --max-p99 --require-ok "
     "--require-fault",
-    "Repetition and debugging": "--test-count --repeat --trace",
+    "Repetition and debugging": "--runs --until-invalid --trace",
     **SERVER_GROUPS,
     **OUTPUT_GROUPS,
 }
@@ -95,12 +96,12 @@ def require_single_value(
         raise UsageError(
             f"{name} was passed {len(given)} times: {several}, or use `harness matrix`"
         )
-    return normalize_fault_names(given[0]) if option.name == "nemesis" else given[0]
+    return format_nemesis(*parse_nemesis(given[0])) if option.name == "nemesis" else given[0]
 
 
 @click.command(
     name="run",
-    cls=Command,
+    cls=CommandWithTestFile,
     groups=GROUPS,
     examples={
         "Test the reference MemoryDB under network partitions": (
@@ -112,8 +113,10 @@ def require_single_value(
         "Run your own tests while nodes are killed": (
             "harness run --target sentinel --nemesis kill --application 'pytest tests'"
         ),
+        "Run the test that a file describes, with another seed": "harness run test.toml --seed 7",
     },
 )
+@TEST_FILE_ARGUMENT
 @click.option(
     "--target",
     default=("redis",),
@@ -138,7 +141,7 @@ def require_single_value(
     default=None,
     metavar="'COMMAND …'",
     help="Run your own program as the workload. It finds the database through REDIS_URL and other "
-    "environment variables; see docs/applications.md.",
+    "environment variables; see docs/my-application.md.",
 )
 @click.option(
     "--for",
@@ -176,7 +179,8 @@ def require_single_value(
     shell_complete=name_list_completer("harness.faults", "none", "all"),
     metavar="FAULTS",
     help="Faults to inject, as in partition,kill. Faults that are listed together overlap in "
-    "time. Also accepts `none` and `all`; see `harness list faults`.  [default: none]",
+    "time. Parameters follow a name, as in slow:delay_ms=50. Also accepts `none` and `all`; see "
+    "`harness list faults`.  [default: none]",
 )
 @ENVIRONMENT_OPTION
 @deployment_options(lambda option: option.help)
@@ -273,7 +277,10 @@ def require_single_value(
     help="Seed for all random choices.  [default: random]",
 )
 @click.option(
+    "--runs",
     "--test-count",
+    "test_count",
+    cls=RenamedOption,
     type=click.IntRange(min=1),
     default=None,
     metavar="N",
@@ -402,12 +409,12 @@ def require_single_value(
     "as 50ms.",
 )
 @click.option(
-    "--repeat",
-    type=click.Choice(["until-invalid"]),
-    default=None,
-    help="Keep running with consecutive seeds until a run is invalid. --test-count limits the "
-    "number of runs.",
+    "--until-invalid",
+    is_flag=True,
+    help="Keep running with consecutive seeds until a run is invalid. --runs limits the number of "
+    "runs.",
 )
+@click.option("--repeat", type=click.Choice(["until-invalid"]), hidden=True)  # a released spelling
 @click.option("--trace", is_flag=True, help="Write every event of a simulated run to trace.log.")
 @output_options
 @RESULTS
@@ -415,6 +422,7 @@ def command(
     seed: int | None,
     test_count: int | None,
     outputs: Outputs,
+    until_invalid: bool,
     repeat: str | None,
     trace: bool,
     results_dir: Path,
@@ -426,12 +434,16 @@ def command(
     faults, and records every operation in a history. It then checks the history and writes an HTML
     report. The exit code is 0 if the run is valid, 1 if it is invalid (a violation was found), and
     2 if the verdict is unknown.
+
+    FILE is a test file in TOML, whose keys are these options without their dashes. Options on the
+    command line override it. `harness init` writes one.
     """
+    until_invalid = until_invalid or repeat is not None
     first_seed = secrets.randbelow(2**31) if seed is None else seed
     password = read_login(given)
     read_faults(given)
     read_application(given)
-    faults = given["nemesis"] if given["plan"] is None else "plan"
+    faults = parse_nemesis(given["nemesis"])[0] if given["plan"] is None else "plan"
     workload = workload_label(given["workload"], given["driver"])
     name = directory_name(system_name(given["target"], given["program"]), workload, faults)
     interrupted = False
@@ -439,7 +451,7 @@ def command(
     def run_seed(seed: int) -> bool:
         """Execute one run and print its result.
 
-        Returns whether `--repeat until-invalid` should stop.
+        Returns whether --until-invalid should stop.
         """
         nonlocal interrupted
         index = outputs.announce_runs(name)
@@ -451,8 +463,8 @@ def command(
         failed = outputs.add(index, results, folder).code == FAILED
         return results.valid is False and (failed or spec.expect == "invalid")
 
-    for is_invalid in run_seeds(run_seed, first_seed, test_count or (None if repeat else 1)):
-        if repeat and is_invalid:
+    for is_invalid in run_seeds(run_seed, first_seed, test_count or (None if until_invalid else 1)):
+        if until_invalid and is_invalid:
             break
     if len(outputs.finished) > 1:
         outputs.summarize()
@@ -581,7 +593,7 @@ def validate_custom_faults(commands: dict[str, str], nemesis: str, plan: str | N
     """Raise `UsageError` for a custom fault that is malformed or not used."""
     for name, text in commands.items():
         parse_command(name, text)
-        if plan is None and name not in nemesis.split(","):
+        if plan is None and name not in parse_nemesis(nemesis)[0].split(","):
             raise UsageError(
                 f"--fault-command {name} is defined but not used: pass --nemesis {name}"
             )

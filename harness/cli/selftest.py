@@ -13,7 +13,7 @@ from harness.campaigns.workers import workers
 from harness.cli.output import screen
 from harness.cli.output.hunts import print_bug, print_selftest
 from harness.cli.output.text import RESULTS, LiveLine
-from harness.cli.parameters import SCHEDULER_OPTION, Command, Time
+from harness.cli.parameters import SCHEDULER_OPTION, Command, RenamedOption, Time
 from harness.errors import Interrupted
 from harness.printing import echo
 
@@ -27,13 +27,13 @@ MARKDOWN_TABLE_HEADER = (
     name="selftest",
     cls=Command,
     groups={
-        "Common options": "--target --budget --at-once --resume",
+        "Common options": "--target --for --jobs --resume",
         "More options": "--seed --scheduler --results",
     },
     examples={
         "Try to find every deliberate bug of the reference MemoryDB": "harness selftest",
         "Try one bug, and check the unmodified target for false positives": (
-            "harness selftest lease-not-checked none --budget 1min"
+            "harness selftest lease-not-checked none --for 1min"
         ),
     },
 )
@@ -53,15 +53,20 @@ MARKDOWN_TABLE_HEADER = (
     help="Seed of the first run for each bug.",
 )
 @click.option(
-    "--budget",
-    "budget_s",
-    type=Time(bare="m"),
+    "--for",
+    "for_s",
+    type=Time(),
     default="15m",
     show_default=True,
-    help="Maximum CPU time per bug. A number without a unit means minutes.",
+    help="Maximum CPU time per bug.",
 )
+# The released spelling of --for, in which a number without a unit means minutes.
+@click.option("--budget", "budget_s", type=Time(bare="m"), hidden=True)
 @click.option(
+    "--jobs",
     "--at-once",
+    "at_once",
+    cls=RenamedOption,
     type=click.IntRange(min=1),
     default=None,
     metavar="N",
@@ -79,7 +84,8 @@ def command(
     bugs: tuple[str, ...],
     target: str,
     seed: int,
-    budget_s: float,
+    for_s: float,
+    budget_s: float | None,
     at_once: int | None,
     scheduler: str | None,
     resume: bool,
@@ -92,6 +98,7 @@ def command(
     without any bug, where no violation should be found. The exit code is 1 if a bug was missed or
     if `none` had a violation.
     """
+    budget_s = for_s if budget_s is None else budget_s
     wanted = select_bugs(target, bugs)
     folder = results_dir.resolve() / f"selftest-{target}-{seed}"
     on_terminal = screen.is_terminal()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
@@ -34,7 +35,8 @@ def label_faults(faults: str, tested: Scope | None) -> str:
         if coverage.only_clients and "client" not in name
     }
     return ",".join(
-        f"{name} (clients only)" if name in clients_only else name for name in faults.split(",")
+        f"{text} (clients only)" if re.sub(r":[\w-]+=.*", "", text) in clients_only else text
+        for text in faults.split(",")
     )
 
 

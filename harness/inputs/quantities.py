@@ -6,6 +6,7 @@ defines the unit of a plain number, usually seconds.
 
 from __future__ import annotations
 
+import math
 import re
 from decimal import Decimal
 
@@ -63,7 +64,7 @@ def parse_quantity(text: str | float, what: str) -> float:
 def parse_whole_number(text: str | int, what: str) -> int:
     """Return a whole number, which may be written as `100k`. Raises `UsageError`."""
     found = parse_quantity(text, what)
-    if found != int(found):
+    if not math.isfinite(found) or found != int(found):
         raise UsageError(f"{what} {text}: expected a whole number such as 500 or 20k")
     return int(found)
 

@@ -1,7 +1,7 @@
 """Declarative definitions of faults.
 
 The type of a fault's arguments, its random arguments, its availability, its sentence in reports
-and its rows in docs/faults.md are all derived from the fields of a `Definition`.
+and `harness list faults NAME` are all derived from the fields of a `Definition`.
 
 A fault goes through four steps, and `process.Pause` is a short example of all of them:
 
@@ -76,13 +76,25 @@ def one_of(*values: Any) -> Draw:
 
 # Parameters for a victim. Their random values are roles, such as `replica 2`, which `inject` turns
 # into a process with `victims.resolve`.
-ANY_PROCESS = Parameter(victims.Name, "a node or an auxiliary process", victims.choose_process_role)
-ANY_NODE = Parameter(victims.Name, "a node", victims.draw_node)
-PRIMARY = Parameter(victims.Name, "a primary", victims.choose_primary_role)
+ANY_PROCESS = Parameter(
+    victims.Name,
+    "the affected node or auxiliary process",
+    victims.choose_process_role,
+)
+ANY_NODE = Parameter(
+    victims.Name,
+    "the affected node",
+    victims.draw_node,
+)
+PRIMARY = Parameter(
+    victims.Name,
+    "the affected primary",
+    victims.choose_primary_role,
+)
 
 
 class Definition:
-    """The base class of the built-in faults.
+    """The base class of faults, both built-in ones and your own.
 
     A subclass sets these fields and implements `inject`. The first paragraph of its docstring is
     its description in `harness list` and the manual.
@@ -102,6 +114,7 @@ class Definition:
         effective_if: The condition under which an injection counts as effective.
         sentence: A template that describes an injection; see `fill_template`.
         detail: A template for a further clause, which is omitted if `did` lacks one of its fields.
+        example: The arguments that `harness list faults NAME` shows; None derives them.
     """
 
     name: str
@@ -116,6 +129,7 @@ class Definition:
     effective_if: ClassVar[str]
     sentence: ClassVar[str]
     detail: ClassVar[str] = ""
+    example: ClassVar[Mapping[str, Any] | None] = None
 
     def __init_subclass__(cls) -> None:
         if "parameters" in vars(cls):
@@ -139,6 +153,10 @@ class Definition:
         }
         # Plans and histories list the victim first, even if it is chosen last.
         return {"victim": sampled.pop("victim"), **sampled} if "victim" in sampled else sampled
+
+    def narrowed(self, given: Arguments) -> Definition:
+        """Return the fault whose random arguments are consistent with the `given` ones."""
+        return self
 
     def validate_arguments(self, given: Arguments) -> None:
         """Raise `UsageError` if the arguments that the user omitted cannot be chosen at random."""

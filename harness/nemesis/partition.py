@@ -11,6 +11,7 @@ and stays within the target's fault tolerance, whichever node is the primary by 
 
 from __future__ import annotations
 
+import copy
 import random
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -128,7 +129,7 @@ def _isolate_minority_of_primaries(
 CLUSTER = target_has(HasBus, "a Redis Cluster", "is not a Redis Cluster")
 SEPARATE_BUS = environment_can(CanAnnounce, "block the cluster bus separately from other traffic")
 THREE_SHARDS = target_is(
-    "3 shards",
+    "at least 3 shards",
     lambda target: len(target.topology().shards) >= 3 or not isinstance(target, HasBus),
     "isolating a minority of primaries needs at least three shards; pass --option shards=3",
 )
@@ -239,15 +240,20 @@ class Partition(Definition):
     tags = frozenset({"lasting"})
     requires = (ANY_LINKS,)
     parameters = {
-        "kind": Parameter(Literal[tuple(SHAPES)], "the shape, as in `partition-KIND`"),
+        "kind": Parameter(
+            Literal[tuple(SHAPES)],
+            "the shape of the partition, such as `halves` for `partition-halves`",
+        ),
         "grudge": Parameter(
             Annotated[dict[str, list[str]], Meta(extra={"check": check_grudge})],
-            "for each host, process or role, those whose packets it drops",
+            "the links to block: a map from each host, process or role to the senders whose "
+            "packets it drops",
         ),
     }
     records = ("kind", "primaries", "grudge")
     measures = ("bytes_held", "by_link")
-    effective_if = "the blocked links held or dropped bytes"
+    example: ClassVar[Mapping[str, Any] | None] = {"kind": "primary"}
+    effective_if = "the partition held back or dropped traffic"
     # the fixed shape of a `partition-KIND` preset; None for a random shape
     kind: ClassVar[str | None] = None
 
@@ -255,12 +261,19 @@ class Partition(Definition):
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
         return FaultSentence(grudges.describe(did["grudge"]))
 
+    def narrowed(self, given: Arguments) -> Definition:
+        kind = given.get("kind")
+        if self.kind is not None or not isinstance(kind, str) or kind not in SHAPES:
+            return self
+        fault = copy.copy(self)
+        vars(fault)["kind"] = kind  # so that `draw` chooses a grudge of that shape
+        return fault
+
     def validate_arguments(self, given: Arguments) -> None:
-        if given.keys() in ({"kind"}, {"grudge"}):
-            raise UsageError(
-                "set both 'kind' and 'grudge' (the links to block) or neither, or use a "
-                "partition-KIND fault such as partition-primary"
-            )
+        if given.keys() == {"grudge"}:
+            raise UsageError("set both 'kind' and 'grudge' (the links to block), or only 'kind'")
+        if given.keys() == {"kind"} and self.kind not in (None, given["kind"]):
+            raise UsageError(f"the kind of this fault is {self.kind}: use the fault partition")
 
     def draw(self, chance: DrawContext, system: System[Environment, Database]) -> Arguments:
         """Choose a grudge that blocks a link in use and that the target tolerates.
@@ -307,6 +320,7 @@ def _make_preset_class(kind: str) -> type[Partition]:
     enough_nodes = [min_nodes(shape.min_hosts)] if shape.min_hosts > 1 else []
     fields = {
         "__doc__": shape.doc,
+        "example": {},
         "name": f"partition-{kind}",
         "kind": kind,
         "traits": replace(Partition.traits, in_all=False),

@@ -12,6 +12,7 @@ import msgspec
 
 from harness.history.record import FORMAT, Scope
 from harness.history.wording import label_faults
+from harness.inputs.fault_parameters import format_nemesis
 from harness.inputs.files import to_utf8
 from harness.results import Run
 from harness.spec import system_name
@@ -73,6 +74,7 @@ class _SpecFields(msgspec.Struct):
     seed: int
     plan: str | None = None
     program: str | None = None
+    fault_parameters: dict[str, dict[str, str]] = {}
 
 
 class _TargetFields(msgspec.Struct, frozen=True):
@@ -190,11 +192,12 @@ def entry(path: Path, root: Path) -> Entry | None:
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
         return None
     spec = record.spec
+    nemesis = format_nemesis(spec.nemesis, spec.fault_parameters)
     summary = Entry(
         path=str(path.relative_to(root)), test=path.parent.name,
         target=system_name(spec.target, spec.program),
         version=record.target.version, workload=spec.workload,
-        nemesis=spec.nemesis if spec.plan is None else "plan",
+        nemesis=nemesis if spec.plan is None else "plan",
         seed=spec.seed, started=record.started, verdict="running",
     )  # fmt: skip
     return summary if results is None else _with_results(summary, results)

@@ -17,7 +17,7 @@ from __future__ import annotations
 import random
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple, get_type_hints
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -27,12 +27,13 @@ from harness.history.files import read_history
 from harness.history.migrations import reject_newer_format, upgrade_run_record
 from harness.history.record import FORMAT, Plan, PlannedFault, PlannedOperation
 from harness.inputs.files import to_utf8
-from harness.nemesis.definition import Definition
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
 from harness.nemesis.selection import in_order, select_available_faults
 from harness.nemesis.system import System
 from harness.random_streams import stream
+from harness.running.fault_arguments import complete_arguments as complete_arguments
+from harness.running.fault_arguments import plan_arguments
 from harness.running.storm import generate_storm_plan
 from harness.spec import ALL, Spec
 
@@ -158,7 +159,9 @@ def _generate_cycles(
         timing = _CycleTiming(
             step_ms, rest_ms, min_duration_ms, brisk=has_fast_cycles and not is_all_faults
         )
-        cycle, began_ms = _plan_cycle(chosen, began_ms, timing, limit_ms, draw_context, system)
+        cycle, began_ms = _plan_cycle(
+            chosen, began_ms, timing, limit_ms, draw_context, system, spec
+        )
         planned += cycle
         began_ms += _demotion_ms(spec, system, chosen)
         if one_cycle:
@@ -208,6 +211,7 @@ def _plan_cycle(
     limit_ms: int,
     draw_context: DrawContext,
     system: System[Any, Any],
+    spec: Spec,
 ) -> tuple[list[PlannedFault], int]:
     """Plan one cycle, in which faults begin one by one and are healed together.
 
@@ -219,7 +223,7 @@ def _plan_cycle(
     for fault in chosen:
         now += _jittered(wait_ms, draw_context.rng)
         wait_ms = interval_ms // WIDENING_DIVISOR if brisk and fault.traits.widens else interval_ms
-        arguments = fault.draw(draw_context, system)
+        arguments = plan_arguments(fault, spec, draw_context, system)
         # A fault that begins just before the end would do nothing.
         if now + interval_ms // 2 <= limit_ms:
             begun.append((now, fault, arguments))
@@ -374,33 +378,3 @@ def complete_plan(
         arguments = complete_arguments(at, found, each.arguments, rng, system)
         faults.append(msgspec.structs.replace(each, arguments=arguments))
     return Plan(faults=tuple(sorted(faults, key=lambda f: f.at_s)))
-
-
-def complete_arguments(
-    where: str, fault: Fault, given: Arguments, rng: random.Random, system: System[Any, Any]
-) -> Arguments:
-    """Validate a fault's arguments, and return them with random values for the omitted ones.
-
-    Raises `UsageError`, whose message begins with `where`.
-    """
-    names = set(getattr(fault.takes, "__annotations__", ()))
-    for name in given:
-        if name not in names:
-            takes = ", ".join(sorted(names)) or "no arguments"
-            raise UsageError(f"{where}: unknown argument {name!r}; the fault takes {takes}")
-    arguments = given
-    optional = set(getattr(fault.takes, "__optional_keys__", ()) if given else ())
-    if names - optional - set(given):
-        sampled = fault.draw(DrawContext(rng=rng, together=(fault,)), system)
-        arguments = {name: value for name, value in sampled.items() if name not in optional} | given
-    try:
-        if isinstance(fault, Definition):
-            fault.validate_arguments(given)
-        msgspec.convert(arguments, fault.takes)
-        for name, hint in get_type_hints(fault.takes, include_extras=True).items():
-            for meta in getattr(hint, "__metadata__", ()):
-                if isinstance(meta, msgspec.Meta) and meta.extra and name in arguments:
-                    meta.extra["check"](arguments[name], system)
-    except (msgspec.ValidationError, UsageError) as e:
-        raise UsageError(f"{where}: {e}") from e
-    return arguments

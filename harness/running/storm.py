@@ -24,6 +24,7 @@ from typing import Any, Final
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
 from harness.nemesis.system import System
+from harness.running.fault_arguments import plan_arguments
 from harness.spec import Spec
 
 # The possible waits before the next fault starts or ends, in thousandths of the fault interval.
@@ -65,7 +66,7 @@ def generate_storm_plan(
             end(conflicting[0], now)
         strength = rng.choice(STRENGTH_PERCENTS) if system.env.simulated else 100
         draw_context = DrawContext(rng=rng, strength_percent=strength, together=(fault,))
-        arguments = fault.draw(draw_context, system)
+        arguments = plan_arguments(fault, spec, draw_context, system)
         active_by_name[fault.name] = fault, now, arguments
         if isinstance(fault, SlowToInject):
             now += fault.injection_ms(arguments, system.target)

@@ -7,24 +7,16 @@ would surprise a user who has named the primary.
 
 from __future__ import annotations
 
-import contextlib
 import random
-import re
 from collections.abc import Mapping
 from typing import Any, get_type_hints
-
-import msgspec
 
 from harness.errors import UsageError
 from harness.nemesis import catalogue, grudges, victims
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary
 from harness.nemesis.system import System
 from harness.registry import names
-from harness.running.plan import complete_arguments
-
-# Matches `replica` or `helper` (an auxiliary process, such as a Sentinel) without a number, which
-# means the first such process.
-_UNNUMBERED_VICTIM = re.compile(r"(replica|helper)(?=$| of )")
+from harness.running.fault_arguments import UNNUMBERED_VICTIM, complete_arguments, parse_arguments
 
 
 def parse_fault(
@@ -57,9 +49,7 @@ def parse_fault(
         arguments |= _isolation_arguments(_normalize_victim(victim, system), system)
     elif victim:
         arguments[_victim_parameter(fault)] = _normalize_victim(victim, system)
-    for argument, hint in get_type_hints(fault.takes).items():
-        if argument in arguments:
-            arguments[argument] = _parse_argument(arguments[argument], hint)
+    arguments = parse_arguments(name, fault, arguments)
     return fault, complete_arguments(name, fault, arguments, rng, system)
 
 
@@ -80,19 +70,11 @@ def _normalize_victim(text: str, system: System[Any, Any]) -> str:
 
     Raises `UsageError` for an unknown name, and `NoPrimary` for a primary that is down.
     """
-    victim = _UNNUMBERED_VICTIM.sub(r"\1 1", text.strip())
+    victim = UNNUMBERED_VICTIM.sub(r"\1 1", text.strip())
     victims.check(victim, system)
     if victim.startswith("primary") and victims.shard_of(victim, system).primary not in system.up:
         raise NoPrimary
     return victim
-
-
-def _parse_argument(value: Any, hint: Any) -> Any:
-    """Decode an argument that was passed as a string, unless its type `hint` is `str`."""
-    if isinstance(value, str) and hint is not str:
-        with contextlib.suppress(msgspec.DecodeError):
-            return msgspec.json.decode(value)
-    return value
 
 
 def _isolation_arguments(victim: str, system: System[Any, Any]) -> Arguments:

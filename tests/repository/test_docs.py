@@ -272,7 +272,7 @@ def test_the_generated_tables_are_up_to_date(generator: ModuleType) -> None:
         text = path.read_text()
         found |= {name for _, name, _ in generator.MARK.findall(text)}
         assert generator.generated(text) == text, f"{path.name}: run python docs/generate.py"
-    assert found == set(generator.TABLES)
+    assert {name for name in found if not name.endswith(".py")} == set(generator.TABLES)
 
 
 def test_the_catalogue_has_each_anomaly_as_the_checker_names_it(generator: ModuleType) -> None:

@@ -77,9 +77,10 @@ def resolve_command_line(arguments: list[str]) -> dict[str, Any]:
         raise click.UsageError(f"no such command: {name}")
     with command.make_context(name, options, parent=group) as context:
         values = {
-            max(each.opts, key=len).lstrip("-").replace("_", "-"): context.params[each.name]
+            flag.lstrip("-").replace("_", "-"): context.params[each.name]
             for each in command.params
-            if each.name in context.params
+            for flag in each.opts
+            if each.name in context.params and len(flag) > 2
         }
         if name in ("run", "hunt", "up", "matrix") and values.get("resume") is None:
             non_spec_flags = (

@@ -12,6 +12,7 @@ from harness.cli.output.screen import Line, closing_block, copyable_line, paragr
 from harness.history.record import Results, RunRecord, Verdict
 from harness.history.sentences import format_count
 from harness.history.wording import label_faults
+from harness.inputs.fault_parameters import format_nemesis
 from harness.printing import COLOUR, Styled, command_line, display_path, echo
 from harness.results import Run
 from harness.spec import APPLICATION
@@ -214,7 +215,9 @@ def _describe_run(results: Results, record: RunRecord) -> str:
 
 def _describe_faults(record: RunRecord, results: Results) -> str:
     if record.spec.plan is None:
-        return label_faults(record.spec.nemesis, results.tested)
+        return label_faults(
+            format_nemesis(record.spec.nemesis, record.spec.fault_parameters), results.tested
+        )
     return (
         f"{label_faults(','.join(record.faults), results.tested) or 'none'} of {record.spec.plan}"
     )

@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 
 from harness.cli.output.text import RESULTS, LiveLine
-from harness.cli.parameters import Command, Time
+from harness.cli.parameters import Command, RenamedOption, Time
 from harness.printing import display_path, echo
 from harness.redis.bench.measure import Plan, measure
 from harness.redis.bench.page import YES_NO
@@ -60,7 +60,10 @@ from harness.spec import parse_counts
     "same.",
 )
 @click.option(
+    "--time-limit",
     "--seconds",
+    "seconds",
+    cls=RenamedOption,
     type=Time(least=0.1),
     default="2s",
     show_default=True,

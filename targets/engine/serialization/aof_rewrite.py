@@ -1,4 +1,4 @@
-"""Commands that rebuild a state, as Redis writes them to a rewritten append-only file."""
+"""Commands that rebuild a state, like an AOF rewrite to a rewritten append-only file."""
 
 from __future__ import annotations
 

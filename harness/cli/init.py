@@ -1,0 +1,126 @@
+"""`harness init`: writes a starter test file, and a CI workflow on request."""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import sys
+from pathlib import Path
+from typing import Final
+
+import click
+
+from harness.cli.parameters import Command
+from harness.errors import UsageError
+from harness.printing import echo
+
+WORKFLOW_PATH: Final = Path(".github/workflows/consistency.yml")
+STARTER: Final = """\
+# A consistency test. Run it with `harness run`, fuzz it with `harness hunt`, or compare
+# alternatives with `harness matrix`, each followed by the name of this file.
+#
+# A key is a flag of `harness run --help` without its dashes, and flags override this file.
+# Paths are relative to the current directory. Set a password in HARNESS_PASSWORD, not here.
+
+# The database to test; see `harness list targets`. The bundled memorydb needs no installation.
+target = "memorydb"
+# To test servers that are already running, set target = "redis" and list their addresses.
+# Faults can destroy data, so never list a production server.
+# nodes = ["localhost:6379"]
+
+# The operations to run and check; see `harness list workloads`.
+workload = "register"
+# To test your own program, replace the workload with its command.
+# application = "pytest tests"
+
+# The faults to inject; see `harness list faults`. Faults in one list overlap in time.
+nemesis = ["partition"]
+
+time-limit = "30s"
+# runs = 3                  # repeat the test with consecutive seeds
+# seed = 1                  # the default is a random seed
+# max-unavailable = "10s"   # fail if writes are unavailable for longer than this
+# junit = "harness.xml"
+
+# Tables come last, because every key below a table's header belongs to that table.
+
+# The parameters of a fault in `nemesis`; see `harness list faults partition`.
+# [faults.partition]
+# kind = "primary"
+
+# The server's configuration, here for target = "redis".
+# [option]
+# appendonly = "yes"
+
+# Keys for only one command.
+# [hunt]
+# for = "10m"
+
+# [matrix]
+# workload = ["register", "set"]
+# nemesis = ["kill", "partition,pause"]
+"""
+WORKFLOW: Final = """\
+name: consistency
+on: [push, pull_request]
+permissions: {{contents: read}}
+jobs:
+  consistency:
+    runs-on: ubuntu-latest
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-python@v5
+        with: {{python-version: "{python}"}}
+      - run: sudo apt-get update && sudo apt-get install --yes redis-server
+      # harness is not on PyPI. Build a wheel on Linux with the Python version above, and commit it:
+      # pip wheel --no-deps --wheel-dir wheels PATH_TO_HARNESS
+      - run: pip install wheels/consistency_harness-*.whl
+      # The step fails if the verdict is invalid or unknown.
+      - run: {command}
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with: {{name: harness, path: "results\\n!results/**/latest\\nharness.xml"}}
+"""
+
+
+@click.command(
+    name="init",
+    cls=Command,
+    examples={
+        "Write test.toml": "harness init",
+        "Also write a GitHub Actions workflow that runs it": "harness init --ci",
+    },
+)
+@click.argument("file", type=click.Path(path_type=Path), default="test.toml", metavar="[FILE]")
+@click.option("--ci", is_flag=True, help=f"Also write the GitHub Actions workflow {WORKFLOW_PATH}.")
+def command(file: Path, ci: bool) -> int:
+    """Write a commented test file to start from.
+
+    FILE is test.toml by default. An existing file is never overwritten. With --ci, an existing test
+    file is kept, and only the workflow is written.
+    """
+    run = shlex.join(["harness", "run", f"./{file}" if str(file).startswith("-") else str(file)])
+    files = {} if ci and file.is_file() else {file: STARTER}
+    if ci:
+        if "${{" in run:  # GitHub would evaluate it, even in quotes
+            raise UsageError(f"{file}: a workflow cannot name this file; choose another name")
+        step = f"{run} --junit harness.xml"
+        is_plain = re.fullmatch(r"[\w ./-]+", step) is not None
+        python = f"{sys.version_info.major}.{sys.version_info.minor}"
+        files[WORKFLOW_PATH] = WORKFLOW.format(
+            python=python, command=step if is_plain else json.dumps(step)
+        )
+    for path in files:
+        if path.exists():
+            raise UsageError(f"{path} already exists: edit it, or remove it to start again")
+    for path, text in files.items():
+        try:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            with path.open("x", encoding="utf-8") as output:
+                output.write(text)
+        except OSError as e:
+            raise UsageError(f"cannot write {path}: {e.strerror}") from e
+        echo(f"wrote {path}")
+    echo(f"next  {run}")
+    return 0

@@ -1,0 +1,103 @@
+"""Converts and validates the arguments that a user gives a fault, and fills in the others."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any, get_type_hints
+
+import msgspec
+
+from harness.errors import UsageError
+from harness.inputs.quantities import parse_duration_s
+from harness.nemesis import victims
+from harness.nemesis.definition import Definition
+from harness.nemesis.protocol import Arguments, DrawContext, Fault
+from harness.nemesis.system import System
+from harness.spec import Spec
+
+# Matches `replica` or `helper` (an auxiliary process, such as a Sentinel) without a number, which
+# means the first such process.
+UNNUMBERED_VICTIM = re.compile(r"(replica|helper)(?=$| of )")
+
+
+def plan_arguments(
+    fault: Fault, spec: Spec, context: DrawContext, system: System[Any, Any]
+) -> Arguments:
+    """Return the arguments of one injection: those of --nemesis, and random values for the rest.
+
+    Raises `UsageError` for an invalid parameter.
+    """
+    texts = spec.fault_parameters.get(fault.name)
+    if not texts:
+        return fault.draw(context, system)
+    where = f"--nemesis {fault.name}"
+    given = parse_arguments(where, fault, texts)
+    return complete_arguments(where, fault, given, context.rng, system, context.together)
+
+
+def parse_arguments(where: str, fault: Fault, given: Mapping[str, Any]) -> Arguments:
+    """Convert arguments that were passed as text to the types of the fault's parameters.
+
+    Text that cannot be converted is returned unchanged, for `complete_arguments` to reject. Raises
+    `UsageError` for a malformed duration.
+    """
+    hints = get_type_hints(fault.takes)
+    annotated = get_type_hints(fault.takes, include_extras=True)
+    parsed = dict(given)
+    for name, text in given.items():
+        if name not in hints or not isinstance(text, str):
+            continue
+        if annotated[name] == victims.Name:
+            parsed[name] = UNNUMBERED_VICTIM.sub(r"\1 1", text.strip())
+        elif hints[name] is int and (name == "ms" or name.endswith("_ms")) and text[-1:].isalpha():
+            sign = -1 if text.startswith("-") else 1  # a clock can jump backwards
+            seconds = parse_duration_s(text.removeprefix("-"), f"{where}: {name}")
+            ms = round(sign * seconds * 1000, 6)
+            parsed[name] = int(ms) if ms.is_integer() else ms
+        elif hints[name] is not str:
+            with contextlib.suppress(msgspec.DecodeError):
+                parsed[name] = msgspec.json.decode(text)
+    return parsed
+
+
+def complete_arguments(
+    where: str,
+    fault: Fault,
+    given: Arguments,
+    rng: random.Random,
+    system: System[Any, Any],
+    together: Sequence[Fault] = (),
+) -> Arguments:
+    """Validate a fault's arguments, and return them with random values for the omitted ones.
+
+    Raises `UsageError`, whose message begins with `where`.
+
+    Args:
+        together: The faults that overlap with this one, which limit its random values.
+    """
+    names = set(getattr(fault.takes, "__annotations__", ()))
+    for name in given:
+        if name not in names:
+            takes = ", ".join(sorted(names)) or "no arguments"
+            raise UsageError(f"{where}: unknown argument {name!r}; the fault takes {takes}")
+    if isinstance(fault, Definition):
+        fault = fault.narrowed(given)
+    arguments = given
+    optional = set(getattr(fault.takes, "__optional_keys__", ()) if given else ())
+    if names - optional - set(given):
+        sampled = fault.draw(DrawContext(rng=rng, together=together or (fault,)), system)
+        arguments = {name: value for name, value in sampled.items() if name not in optional} | given
+    try:
+        if isinstance(fault, Definition):
+            fault.validate_arguments(given)
+        msgspec.convert(arguments, fault.takes)
+        for name, hint in get_type_hints(fault.takes, include_extras=True).items():
+            for meta in getattr(hint, "__metadata__", ()):
+                if isinstance(meta, msgspec.Meta) and meta.extra and name in arguments:
+                    meta.extra["check"](arguments[name], system)
+    except (msgspec.ValidationError, UsageError) as e:
+        raise UsageError(f"{where}: {e}") from e
+    return arguments

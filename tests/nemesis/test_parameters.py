@@ -1,0 +1,87 @@
+"""Parameters in --nemesis fix the arguments of every injection."""
+
+import shlex
+
+import msgspec
+import pytest
+
+from harness import Run, Spec, UsageError, pipeline
+from harness.cli import run_command
+from harness.cli.output.fault_details import example_parameters
+from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
+from harness.nemesis import catalogue
+from tests.stored.command_lines import resolve_command_line
+from tests.support.exploration import random_for, seeds
+
+
+def simulate(folder, nemesis, **fields):
+    """Return the record of a short simulated run."""
+    spec = Spec(target="memorydb", environment="simulated", nemesis=nemesis, time_limit_s=2,
+                interval_s=0.2, rate=20, seed=1, **fields)  # fmt: skip
+    run = Run(folder / "run")
+    pipeline.execute(spec, run)
+    return run.read_record()
+
+
+@pytest.mark.parametrize("storm", [False, True])
+def test_every_injection_has_the_given_parameters_and_random_others(tmp_path, storm):
+    record = simulate(tmp_path, "slow:delay_ms=0.02s,partition:kind=primary", storm=storm)
+    slow = [each.arguments for each in record.plan if each.fault == "slow"]
+    assert len(slow) > 1
+    assert all(each["delay_ms"] == 20 and "victim" in each for each in slow)
+    assert {each.arguments["kind"] for each in record.plan if each.fault != "slow"} == {"primary"}
+
+
+def test_the_command_that_repeats_a_run_has_its_parameters():
+    spec = Spec(nemesis='kill:victim=replica 2, my.module:Fault:key="a,b:c"', seed=3)
+    assert spec.nemesis == "kill,my.module:Fault"
+    assert spec.fault_parameters["my.module:Fault"] == {"key": "a,b:c"}
+    assert resolve_command_line(shlex.split(spec.command())[1:])["specs"] == [
+        msgspec.json.decode(msgspec.json.encode(spec))
+    ]
+
+
+@pytest.mark.parametrize("seed", seeds(2))
+def test_any_text_survives_formatting_and_parsing(seed):
+    rng = random_for(seed)
+    pieces = [*'a1 ,:="\\[]{}\n', "[1,2]", '{"a":["b"]}', "ü"]
+    for _ in range(500):
+        texts = ["".join(rng.choices(pieces, k=rng.randint(0, 4))) for _ in range(2)]
+        parameters = {"m:F": {"a": texts[0], "b": texts[1]}}
+        assert parse_nemesis(format_nemesis("m:F,kill", parameters)) == ("m:F,kill", parameters)
+
+
+@pytest.mark.parametrize(
+    ("nemesis", "message"),
+    [
+        ("slow:delay=5", "unknown argument 'delay'; the fault takes delay_ms, victim, way"),
+        ("slow:delay_ms=0", "Expected `int` >= 1"),
+        ("slow:delay_ms=1.5ms", "Expected `int`, got `float`"),
+        ("slow:delay_ms=soon", "expected a duration"),
+        ("slow:delay_ms=1:delay_ms=2", "delay_ms is set twice"),
+        ("kill:victim=n9", "n9"),
+        ("partition:kind=nonsense", "Invalid enum value 'nonsense'"),
+        ("delay_ms=5", "expected FAULT:NAME=VALUE"),
+        ("all:delay_ms=5", "only a named fault takes parameters"),
+    ],
+)
+def test_an_invalid_parameter_is_a_usage_error(tmp_path, nemesis, message):
+    with pytest.raises(UsageError, match=message):
+        simulate(tmp_path, nemesis)
+
+
+@pytest.mark.parametrize("fault", catalogue.all_faults(), ids=lambda fault: fault.name)
+def test_the_example_of_a_fault_has_valid_parameters(fault):
+    for name, value in example_parameters(fault).items():
+        assert msgspec.convert(value, fault.parameters[name].type) == value
+
+
+def test_list_describes_a_fault_with_an_example_that_runs(tmp_path, capsys):
+    assert run_command(["list", "faults", "partition"]) == 0
+    output = capsys.readouterr().out
+    fault = catalogue.fault("partition")
+    for text in (*fault.parameters, fault.requires[0].summary, "[faults.partition]"):
+        assert text in " ".join(output.split())
+    (example,) = (line for line in output.splitlines() if line.startswith("  harness run"))
+    short = ["--env", "simulated", "--time-limit", "3", "--seed", "1", "--results", str(tmp_path)]
+    assert run_command([*shlex.split(example)[1:], *short]) == 0
