@@ -62,6 +62,7 @@ def match_completion(f: str, invoked: Any, value: Any, *, keyed: bool = False) -
         return CompletionMatch(value)
     if value is None or value in ("OK", "ok"):  # Redis acknowledges SET with OK
         return CompletionMatch(invoked)
+    # True or false is a mismatch too: a compare-and-set that did not write must complete as `fail`.
     if f == "cas" and type(invoked) is list is not type(value):
         return CompletionMatch(value, f"{_format_value(value)} instead of {_format_value(invoked)}")
     if type(value) is list and (type(invoked) is not list or len(invoked) != len(value)):

@@ -8,6 +8,9 @@ result. An irrelevant field thus requires no action from the user.
 For example, a table has no key column, but an ignored column `account`. Read as one register, the
 history is invalid; with `account` as the key, it is valid. The verdict is unknown, and the user is
 asked to pass `--field account=key` or `--field account=ignore`.
+
+A valid history of more than `MAX_ACCIDENTALLY_VALID_OPS` operations is rechecked with another key
+only if the field's name suggests a key.
 """
 
 from __future__ import annotations

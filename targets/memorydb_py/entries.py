@@ -22,7 +22,8 @@ class Leader(NamedTuple):
     """A leadership entry: a node has become the primary.
 
     Attributes:
-        nonce: Makes the entry unique.
+        nonce: A random number that makes the entry unique. Competing leadership entries have the
+            same id, and the log treats an entry with the same id and bytes as a retry.
         version: The engine version of the entries that the node will append.
         lease_ms: The lease duration; 0 if the writer's version does not record it.
         slots: The shard's slot ranges, as text. Only the first primary sets this.

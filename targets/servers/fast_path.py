@@ -12,8 +12,8 @@ While only writes arrive that must wait for the next append to the log anyway, i
 millisecond, like interrupt coalescing in a network card: waking up for a few writes costs more than
 executing them.
 
-Valkey was also measured as the engine behind such a fast path (docs/memorydb.md). Most of the time
-goes to the kernel and the log, which Valkey would not save.
+Valkey was also measured as the engine behind such a fast path (benchmarks/README.md). Most of the
+time goes to the kernel and the log, which Valkey would not save.
 """
 
 from __future__ import annotations

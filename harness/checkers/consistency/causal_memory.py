@@ -8,6 +8,15 @@ If each value is written once, a write that must precede a read of its key must 
 write that was read. A history satisfies causal memory unless this rule leads to a cycle; these are
 the bad patterns of Bouajjani, Enea, Guerraoui and Hamza 2017. The order of a process then has each
 write as late as possible. A read of a list must contain all preceding appends, in that order.
+
+Causal memory and causal convergence do not imply each other:
+
+- Only causal memory holds if two processes write x, and each then reads the other's value. The
+  processes disagree on the order of the writes.
+- Only causal convergence holds in this history: process 2 writes z, x = 2 and y. Process 1 writes
+  x = 1, reads the initial z, reads process 2's y, and reads x = 1. All processes can agree that
+  x = 1 is the last write of x. But in the order of process 1, x = 1 precedes the write of z, and
+  therefore precedes x = 2.
 """
 
 from __future__ import annotations

@@ -319,6 +319,8 @@ def levels_of(subject: HistoryUnderCheck, repeated: str = "") -> Levels:
         unique = make_unique(subject.transactions(), subject.initial)
         return RepeatedLevels(unique, subject.initial, timed=timed, why=repeated)
     core = None
+    # The scanner supports only one initial value for all keys. With --initial-per-key, every
+    # transaction is therefore decoded in Python, which is slower for large files.
     if subject.scanned is not None and not isinstance(subject.initial, PerKey):
         core = subject.scanned.transactions(
             grouped=grouped, timed=timed, initial=subject.how.initial

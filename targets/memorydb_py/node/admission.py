@@ -365,7 +365,11 @@ class AdmissionControl:
         return None
 
     def _entry_size_error(self, commands: Sequence[Command]) -> Error | None:
-        """Return an error if the entry of these commands might exceed `max_record_bytes`."""
+        """Return an error if the entry of these commands might exceed `max_record_bytes`.
+
+        The limit exists because an entry cannot be split. Only the arguments count, so a command
+        such as SPOP or XREADGROUP, whose effects list many elements, can produce a larger entry.
+        """
         limit = self._node.settings.max_record_bytes
         size = sum(len(arg) for command in commands for arg in command)
         if size <= limit:
