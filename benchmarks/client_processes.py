@@ -4,6 +4,11 @@
 
 With few cores, clients compete with the server and proxy, so CPU times are printed too. Throughput
 scales with cores if the clients' CPU time per operation stays constant and the harness uses little.
+
+With `--seconds 5` on two cores, an operation cost a client process about 50 µs of CPU time, which
+limits one process to about 20,000 operations per second. The harness used 5% of a core meanwhile,
+and 5 µs per operation to merge the histories. Two client processes reached 21,150 operations per
+second, and clients in the harness process 17,593. More cores have not been measured.
 """
 
 from __future__ import annotations

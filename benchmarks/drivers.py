@@ -6,6 +6,10 @@ Each driver runs the `counter` workload once per fault against Redis with two re
 Cluster. A table cell shows the longest wait for a reply. It also counts duplicated, possibly
 duplicated and failed calls, callers that never recovered, and lost acknowledged writes. Build
 redigo from redigo/main.go. ioredis and node-redis are loaded from the current directory.
+
+The published results use ten callers, two cores and Redis 7.0.15. redigo was built with redisc
+1.1.7 and sentinel 1.0.0. A cell shows `–` if the run could not be completed, as for valkey-glide,
+which does not support Sentinel.
 """
 
 from __future__ import annotations

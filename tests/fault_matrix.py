@@ -1,6 +1,11 @@
-"""Runs every fault in every environment on every target, and tabulates which faults took effect.
+"""Runs 16 network and process faults in five environments, and tabulates which took effect.
 
     python -m tests.fault_matrix FOLDER [ENVIRONMENT…] > cells.md
+
+Each run lasts 8 s and has four nodes. `FAULTS` run on all `TARGETS`, and `LOG_FAULTS` only on
+`memorydb`. A cell shows, for each target, how many of the injections had a measured effect. An
+injection has no effect if it hits an idle link or process. A slow start leaves time for fewer
+injections.
 
 It needs the same as CI: root, nftables, Debian's dockerd and sshd. The environments run in
 parallel, which takes about half an hour.

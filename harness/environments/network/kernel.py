@@ -3,6 +3,8 @@
 Client links go through the fault proxy, with one port for each client host. Links between processes
 are cut by firewall rules at the receiver. The kernel drops those packets, and TCP retransmits them
 after the partition heals.
+
+Client links need the proxy because all clients share one IP address.
 """
 
 from __future__ import annotations

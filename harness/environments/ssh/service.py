@@ -51,6 +51,7 @@ class SshServiceEnvironment(OnRealNetwork):
             partial(self._require_running, node, was_running_file) for node in self.nodes
         )
         for node in self.nodes:
+            # Partitions block all ports on which the service listens, at all the host's addresses.
             listens = (await self._run_as_root(node, supervisors.PORTS)).split()
             ports = {self._port, *(int(port.rpartition(":")[2], 16) for port in listens)}
             end = Endpoint(addresses=self._hosts.addresses[node], listens=tuple(sorted(ports)))

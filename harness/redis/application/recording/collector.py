@@ -574,7 +574,8 @@ class OperationCollector:
 
         A script can itself return any error, such as BUSY, after it has written. The error is
         attributed to the script if the trace has a write and the source or arguments contain the
-        error code.
+        error code. If only one of the two conditions holds, the script may or may not have
+        written, so its outcome is `info`.
 
         Returns:
             Whether the error is the script's own result.

@@ -2,6 +2,8 @@
 
 The observer connects to the nodes' admin addresses, which network faults do not affect. Unlike a
 reader of the replication stream, it does not count as a replica for WAIT or min-replicas-to-write.
+
+MONITOR's order only speeds up the search for a valid order, and never proves a violation.
 """
 
 from __future__ import annotations
