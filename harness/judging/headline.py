@@ -4,6 +4,9 @@ A headline names the most severe violation: the anomaly, the key, and the fault 
 preceded it. After data loss, the run's headline adds the size of the loss and the number of
 failovers. Every headline is shorter than `MAX_HEADLINE_CHARS`, however long its keys and values
 are.
+
+tests/judging/test_headline_accuracy.py verifies each statement of a headline against random invalid
+histories.
 """
 
 from __future__ import annotations

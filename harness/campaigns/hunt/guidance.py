@@ -12,6 +12,10 @@ same partitions with `register` and the other workloads.
 Runs enter the corpus in the order of their numbers, and with a lag. A seed therefore generates the
 same runs on any number of workers, and the possible parallelism grows with the hunt. Adding each
 run as soon as it finishes would make hunts irreproducible.
+
+Guidance was measured on the 15 deliberate bugs that took longest to find, with five seeds each and
+12 s of CPU time after the opening runs. Guided hunts found the bug in 47 of the 75 attempts, and
+unguided hunts in 36.
 """
 
 from __future__ import annotations

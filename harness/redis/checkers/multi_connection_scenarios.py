@@ -1,6 +1,11 @@
 """Checks multi-connection scenarios, which the history calls dialogues.
 
 Each scenario uses its own keys, so each is checked separately.
+
+Two further rules apply while message delays are bounded (see `_delays_bounded_until`). A client
+that is blocked on a replica, or on a migrating slot, must not time out while an element is
+available. And until the first fault other than slow fsync, a blocked client that has disconnected
+must not consume an element.
 """
 
 from __future__ import annotations

@@ -2,6 +2,10 @@
 
 Redis has a debugging setting that makes the child sleep after each key. The child keeps its own
 copy of the setting, so the server's value is restored right after the fork.
+
+Server options select the code path that `resync` tests: `repl-diskless-sync`,
+`repl-diskless-load=swapdb`, and Valkey's `dual-channel-replication-enabled=yes`. A small backlog,
+such as `repl-backlog-size=16kb`, makes ordinary partitions end in a full resynchronization too.
 """
 
 from __future__ import annotations

@@ -32,7 +32,8 @@ LIVE_KEYS = 3
 KEY_LIFE_NS = 6 * NANOS
 # One WAIT in this many has a short timeout, so that it times out if a replica is slow.
 SHORT_WAIT_EVERY, SHORT_WAIT_MS = 8, 20
-# One WAIT in this many requests one replica more than the write needs.
+# One WAIT in this many requests one replica more than the write needs. The extra replica
+# exposes a server that counts a node which is not a replica of the shard.
 EXTRA_REPLICA_EVERY = 2 * SHORT_WAIT_EVERY
 # Extra ways to send a write: in the same pipeline as WAIT, or with a read (EXISTS) between the
 # write and WAIT.
