@@ -8,7 +8,7 @@ from harness.models.base import INCONSISTENT
 class Highest:
     """`write` of a number, and `read` of the highest one. Initially 0."""
 
-    recurs = False  # optional: an earlier state never returns, which shortens the search
+    recurs = False  # an earlier state never returns, which shortens the search
 
     def init(self) -> int:
         return 0
