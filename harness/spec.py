@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import re
 import shlex
 from pathlib import PurePath
 from typing import Any, Literal
@@ -28,6 +29,7 @@ SENTINEL_PORT = 26379
 VALUE_SIZE_MAX = 10**7
 KEYS_MAX = 10**6
 MAX_CLIENT_PROCESSES = 64
+MAX_FAULTS_IN_NAME_CHARS = 100
 # Maps each field of `Spec` to the command-line option that sets it.
 FLAGS = {
     "concurrency": "concurrency",
@@ -375,7 +377,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
 
     @property
     def directory_name(self) -> str:
-        return directory_name(self.system, workload_label(self.workload, self.driver), self.faults)
+        faults = format_nemesis(self.faults, self.fault_parameters)
+        return directory_name(self.system, workload_label(self.workload, self.driver), faults)
 
     @property
     def faults(self) -> str:
@@ -473,6 +476,8 @@ def workload_label(workload: str, driver: str | None) -> str:
 
 def directory_name(target: str, workload: str, faults: str) -> str:
     """Return the directory name for a test's results. It does not depend on the seed."""
+    if "=" in faults:  # the values of parameters can be any text, of any length
+        faults = re.sub(r"[^\w.,=-]", ".", faults)[:MAX_FAULTS_IN_NAME_CHARS]
     return f"{target}-{workload}-{faults}".replace(":", ".").replace("/", "_")
 
 

@@ -25,7 +25,7 @@ from harness.campaigns.journal import StateFile
 from harness.campaigns.workers import collect_files, run_process, unpack
 from harness.errors import UsageError
 from harness.history.sentences import format_count
-from harness.inputs.fault_parameters import parse_nemesis
+from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
 from harness.inputs.files import read_toml
 from harness.inputs.search_path import python_command
 from harness.inputs.user_errors import describe_exception
@@ -59,7 +59,20 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         combinations = itertools.product(
             self.targets, self.workloads, self.nemeses, range(self.seed, self.seed + self.seeds)
         )
-        return (Cell(*each, options=self.options) for each in combinations)
+        return (Cell(*each, options=self._options_for(each[2])) for each in combinations)
+
+    def _options_for(self, nemesis: str) -> tuple[str, ...]:
+        """Return the options without the custom faults that only other cells select.
+
+        `harness run` rejects a --fault-command that its --nemesis does not select.
+        """
+        selected = {text: set(parse_nemesis(text)[0].split(",")) for text in self.nemeses}
+        of_others = set().union(*selected.values()) - selected[nemesis]
+        options = list(self.options)
+        for i in reversed(range(len(options) - 2)):
+            if options[i] == "--fault-command" and options[i + 1] in of_others:
+                del options[i : i + 3]
+        return tuple(options)
 
 
 class Cell(NamedTuple):
@@ -74,7 +87,9 @@ class Cell(NamedTuple):
     @property
     def name(self) -> str:
         return directory_name(
-            self.target, self.workload or DEFAULT_WORKLOAD, parse_nemesis(self.nemesis)[0]
+            self.target,
+            self.workload or DEFAULT_WORKLOAD,
+            format_nemesis(*parse_nemesis(self.nemesis)),
         )
 
     def error_entry(self, why: str) -> Entry:

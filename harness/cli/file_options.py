@@ -24,22 +24,47 @@ from typing import Any, Final, NamedTuple
 
 import click
 
+from harness.cli.file_faults import (
+    FAULTS,
+    fault_command_text,
+    read_fault_parameters,
+    with_parameters,
+)
 from harness.cli.parameters import Command
 from harness.errors import UsageError
-from harness.inputs.fault_parameters import format_nemesis, parameter_text, parse_nemesis
+from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.toml_file import KeyPath, TomlFile
-from harness.nemesis.user_command import parse_command
 from harness.printing import echo
 from harness.registry import did_you_mean
+from harness.spec import ALL, NONE
 
 COMMANDS: Final = ("run", "hunt", "matrix")  # each can have a table with keys for it alone
-FAULTS: Final = "faults"  # the table that holds the parameters of each fault
 MATRIX_AXES: Final = ("target", "workload", "nemesis")
 NOT_IN_FILES: Final = ("resume", "file")
 # Keys that no server has as a setting. Others do overlap, such as `timeout` and `port`.
-OFTEN_MISPLACED: Final = (*MATRIX_AXES, "time-limit", "seed", "runs", "junit", "nodes", "expect")
-PASSWORD_KEYS: Final = ("password", "requirepass", "masterauth", "primaryauth")
-PASSWORD_IN_URL: Final = re.compile(r"://[^/@\s]*:[^@\s]+@|[?&]password=")
+OFTEN_MISPLACED: Final = (
+    *MATRIX_AXES, "time-limit", "seed", "runs", "junit", "nodes", "expect", "env", "rate",
+    "concurrency", "application", "max-unavailable", "max-loss", "max-recovery", "max-p99",
+    "require-ok", "write-concern",
+)  # fmt: skip
+# For an option on the command line, by parameter name: the settings of a file that it replaces.
+REPLACES: Final = {
+    "application": ("--workload", "--driver"),
+    "workload": ("--application", "--application-variable"),
+    "workloads": ("--application", "--application-variable"),
+    "driver": ("--application", "--application-variable"),
+    "repeat_s": ("--time-limit",),
+    "plan": ("--nemesis",),
+    "nemesis": ("--plan",),
+    "nemeses": ("--plan",),
+}
+# A placeholder such as `{password}` or `$PASSWORD` is not a password.
+PASSWORD_KEY: Final = re.compile(
+    r"(password|requirepass|-pass|(master|primary)auth)$", re.IGNORECASE
+)
+PASSWORD_IN_TEXT: Final = re.compile(
+    r"://[^/@\s]*:[^@\s{$][^@\s/]*@|[?&]password=[^{$]|^--password\b"
+)
 PASSWORD_ADVICE: Final = (
     "a test file must not contain a password: set the environment variable HARNESS_PASSWORD"
 )
@@ -71,55 +96,58 @@ class CommandWithTestFile(Command):
         values, typed = self.typed_options(ctx, args)
         # `harness matrix` has one list of arguments: the file, then the run options after `--`.
         positional = values.get("options" if self.name == "matrix" else "test_file")
-        first, *others = (
-            positional if positional and isinstance(positional, tuple) else [positional]
-        )
-        if not isinstance(first, str) or first.startswith("-") or "help" in typed or "h" in typed:
+        arguments = [positional] if isinstance(positional, str) else positional
+        first, *others = arguments if isinstance(arguments, list | tuple) and arguments else ["-"]
+        if first.startswith("-") or "help" in typed or "h" in typed:
             return super().parse_args(ctx, args)
         if "resume" in typed:
             raise UsageError(f"--resume reuses the original options: remove {first}")
         file = TomlFile(Path(first))
+        _refuse_passwords(file, (), file.content)
         if self.name == "matrix" and isinstance(file.content.get("matrix"), list):
             return super().parse_args(ctx, ["--file", first, *args])
-        own, for_runs = _Translator(file, self, ctx).arguments(typed, others)
-        args = _add_fault_parameters(args, file.content.get(FAULTS, {}))
-        separator = ["--"] if for_runs and "--" not in args else []
-        return super().parse_args(ctx, [*own, *args, *separator, *for_runs])
+        return super().parse_args(ctx, _Translator(file, ctx).translate(args, typed, others))
 
 
 class _Translator:
     """Translates a test file into the arguments of one command. Methods raise `UsageError`."""
 
-    def __init__(self, file: TomlFile, command: Command, ctx: click.Context) -> None:
-        self._file, self._command, self._ctx = file, command, ctx
-        self._name = str(command.name)
+    def __init__(self, file: TomlFile, ctx: click.Context) -> None:
+        self._file, self._ctx = file, ctx
+        self._name = str(ctx.command.name)
+        self._parameters = read_fault_parameters(file)
 
-    def arguments(
-        self, typed: Mapping[str, Any], run_args: list[str]
-    ) -> tuple[list[str], list[str]]:
-        """Return the command's arguments, and the run options that a matrix takes after `--`.
+    def translate(
+        self, args: list[str], typed: Mapping[str, Any], run_args: list[str]
+    ) -> list[str]:
+        """Return the command line with the file's options added.
 
         Args:
-            typed: The values of the options on the command line, by parameter name.
-            run_args: The run options that follow `--` on the command line of a matrix.
+            typed: The values of the options in `args`, by parameter name.
+            run_args: The options of `harness run` that follow `--` in the `args` of a matrix.
         """
         run = _load_command("run")
-        typed_for_runs = run.typed_options(click.Context(run), run_args)[1]
+        typed = {**run.typed_options(click.Context(run), run_args)[1], **typed}
         settings = self._read_settings()
-        self._merge_fault_parameters(settings, typed)
+        self._drop_overridden(settings, typed)
+        self._select_faults(settings, typed)
         own: list[str] = []
         for_runs: list[str] = []
         for setting in settings.values():
             if option := _options_of(self._name).get(setting.flag):
-                own += self._translate(setting, option, typed)
+                own += self._arguments(setting, option, typed)
             elif self._name == "matrix" and _applies_to_each_run(setting.flag):
-                for_runs += self._translate(
-                    setting, _options_of("run")[setting.flag], typed_for_runs
-                )
+                for_runs += self._arguments(setting, _options_of("run")[setting.flag], typed)
             else:
-                why = f"ignoring {setting.path[-1]}, which `harness {self._name}` does not have"
-                echo(f"harness: {self._file.locate(setting.path)}: {why}", err=True)
-        return own, for_runs
+                self._report_ignored(setting.path, f"`harness {self._name}` has no such option")
+        for previous, argument in itertools.pairwise(["", *args]):
+            flag, equals, value = argument.partition("=")
+            if previous == "--nemesis":
+                argument = with_parameters(argument, self._parameters)
+            elif flag == "--nemesis" and equals:
+                argument = f"{flag}={with_parameters(value, self._parameters)}"
+            own.append(argument)
+        return [*own, *(["--"] if for_runs and "--" not in args else []), *for_runs]
 
     def _read_settings(self) -> dict[str, Setting]:
         """Return the top-level keys by flag, overridden by those in the command's own table."""
@@ -147,7 +175,6 @@ class _Translator:
         settings: dict[str, Setting] = {}
         for key, value in table.items():
             path, typed_flag = (*prefix, key), "--" + key.replace("_", "-")
-            self._refuse_passwords(path, value)
             found = (_options_of(name).get(typed_flag) for name in commands)
             option = next(filter(None, found), None)
             if option is None:
@@ -155,6 +182,8 @@ class _Translator:
                 guess = next(filter(None, guesses), "").removeprefix("--")
                 hint = did_you_mean(key, (*COMMANDS, FAULTS)) if isinstance(value, dict) else ""
                 hint = hint or (guess and f" (did you mean {guess!r}?)")
+                if repr(key) in hint:
+                    hint = " in this table" if prefix else ""
                 advice = f"the keys are the flags of `harness {commands[0]} --help`"
                 raise self._file.error(path, f"unknown key {key!r}{hint}; {advice}")
             flag = next(each for each in option.opts if each.startswith("--"))
@@ -165,70 +194,60 @@ class _Translator:
             settings[flag] = Setting(path, flag, value)
         return settings
 
-    def _refuse_passwords(self, path: KeyPath, value: Any) -> None:
-        """Raise for a password, because test files are committed and shared."""
-        if isinstance(value, dict):
-            for key, item in value.items():
-                self._refuse_passwords((*path, key), item)
-        elif path[-1].lower() in PASSWORD_KEYS or (
-            path[-1] == "nodes" and PASSWORD_IN_URL.search(str(value))
-        ):
-            raise self._file.error(path, PASSWORD_ADVICE)
+    def _drop_overridden(self, settings: dict[str, Setting], typed: Mapping[str, Any]) -> None:
+        """Remove the settings that contradict an option on the command line, in place."""
+        for name in typed.keys() & REPLACES.keys():
+            for flag in REPLACES[name]:
+                # `all` does not contradict a plan: it randomizes the simulator's configuration.
+                nemesis = _typed_faults(typed) or getattr(settings.get("--nemesis"), "value", None)
+                if flag not in ("--nemesis", "--plan") or nemesis not in (ALL, [ALL]):
+                    settings.pop(flag, None)
+        has_application = "application" in typed or "--application" in settings
+        if "--for" in settings and self._name != "hunt" and not has_application:
+            self._report_ignored(settings.pop("--for").path, "there is no application to repeat")
 
-    def _merge_fault_parameters(
-        self, settings: dict[str, Setting], typed: Mapping[str, Any]
-    ) -> None:
-        """Add the parameters in `[faults.NAME]` tables to the setting of --nemesis, in place."""
-        tables = self._file.content.get(FAULTS, {})
-        if not isinstance(tables, dict) or not all(isinstance(t, dict) for t in tables.values()):
-            raise self._file.error(
-                (FAULTS,),
-                'select faults with nemesis = ["kill", "slow"], and put the parameters of a fault '
-                "in a table such as [faults.slow]",
-            )
-        if tables:
-            settings.setdefault("--nemesis", Setting((FAULTS,), "--nemesis", list(tables)))
+    def _select_faults(self, settings: dict[str, Setting], typed: Mapping[str, Any]) -> None:
+        """Add the faults' parameters to --nemesis, and drop unselected custom faults, in place."""
+        has_plan = "plan" in typed or "--plan" in settings
+        if self._parameters and not has_plan:
+            settings.setdefault("--nemesis", Setting((FAULTS,), "--nemesis", [*self._parameters]))
+        alternatives = []
         if "--nemesis" in settings:
-            path, _, value = settings["--nemesis"]
+            path, flag, value = settings["--nemesis"]
             texts = self._texts(path, value)
             is_axis = path == ("matrix", "nemesis")
-            alternatives = texts if is_axis else [",".join(texts) or "none"]
             try:
-                merged = [_with_parameters(text, tables) for text in alternatives]
+                for text in texts if is_axis else [",".join(texts) or NONE]:
+                    alternatives.append(with_parameters(text, self._parameters))
             except UsageError as e:
                 raise self._file.error(path, str(e)) from e
-            settings["--nemesis"] = Setting(path, "--nemesis", merged if is_axis else merged[0])
-        for name in tables:
-            if name not in self._selected_anywhere():
-                advice = f"[faults.{name}] has no effect: add {name!r} to nemesis"
-                raise self._file.error((FAULTS, name), advice)
-        overriding = typed.get("nemesis") or typed.get("nemeses")
+            settings[flag] = Setting(path, flag, alternatives)
+        texts = _typed_faults(typed) or alternatives
+        selected = [name for text in texts for name in parse_nemesis(text)[0].split(",")]
+        for name in self._parameters:
+            if name not in selected:
+                self._report_ignored((FAULTS, name), "nemesis does not select this fault")
         custom = settings.get("--fault-command")
-        if overriding and custom is not None and isinstance(custom.value, dict):
-            # `harness run` rejects a custom fault that --nemesis does not select.
-            selected = parse_nemesis(",".join(overriding))[0].split(",")
+        if custom is not None and isinstance(custom.value, dict) and not has_plan:
+            for name, table in custom.value.items():
+                fault_command_text(self._file, (*custom.path, name), table)  # reports mistakes
+                if name not in selected:
+                    self._report_ignored((*custom.path, name), "nemesis does not select this fault")
             used = {name: table for name, table in custom.value.items() if name in selected}
-            settings["--fault-command"] = custom._replace(value=used)
-        if "plan" in typed:
-            settings.pop("--nemesis", None)
+            settings[custom.flag] = custom._replace(value=used)
 
-    def _selected_anywhere(self) -> list[str]:
-        """Return the faults that the file selects for any command."""
-        content = self._file.content
-        selected = [] if "nemesis" in content else list(content[FAULTS])
-        for prefix in [(), *((name,) for name in COMMANDS)]:
-            table = content.get(prefix[0], {}) if prefix else content
-            for text in self._texts((*prefix, "nemesis"), table.get("nemesis", [])):
-                selected += parse_nemesis(text)[0].split(",")
-        return selected
+    def _report_ignored(self, path: KeyPath, why: str) -> None:
+        echo(f"harness: {self._file.locate(path)}: ignoring {path[-1]}, because {why}", err=True)
 
-    def _translate(
+    def _arguments(
         self, setting: Setting, option: click.Option, typed: Mapping[str, Any]
     ) -> list[str]:
         """Return the arguments for one key, without those that the command line overrides."""
         path, flag, value = setting
         overriding = typed.get(str(option.name))
         if isinstance(value, dict):
+            if not _takes_names(option):
+                raise self._file.error(path, f"{path[-1]} takes a value, not a table")
             names = [v.partition("=")[0] if isinstance(v, str) else v[0] for v in overriding or ()]
             entries = self._table_arguments(setting, option)
             return [argument for name, each in entries if name not in names for argument in each]
@@ -240,6 +259,8 @@ class _Translator:
             raise self._file.error(path, f"{path[-1]} must be a table: write [{'.'.join(path)}]")
         texts = self._texts(path, value)
         is_axis = flag.removeprefix("--") in MATRIX_AXES
+        if not texts:
+            raise self._file.error(path, f"{path[-1]} is empty: give it a value, or remove it")
         if len(texts) != 1 and (not option.multiple or (is_axis and self._name != "matrix")):
             advice = "; list alternatives in the table [matrix]" if is_axis else ""
             raise self._file.error(path, f"{path[-1]} takes one value{advice}")
@@ -257,8 +278,6 @@ class _Translator:
         self, setting: Setting, option: click.Option
     ) -> Iterator[tuple[str, list[str]]]:
         """Yield each name in the table of a `NAME=VALUE` option, with its arguments."""
-        if not _takes_names(option):
-            raise self._file.error(setting.path, f"{setting.path[-1]} takes a value, not a table")
         for name, value in setting.value.items():
             path = (*setting.path, name)
             if setting.flag == "--option" and name in OFTEN_MISPLACED:
@@ -267,7 +286,7 @@ class _Translator:
                 advice = f"{name} is below the header [{header}]: move it above the first table"
                 raise self._file.error(path, advice)
             if option.nargs == 2:
-                yield name, [setting.flag, name, self._fault_command(path, value)]
+                yield name, [setting.flag, name, fault_command_text(self._file, path, value)]
             elif isinstance(value, dict | list) or "=" in name:
                 raise self._file.error(path, f"{name} must be a string, a number, true or false")
             else:
@@ -275,22 +294,6 @@ class _Translator:
                 words = ("no", "yes") if setting.flag == "--option" else ("false", "true")
                 text = words[value] if isinstance(value, bool) else str(value)
                 yield name, [f"{setting.flag}={name}={text}"]
-
-    def _fault_command(self, path: KeyPath, table: Any) -> str:
-        """Return a `[fault-command.NAME]` table in the syntax of --fault-command."""
-        if not isinstance(table, dict) or not all(isinstance(v, str) for v in table.values()):
-            raise self._file.error(path, "expected a table with the strings begin, heal and probe")
-        for key in table.keys() - {"begin", "heal", "probe"}:
-            hint = did_you_mean(key, ("begin", "heal", "probe"))
-            raise self._file.error((*path, key), f"unknown key {key!r}{hint}")
-        text = ";".join(f"{part}={command}" for part, command in table.items())
-        try:
-            parsed = parse_command(path[-1], text)
-        except UsageError as e:
-            raise self._file.error(path, str(e)) from e
-        if parsed != {part: command.strip() for part, command in table.items()}:
-            raise self._file.error(path, "a command must not contain ;begin=, ;heal= or ;probe=")
-        return text
 
     def _texts(self, path: KeyPath, value: Any) -> list[str]:
         """Return a string, a number or a list of them as command-line text."""
@@ -302,27 +305,23 @@ class _Translator:
         return [str(item) for item in items]
 
 
-def _with_parameters(nemesis: str, tables: Mapping[str, Mapping[str, Any]]) -> str:
-    """Add the parameters in `tables` to a value of --nemesis, whose own parameters win."""
-    names, inline = parse_nemesis(nemesis)
-    parameters = {
-        name: {key: parameter_text(value) for key, value in tables.get(name, {}).items()}
-        | inline.get(name, {})
-        for name in names.split(",")
-    }
-    return format_nemesis(names, parameters)
+def _refuse_passwords(file: TomlFile, path: KeyPath, value: Any) -> None:
+    """Raise `UsageError` for a password, because test files are committed and shared."""
+    if isinstance(value, dict):
+        for key, item in value.items():
+            _refuse_passwords(file, (*path, key), item)
+    elif isinstance(value, list):
+        for item in value:
+            _refuse_passwords(file, path, item)
+    elif PASSWORD_IN_TEXT.search(str(value)) or (
+        PASSWORD_KEY.search(path[-1]) and not str(value).startswith("{")
+    ):
+        raise file.error(path, PASSWORD_ADVICE)
 
 
-def _add_fault_parameters(args: list[str], tables: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """Return a command line whose --nemesis flags also have the parameters in `tables`."""
-    result = []
-    for previous, argument in itertools.pairwise(["", *args]):
-        if previous == "--nemesis":
-            argument = _with_parameters(argument, tables)
-        elif argument.startswith("--nemesis="):
-            argument = "--nemesis=" + _with_parameters(argument.partition("=")[2], tables)
-        result.append(argument)
-    return result
+def _typed_faults(typed: Mapping[str, Any]) -> list[str]:
+    """Return the values of --nemesis on the command line of a run, a hunt or a matrix."""
+    return list(typed.get("nemesis") or typed.get("nemeses") or ())
 
 
 def _takes_names(option: click.Option) -> bool:

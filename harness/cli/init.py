@@ -38,7 +38,6 @@ workload = "register"
 nemesis = ["partition"]
 
 time-limit = "30s"
-# runs = 3                  # repeat the test with consecutive seeds
 # seed = 1                  # the default is a random seed
 # max-unavailable = "10s"   # fail if writes are unavailable for longer than this
 # junit = "harness.xml"
@@ -54,6 +53,9 @@ time-limit = "30s"
 # appendonly = "yes"
 
 # Keys for only one command.
+# [run]
+# runs = 3
+
 # [hunt]
 # for = "10m"
 

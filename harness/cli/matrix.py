@@ -199,6 +199,9 @@ def _validate_run_options(options: Sequence[str]) -> None:
     if "--help" in options or "-h" in options:
         raise UsageError("for the options that can follow --, see `harness run --help`")
     group = click.get_current_context().parent
+    file = run_options.typed_options(click.Context(run_options), list(options))[0].get("test_file")
+    if isinstance(file, str):
+        raise UsageError(f"unexpected argument {file}: a matrix takes one test file, before --")
     context = run_options.make_context("run", list(options), parent=group)
     for name in sorted(MATRIX_OPTIONS):
         if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:

@@ -443,7 +443,7 @@ def command(
     password = read_login(given)
     read_faults(given)
     read_application(given)
-    faults = parse_nemesis(given["nemesis"])[0] if given["plan"] is None else "plan"
+    faults = given["nemesis"] if given["plan"] is None else "plan"
     workload = workload_label(given["workload"], given["driver"])
     name = directory_name(system_name(given["target"], given["program"]), workload, faults)
     interrupted = False

@@ -41,7 +41,7 @@ def parse_nemesis(text: str) -> tuple[str, FaultParameters]:
                     f"--nemesis {text}: expected FAULT:NAME=VALUE, such as slow:delay_ms=50; put "
                     "a value that contains a colon or a comma in double quotes"
                 )
-            values, name = parameters.setdefault(names[-1], {}), assignment[1]
+            values, name = parameters.setdefault(names[-1], {}), assignment[1].replace("-", "_")
             if name in values:
                 raise UsageError(f"--nemesis {text}: {name} is set twice for {names[-1]}")
             values[name] = _unquoted(assignment[2].strip())

@@ -17,6 +17,7 @@ import msgspec
 from harness.errors import UsageError
 from harness.history.migrations import reject_newer_format
 from harness.history.record import Results
+from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
 from harness.spec import Spec
 from harness.verdicts import CODES, PASSED, UNDECIDED, worst
@@ -43,13 +44,19 @@ class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
     def applies_to(self, spec: Spec) -> bool:
         """Return whether this entry applies to a run."""
-        faults, patterns = spec.faults.split(","), self.nemesis.split(",")  # in any order
+        # The faults may be in any order. An entry without parameters applies to all their values.
+        names, parameters = parse_nemesis(self.nemesis)
+        faults, patterns = spec.faults.split(","), names.split(",")
         matches = [[fnmatchcase(fault, pattern) for pattern in patterns] for fault in faults]
         return (
             fnmatchcase(spec.target, self.target)
             and fnmatchcase(spec.workload, self.workload)
+            and all(
+                values.items() <= spec.fault_parameters.get(name, {}).items()
+                for name, values in parameters.items()
+            )
             and (
-                fnmatchcase(spec.faults, self.nemesis)
+                fnmatchcase(spec.faults, names)
                 or (all(map(any, matches)) and all(map(any, zip(*matches, strict=True))))
             )
         )

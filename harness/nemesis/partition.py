@@ -11,7 +11,6 @@ and stays within the target's fault tolerance, whichever node is the primary by 
 
 from __future__ import annotations
 
-import copy
 import random
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -265,9 +264,8 @@ class Partition(Definition):
         kind = given.get("kind")
         if self.kind is not None or not isinstance(kind, str) or kind not in SHAPES:
             return self
-        fault = copy.copy(self)
-        vars(fault)["kind"] = kind  # so that `draw` chooses a grudge of that shape
-        return fault
+        # With an explicit grudge, the kind is only a label, so its requirements do not apply.
+        return self if "grudge" in given else _make_preset_class(kind)()
 
     def validate_arguments(self, given: Arguments) -> None:
         if given.keys() == {"grudge"}:

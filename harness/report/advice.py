@@ -9,6 +9,7 @@ from itertools import pairwise
 import msgspec
 
 from harness.history.record import Results, RunRecord
+from harness.inputs.fault_parameters import format_nemesis
 from harness.inputs.suggestions import options_of
 from harness.verdicts import UNKNOWN
 from harness.violations import type_of
@@ -137,5 +138,5 @@ def _command_with_fault(record: RunRecord, kind: str) -> str:
     argv = shlex.split(record.command)
     if "--nemesis" not in argv:
         return ""
-    argv[argv.index("--nemesis") + 1] = kind
+    argv[argv.index("--nemesis") + 1] = format_nemesis(kind, record.spec.fault_parameters)
     return shlex.join(argv)

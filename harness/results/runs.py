@@ -157,8 +157,8 @@ def find_run(path: Path) -> Run:
     """Return the run that a folder or history file belongs to. Raises `UsageError`."""
     if path.is_file() and path.name != "history.jsonl":
         raise UsageError(
-            f"{path} is not the history.jsonl of a run; pass --model to check it as a standalone "
-            "history file"
+            f"{path} is not the history.jsonl of a run; pass --model, such as --model all, to "
+            "check it as a standalone history file"
         )
     run = Run((path.parent if path.is_file() else path).resolve())
     if not run.test.exists():

@@ -83,8 +83,10 @@ def complete_arguments(
         if name not in names:
             takes = ", ".join(sorted(names)) or "no arguments"
             raise UsageError(f"{where}: unknown argument {name!r}; the fault takes {takes}")
-    if isinstance(fault, Definition):
-        fault = fault.narrowed(given)
+    if isinstance(fault, Definition) and (narrowed := fault.narrowed(given)) is not fault:
+        fault = narrowed
+        if reason := fault.available(system.target, system.env):
+            raise UsageError(f"{where}: {fault.name} is not available: {reason}")
     arguments = given
     optional = set(getattr(fault.takes, "__optional_keys__", ()) if given else ())
     if names - optional - set(given):

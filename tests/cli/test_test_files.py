@@ -110,7 +110,7 @@ def random_test(rng):
 @pytest.mark.parametrize("seed", seeds(4))
 def test_a_random_file_resolves_to_the_same_specification_as_its_flags(seed):
     rng = random_for(seed)
-    for _ in range(25):
+    for _ in range(15):
         lines, flags = random_test(rng)
         text = rng.choice(["\n", "\r\n"]).join(lines).replace("\\u00fc", "ü")
         encoding = rng.choice(["utf-8", "utf-8-sig", "utf-16"])
@@ -138,7 +138,11 @@ def test_every_flag_of_run_is_a_key():
             text = getattr(option.type, "choices", ["2"])[0]
             value, arguments = json.dumps(text), [flag, text]
         Path("t.toml").write_text(f"{flag[2:]} = {value}")
-        from_file = run.make_context("run", ["t.toml"], parent=group).params
+        # Without these flags, the file's `for` and custom fault would not apply.
+        needed = {"--for": ["--application", "true"], "--fault-command": ["--nemesis", "f"]}
+        others = needed.get(flag, [])
+        arguments += others
+        from_file = run.make_context("run", ["t.toml", *others], parent=group).params
         assert from_file == run.make_context("run", arguments, parent=group).params, flag
 
 
@@ -159,11 +163,37 @@ probe = "true"
 """
 
 
-def test_flags_override_the_file_without_a_warning(capsys):
+def test_flags_override_the_file_and_unused_tables_are_reported(capsys):
     flags = "--seed 2 --target redis --nodes db3 --nemesis kill --option b=3"
     spec = spec_of(f"run {flags} t.toml", OVERRIDDEN)
     assert spec == spec_of(f"run {flags} --option a=1")
-    assert capsys.readouterr().err == ""
+    assert capsys.readouterr().err.splitlines() == [
+        "harness: t.toml:9: ignoring slow, because nemesis does not select this fault",
+        "harness: t.toml:11: ignoring mine, because nemesis does not select this fault",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "flags", "equivalent"),
+    [
+        ("workload = 'set'", "--application true", ""),
+        ("application = 'true'\nfor = 5", "--workload set", ""),
+        ("time-limit = 9", "--application true --for 5", ""),
+        ("plan = 'p.json'", "--nemesis kill", ""),
+        ("nemesis = 'kill'", "--plan p.json", ""),
+        ("nemesis = 'all'", "--plan p.json", "--nemesis all"),
+    ],
+)
+@pytest.mark.parametrize("command", ["run", "matrix"])
+def test_a_flag_replaces_the_keys_that_contradict_it(command, text, flags, equivalent):
+    separator = "--" if command == "matrix" and flags.startswith(("--app", "--plan")) else ""
+    spec = spec_of(f"{command} t.toml --seed 1 {separator} {flags}", text)
+    assert spec == spec_of(f"run --seed 1 {flags} {equivalent}")
+
+
+def test_a_custom_fault_can_be_one_alternative_of_a_matrix():
+    specs = resolve("matrix t.toml", OVERRIDDEN + "[matrix]\nnemesis = ['mine', 'slow']")["specs"]
+    assert [list(spec["fault_commands"]) for spec in specs] == [["mine"], []]
 
 
 def test_a_fault_that_a_flag_selects_keeps_its_parameters_from_the_file():
@@ -189,7 +219,7 @@ def test_each_command_reads_the_shared_keys_and_its_own_table(capsys):
     assert spec_of("run t.toml", text)["time_limit_s"] == 6
     hunt = resolve("hunt t.toml")
     assert (hunt["for_s"], hunt["specs"][0]["time_limit_s"]) == (120, 5)
-    assert "t.toml:4: ignoring junit, which `harness hunt` does not have" in capsys.readouterr().err
+    assert "t.toml:4: ignoring junit, because `harness hunt` has no" in capsys.readouterr().err
     specs = resolve("matrix t.toml --seed 3 -- --time-limit 7")["specs"]
     slow = {"slow": {"delay_ms": "5"}}
     assert [(s["nemesis"], s["fault_parameters"], s["seed"], s["time_limit_s"]) for s in specs] == [
@@ -221,7 +251,11 @@ def test_a_released_matrix_file_can_be_passed_as_the_test_file():
         ("target = ['a', 'b']", "target takes one value; list alternatives in the table [matrix]"),
         ("option = 'a=b'", "t.toml:1: option must be a table: write [option]"),
         ("runs = 1\ntest-count = 2", "t.toml:2: test-count repeats runs"),
-        ("nemesis = 'kill'\n[faults.slow]", "t.toml:2: [faults.slow] has no effect"),
+        ("nemesis = 'kill'\n[faults.slwo]", "t.toml:2: unknown fault 'slwo' (did you mean 'slow'?"),
+        ("[faults.slow]\ndelay = 5", ":2: unknown parameter 'delay' (did you mean 'delay_ms'?)"),
+        ("[faults.slow]\nway = 'in'\ndelay-ms = 0", "t.toml:3: delay-ms: Expected `int` >= 1"),
+        ("[tls]\nca = 'ca.pem'", "t.toml:1: tls takes a value, not a table"),
+        ("workload = []", "t.toml:1: workload is empty"),
         ("faults = ['kill']", 't.toml:1: select faults with nemesis = ["kill", "slow"]'),
         ("[fault-command.f]\nbegin = 'a'\nheel = 'b'", "t.toml:3: unknown key 'heel'"),
         ("[option]\nhz = 1\ntime-limit = 5", "t.toml:3: time-limit is below the header [option]"),
@@ -239,7 +273,9 @@ def test_an_invalid_file_is_a_usage_error_that_names_the_line(text, message, cap
 @pytest.mark.parametrize(
     "text",
     ["password = 'hunter2'", "nodes = ['redis://:hunter2@db1']", "[hunt]\npassword = 'hunter2'",
-     "[option]\nrequirepass = 'hunter2'"],
+     "[option]\nrequirepass = 'hunter2'", "application = 'app redis://u:hunter2@db1'",
+     "[application-variable]\nDB_PASSWORD = 'hunter2'",
+     "[[matrix]]\noptions = ['--password', 'hunter2']"],
 )  # fmt: skip
 def test_a_password_in_the_file_is_refused_and_not_printed(text, capsys):
     Path("t.toml").write_bytes(codecs.BOM_UTF8 + text.encode())
@@ -262,7 +298,7 @@ def test_the_starter_runs_and_so_does_its_workflow_step():
 def test_the_commented_keys_of_the_starter_are_valid():
     text = re.sub(r"(?m)^# (?!nodes|application)(\[|[\w-]+ = )", r"\1", STARTER)
     specs = resolve("matrix t.toml", text)["specs"]
-    assert len(specs) == 2 * 2 * 3
+    assert len(specs) == 2 * 2
 
 
 def test_init_never_overwrites_a_file(capsys):

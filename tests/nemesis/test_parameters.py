@@ -9,6 +9,7 @@ from harness import Run, Spec, UsageError, pipeline
 from harness.cli import run_command
 from harness.cli.output.fault_details import example_parameters
 from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
+from harness.judging.baseline import KnownFailure
 from harness.nemesis import catalogue
 from tests.stored.command_lines import resolve_command_line
 from tests.support.exploration import random_for, seeds
@@ -41,6 +42,14 @@ def test_the_command_that_repeats_a_run_has_its_parameters():
     ]
 
 
+def test_baselines_and_folders_distinguish_the_values_of_parameters():
+    short, long = (Spec(nemesis=f"kill,slow:delay_ms={ms}") for ms in (5, 500))
+    assert short.directory_name == "redis-register-kill,slow.delay_ms=5" != long.directory_name
+    known = KnownFailure(claim="*", nemesis="slow:delay_ms=500,kill")
+    assert (known.applies_to(short), known.applies_to(long)) == (False, True)
+    assert KnownFailure(claim="*", nemesis="slow,kill").applies_to(short)
+
+
 @pytest.mark.parametrize("seed", seeds(2))
 def test_any_text_survives_formatting_and_parsing(seed):
     rng = random_for(seed)
@@ -61,6 +70,7 @@ def test_any_text_survives_formatting_and_parsing(seed):
         ("slow:delay_ms=1:delay_ms=2", "delay_ms is set twice"),
         ("kill:victim=n9", "n9"),
         ("partition:kind=nonsense", "Invalid enum value 'nonsense'"),
+        ("partition:kind=bus", "partition-bus is not available"),
         ("delay_ms=5", "expected FAULT:NAME=VALUE"),
         ("all:delay_ms=5", "only a named fault takes parameters"),
     ],

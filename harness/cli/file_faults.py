@@ -1,0 +1,88 @@
+"""The `[faults.NAME]` and `[fault-command.NAME]` tables of a test file."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final, NotRequired, Required, get_args, get_origin, get_type_hints
+
+import msgspec
+
+from harness.errors import UsageError
+from harness.inputs.fault_parameters import (
+    FaultParameters,
+    format_nemesis,
+    parameter_text,
+    parse_nemesis,
+)
+from harness.inputs.toml_file import KeyPath, TomlFile
+from harness.nemesis import catalogue
+from harness.nemesis.user_command import parse_command
+from harness.registry import did_you_mean
+from harness.running.fault_arguments import parse_arguments
+
+FAULTS: Final = "faults"
+COMMAND_PARTS: Final = ("begin", "heal", "probe")
+
+
+def read_fault_parameters(file: TomlFile) -> FaultParameters:
+    """Return the `[faults.NAME]` tables as text. Raises `UsageError`, with the line of the key.
+
+    Whether a value suits the target, such as the name of a node, is checked when a run is planned.
+    """
+    tables = file.content.get(FAULTS, {})
+    if not isinstance(tables, dict) or not all(isinstance(t, dict) for t in tables.values()):
+        raise file.error(
+            (FAULTS,),
+            'select faults with nemesis = ["kill", "slow"], and put the parameters of a fault in '
+            "a table such as [faults.slow]",
+        )
+    parameters: FaultParameters = {}
+    for name, table in tables.items():
+        path: KeyPath = (FAULTS, name)
+        texts = parameters[name] = {}
+        try:
+            fault = catalogue.fault(name)
+            types = get_type_hints(fault.takes, include_extras=True)
+            for key, value in table.items():
+                path, parameter = (FAULTS, name, key), key.replace("-", "_")
+                if parameter not in types:
+                    raise UsageError(
+                        f"unknown parameter {key!r}{did_you_mean(key, types)}; see `harness list "
+                        f"faults {name}`"
+                    )
+                texts[parameter] = parameter_text(value)
+                hint = types[parameter]
+                hint = get_args(hint)[0] if get_origin(hint) in (Required, NotRequired) else hint
+                msgspec.convert(parse_arguments(name, fault, texts)[parameter], hint)
+        except msgspec.ValidationError as e:
+            raise file.error(path, f"{path[-1]}: {e}; see `harness list faults {name}`") from e
+        except UsageError as e:
+            raise file.error(path, str(e)) from e
+    return parameters
+
+
+def with_parameters(nemesis: str, parameters: Mapping[str, Mapping[str, str]]) -> str:
+    """Add parameters to a value of --nemesis, whose own parameters win. Raises `UsageError`."""
+    names, inline = parse_nemesis(nemesis)
+    merged = {n: {**parameters.get(n, {}), **inline.get(n, {})} for n in names.split(",")}
+    return format_nemesis(names, merged)
+
+
+def fault_command_text(file: TomlFile, path: KeyPath, table: Any) -> str:
+    """Return a `[fault-command.NAME]` table in the syntax of --fault-command.
+
+    Raises `UsageError`.
+    """
+    if not isinstance(table, dict) or not all(isinstance(v, str) for v in table.values()):
+        raise file.error(path, "expected a table with the strings begin, heal and probe")
+    for key in table:
+        if key not in COMMAND_PARTS:
+            raise file.error((*path, key), f"unknown key {key!r}{did_you_mean(key, COMMAND_PARTS)}")
+    text = ";".join(f"{part}={command}" for part, command in table.items())
+    try:
+        parsed = parse_command(path[-1], text)
+    except UsageError as e:
+        raise file.error(path, str(e)) from e
+    if parsed != {part: command.strip() for part, command in table.items()}:
+        raise file.error(path, "a command must not contain ;begin=, ;heal= or ;probe=")
+    return text
