@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
 import anomalies
@@ -80,47 +80,6 @@ def violations_table() -> str:
 def list_faults_excluded_from_all() -> str:
     outside = [f.name for f in catalogue.all_faults() if not f.traits.in_all]
     return ", ".join(f"`{name}`" for name in outside if not name.startswith("partition-")) + "\n"
-
-
-def fault_support_table() -> str:
-    """Return a table that ticks the targets and environments that support each fault.
-
-    Equal rows and equal columns are merged. A fault is possible in each ticked environment in which
-    a ticked target can run.
-    """
-    found, missing = find_deployments()
-    if missing.keys() - found.keys():
-        raise SystemExit(f"targets that are not available here: {', '.join(missing)}")
-    pairs = [(target, env.name) for target, where in found.items() for _, env in where]
-    ticked: dict[str, set[str]] = {}
-    for fault in catalogue.all_faults():
-        able = {
-            (t, env.name)
-            for t, where in deployments_supporting(fault, found).items()
-            for _, env in where
-        }
-        ticked[fault.name] = {name for pair in able for name in pair}
-        if able != {pair for pair in pairs if ticked[fault.name].issuperset(pair)}:
-            raise SystemExit(f"ticks can't tell where {fault.name} is possible: give it a column")
-    heads = [*found, *sorted({env for _, env in pairs})]
-    columns = _group_names_by_value(
-        {head: [head in ticks for ticks in ticked.values()] for head in heads}
-    )
-    rows = []
-    for same in _group_names_by_value(
-        {fault: [c[0] in t for c in columns] for fault, t in ticked.items()}
-    ):
-        ticks = ["✓" if column[0] in ticked[same[0]] else "" for column in columns]
-        rows.append([", ".join(f"`{fault}`" for fault in same), *ticks])
-    return markdown_table(("faults", *map(", ".join, columns)), rows)
-
-
-def _group_names_by_value(values: Mapping[str, Sequence[bool]]) -> list[list[str]]:
-    """Group the names that have equal values."""
-    groups: dict[tuple[bool, ...], list[str]] = {}
-    for name, value in values.items():
-        groups.setdefault(tuple(value), []).append(name)
-    return [*groups.values()]
 
 
 def guarantees_table() -> str:
@@ -193,7 +152,6 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "faults": faults_table,
     "violations": violations_table,
     "faults outside all": list_faults_excluded_from_all,
-    "places of faults": fault_support_table,
     "promises": guarantees_table,
     "workloads": workloads_table,
     "models": models_table,

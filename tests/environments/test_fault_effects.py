@@ -1,4 +1,4 @@
-"""Each fault that docs/faults.md lists for an environment has a measured effect there.
+"""Each fault that `harness list faults` lists for an environment has a measured effect there.
 
 By default, a sample of disk, clock and packet faults runs in sequence from a plan. The soak test
 does this for all faults of a target; a fault that had no effect then gets a run of its own, with
