@@ -104,16 +104,13 @@ def require_single_value(
     cls=CommandWithTestFile,
     groups=GROUPS,
     examples={
-        "Test the reference MemoryDB under network partitions": (
-            "harness run --target memorydb --nemesis partition"
-        ),
+        "Run the test that a file describes, with another seed": "harness run test.toml --seed 7",
         "Find acknowledged writes that Redis loses in a failover": (
             "harness run --target redis --workload set --nemesis partition,failover"
         ),
         "Run your own tests while nodes are killed": (
             "harness run --target sentinel --nemesis kill --application 'pytest tests'"
         ),
-        "Run the test that a file describes, with another seed": "harness run test.toml --seed 7",
     },
 )
 @TEST_FILE_ARGUMENT

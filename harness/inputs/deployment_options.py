@@ -98,12 +98,12 @@ def options_set_in(place: Place) -> list[Option]:
 
 
 def node_naming_option(place: Place) -> Option | None:
-    """Return the environment option that is set and lists the nodes, such as --hosts, or None."""
+    """Return the environment option that is set and lists the nodes by name, or None."""
     return next((option for option in options_set_in(place) if option.node), None)
 
 
 def named_node_count(place: Place) -> int | None:
-    """Return the number of nodes that an option such as --hosts lists.
+    """Return the number of nodes that an environment option lists by name.
 
     Returns None if no such option is set.
     """

@@ -54,7 +54,8 @@ def test_full_help_has_every_option_once(name: str, capsys: pytest.CaptureFixtur
     command, lines = command_of(name), output_lines(capsys, f"{name} --help")
     assert max(map(len, lines)) < COLUMNS
     shown = [found[1] for line in lines if (found := re.match(r"  (?:-\w, )?(--[\w-]+)", line))]
-    flags = [max(p.opts, key=len) for p in command.params if isinstance(p, click.Option)]
+    options = [p for p in command.params if isinstance(p, click.Option) and not p.hidden]
+    flags = [next(flag for flag in p.opts if flag.startswith("--")) for p in options]
     assert sorted(shown) == sorted([*flags, "--help"])
     assert lines[-1].strip() in command.examples.values()
 

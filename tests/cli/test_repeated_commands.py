@@ -23,6 +23,7 @@ from tests.support.exploration import amount
 NON_SPEC_PARAMETERS = (
     "test_count",
     "repeat",
+    "until_invalid",
     "trace",
     "results_dir",
     "form",
@@ -171,8 +172,8 @@ def test_all_commands_report_option_errors() -> None:
 @pytest.mark.parametrize(
     ("words", "expected_error"),
     [
-        ("bench --seconds 10ms", "--seconds 10ms: must be at least 0.1s"),
-        ("check x --model register --seconds 0", "--seconds 0: must be at least 0.001s"),
+        ("bench --time-limit 10ms", "--time-limit 10ms: must be at least 0.1s"),
+        ("check x --model register --time-limit 0", "--time-limit 0: must be at least 0.001s"),
         ("selftest --budget soon", "--budget soon: expected a duration such as 30s"),
     ],
 )

@@ -206,10 +206,10 @@ def test_a_reset_reaches_the_client_as_a_reset(tmp_path: Path) -> None:
 
 def test_connections_are_refused_by_the_system_and_then_accepted_again(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
-        await proxy.ask("refuse", sink="s", refuse=True)
+        await proxy.send_command("refuse", sink="s", refuse=True)
         with pytest.raises(ConnectionRefusedError):
             await asyncio.open_connection(LOOPBACK, port)
-        await proxy.ask("refuse", sink="s", refuse=False)
+        await proxy.send_command("refuse", sink="s", refuse=False)
         reader, writer = await asyncio.open_connection(LOOPBACK, port)
         assert await round_trip(reader, writer, b"again") == b"again"
         writer.close()
@@ -260,7 +260,7 @@ def test_held_bytes_of_a_killed_process_are_dropped_on_request(tmp_path: Path) -
         await proxy.apply(BOTH_DIRECTIONS)
         writer.write(b"lost")
         await wait_for_held_bytes(proxy, 4)
-        await proxy.ask("drop", source="c")
+        await proxy.send_command("drop", source="c")
         await proxy.heal()
         assert await stays_silent(reader)
         assert bytes(echo.seen) == b"x"
@@ -291,7 +291,7 @@ def test_a_partitioned_link_stops_reading_when_its_buffer_is_full(tmp_path: Path
 
 def test_a_connection_to_a_dead_server_is_reset(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
-        dead = await proxy.ask("link", source="c", sink="dead", host=LOOPBACK, port=closed)
+        dead = await proxy.send_command("link", source="c", sink="dead", host=LOOPBACK, port=closed)
         with contextlib.suppress(ConnectionResetError):  # the reset may precede the connection
             reader, writer = await asyncio.open_connection(LOOPBACK, dead)
             with contextlib.closing(writer):
@@ -304,7 +304,7 @@ def test_a_connection_to_a_dead_server_is_reset(tmp_path: Path) -> None:
 def test_an_unknown_command_is_an_error_and_the_proxy_keeps_running(tmp_path: Path) -> None:
     async def test(proxy, port, echo) -> None:
         with pytest.raises(EnvironmentFailed, match="AttributeError"):
-            await proxy.ask("nonsense")
+            await proxy.send_command("nonsense")
         assert ("c", "s") in await proxy.stats()
 
     with_proxy(tmp_path, test)

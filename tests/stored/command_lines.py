@@ -31,6 +31,7 @@ from harness.cli import cli
 FILES = {
     "known.toml": '[[known]]\nclaim = "set"\n',
     "matrix.toml": '[[matrix]]\ntargets = ["redis", "valkey"]\nnemeses = ["kill"]\nseeds = 2\n',
+    "test.toml": 'target = "memorydb"\n',
     "rows.json": '{"x": 10}',
 }
 FOLDERS = ("results/matrix/BEFORE", "results/matrix/AFTER", "A", "B", "RUN")
@@ -82,6 +83,8 @@ def resolve_command_line(arguments: list[str]) -> dict[str, Any]:
             for flag in each.opts
             if each.name in context.params and len(flag) > 2
         }
+        if name == "selftest" and values["budget"] is None:
+            values["budget"] = values["for"]  # the released flag has no default of its own
         if name in ("run", "hunt", "up", "matrix") and values.get("resume") is None:
             non_spec_flags = (
                 "test-count",

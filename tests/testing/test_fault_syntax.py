@@ -66,7 +66,7 @@ def test_a_kind_of_partition_can_be_named(system: System[Any, Any]) -> None:
         ("kil primary", {}, "unknown fault 'kil'"),
         ("kill primary", {"victims": "n1"}, "unknown argument 'victims'"),
         ("power-all n1", {}, "cannot be aimed at one process"),
-        ("slow n1", {"delay_ms": "soon"}, "Expected `int`, got `str`"),
+        ("slow n1", {"delay_ms": "soon"}, "delay_ms soon: expected a duration"),
         ("takeover n1", {}, "is not available for this target"),
     ],
 )
