@@ -17,7 +17,7 @@ from harness.inputs.fault_parameters import (
 from harness.inputs.toml_file import KeyPath, TomlFile
 from harness.nemesis import catalogue
 from harness.nemesis.user_command import parse_command
-from harness.registry import did_you_mean
+from harness.registry import did_you_mean, load
 from harness.running.fault_arguments import parse_arguments
 
 FAULTS: Final = "faults"
@@ -39,16 +39,16 @@ def read_fault_parameters(file: TomlFile) -> FaultParameters:
     parameters: FaultParameters = {}
     for name, table in tables.items():
         path: KeyPath = (FAULTS, name)
-        texts = parameters[name] = {}
         try:
-            fault = catalogue.fault(name)
+            fault = catalogue.fault(_name_in_nemesis(file, name))
+            texts = parameters[fault.name] = {}
             types = get_type_hints(fault.takes, include_extras=True)
             for key, value in table.items():
                 path, parameter = (FAULTS, name, key), key.replace("-", "_")
                 if parameter not in types:
                     raise UsageError(
                         f"unknown parameter {key!r}{did_you_mean(key, types)}; see `harness list "
-                        f"faults {name}`"
+                        f"faults {fault.name}`"
                     )
                 texts[parameter] = parameter_text(value)
                 hint = types[parameter]
@@ -59,6 +59,16 @@ def read_fault_parameters(file: TomlFile) -> FaultParameters:
         except UsageError as e:
             raise file.error(path, str(e)) from e
     return parameters
+
+
+def _name_in_nemesis(file: TomlFile, name: str) -> str:
+    """Return the `module:Class` in the file's `nemesis` whose class has this `name`, or `name`."""
+    value = file.content.get("nemesis", [])
+    texts = value if isinstance(value, list) else [value]
+    for selected in parse_nemesis(",".join(map(str, texts)))[0].split(","):
+        if ":" in selected and getattr(load(catalogue.GROUP, selected), "name", None) == name:
+            return selected
+    return name
 
 
 def with_parameters(nemesis: str, parameters: Mapping[str, Mapping[str, str]]) -> str:

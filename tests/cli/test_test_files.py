@@ -14,6 +14,7 @@ from harness.cli import run_command
 from harness.cli.init import STARTER, WORKFLOW_PATH
 from harness.cli.run import command as run
 from harness.results import Run
+from tests.extensions.low_memory import LowMemory
 from tests.stored.command_lines import resolve_command_line
 from tests.support.exploration import random_for, seeds
 
@@ -328,3 +329,10 @@ def test_a_released_flag_is_a_hidden_alias(old, new, capsys):
     help = capsys.readouterr().out
     assert new.split()[-2] in help
     assert old.split()[-2] not in help
+
+
+def test_a_table_can_name_a_custom_fault_by_its_class_or_by_its_own_name():
+    reference = "tests.extensions.low_memory:LowMemory"
+    for name in (reference, LowMemory.name):
+        spec = spec_of("run t.toml", f'nemesis = "{reference}"\n[faults."{name}"]\nkb = 5')
+        assert spec["fault_parameters"] == {reference: {"kb": "5"}}
