@@ -93,7 +93,7 @@ if (!env.REDIS_URL) {
 }
 const name = process.argv[2];
 const call = await drivers[name](load(packages[name]));
-let caching;  // a second client, with client-side caching if the library supports it
+let caching; // a second client, with client-side caching if the library supports it
 const lines = createInterface({ input: process.stdin });
 lines.on("line", async (line) => {
   const { id, key, command, cached } = JSON.parse(line);

@@ -50,7 +50,7 @@ function remember(values) {
     ([name, value]) => value !== (viewState.get(name) ?? ""),
   );
   for (const [name, value] of changed) {
-    viewState.delete(name);  // re-append it: `revealShared` expects the latest change last
+    viewState.delete(name); // re-append it: `revealShared` expects the latest change last
     if (value) viewState.append(name, value);
   }
   if (changed.length) writeFragment();

@@ -52,7 +52,7 @@ class TimeAxis {
     this.rows = this.rowsOf();
     /** @type {Set<string>} */
     this.off = new Set();
-    this.row = -1;  // the row of the selected operation, or -1
+    this.row = -1; // the row of the selected operation, or -1
     this.at = Number.NaN; // the selected time
     this.emitting = false;
     this.frame = 0;
@@ -75,7 +75,7 @@ class TimeAxis {
     this.legend = SERIES.map((name) => this.switchOf(name));
     const bar = element("div", { class: "axis-bar" }, this.zooms(), this.range, ...this.legend);
     this.view = element("div", { class: "axis-view" }, bar, this.whole, this.said, this.plot);
-    this.storing = 0;  // the timer that calls `store` after a zoom
+    this.storing = 0; // the timer that calls `store` after a zoom
     this.listen();
     followFragment((state) => this.restore(state));
   }
@@ -254,7 +254,7 @@ class TimeAxis {
     this.outdated = this.drawing;
     if (this.drawing) return;
     const slices = new TimeSlicer();
-    if (!this.plot.clientWidth) return;  // the section is collapsed; expanding it triggers a redraw
+    if (!this.plot.clientWidth) return; // the section is collapsed; expanding it triggers a redraw
     this.drawing = true;
     try {
       const [scale, first] = [this.scale(), !this.found];

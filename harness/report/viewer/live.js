@@ -13,7 +13,7 @@
 
 // polling interval
 const FOLLOW_MS = 1000;
-const MAX_REPLY_GAP_US = 500_000;  // must match MAX_REPLY_GAP_NS in harness/report/timeline_lanes.py
+const MAX_REPLY_GAP_US = 500_000; // must match MAX_REPLY_GAP_NS in harness/report/timeline_lanes.py
 
 /** @param {number} ms */
 function pause(ms) {

@@ -1,6 +1,6 @@
 // Unpacks and describes the operations that harness/report/operation_columns.py packs into columns.
 
-const BASE64_CHUNK = 1 << 20;  // characters decoded at once; a larger chunk would block the page
+const BASE64_CHUNK = 1 << 20; // characters decoded at once; a larger chunk would block the page
 const SLICE_MS = 15; // long tasks yield to the browser after this time
 const decoder = new TextDecoder();
 const OUTCOME_NAMES = ["succeeded", "failed", "unknown"];

@@ -1,9 +1,9 @@
 // Bins and paints the latency scatter plot, fast enough for a million operations.
 
 const MIN_SAMPLES = 5; // successful operations needed for a median
-const SPARSE = 3000;  // if fewer points are visible, they are drawn larger
-const MAX_MERGED_BINS = 12;  // limits the bins that are merged to get enough samples for a quantile
-const BATCH_SIZE = 50_000;  // operations that are processed before the browser may get a turn
+const SPARSE = 3000; // if fewer points are visible, they are drawn larger
+const MAX_MERGED_BINS = 12; // limits the bins that are merged to get enough samples for a quantile
+const BATCH_SIZE = 50_000; // operations that are processed before the browser may get a turn
 const MARKER_PX = 3; // radius of the marker for a failed or unknown operation
 
 /**

@@ -1,6 +1,6 @@
 // Draws the rows of the timeline as SVG.
 
-const CHAR_PX = 6.6;  // approximate width of one character
+const CHAR_PX = 6.6; // approximate width of one character
 const NARROW_BAR_PX = 5; // narrower bars may be merged
 
 /**
@@ -213,7 +213,7 @@ function drawnLane(scale, { top, high }, lane, taken) {
   const found = [
     svgElement("line", { class: "axis-lane", x1: left, x2: right, y1: middle, y2: middle }),
   ];
-  const texts = [];  // labels are added after all bars, so that no bar covers a label
+  const texts = []; // labels are added after all bars, so that no bar covers a label
   const bars = barsOf(scale, lane.periods);
   for (const [i, { x, width, kind, labels }] of bars.entries()) {
     found.push(

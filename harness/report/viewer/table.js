@@ -3,7 +3,7 @@
 
 const MAX_HEIGHT_PX = 8e6; // browsers render nothing beyond about 17 million pixels
 const MAX_COMPLETIONS = 50; // autocomplete suggestions
-const MAX_CELL_CHARS = 400;  // longer text is truncated in a table cell
+const MAX_CELL_CHARS = 400; // longer text is truncated in a table cell
 const TABLE_COLUMNS = ["at", "took", "client", "kind", "key", "what", "outcome", "node"];
 /** @type {Record<string, string>} the headings that differ from the names of their columns */
 const HEADINGS = { at: "start", took: "latency", kind: "type", what: "operation" };
@@ -195,9 +195,9 @@ class OperationsTable {
     this.logs = logs;
     /** @type {Uint32Array | null} the rows that match the filter, or null for all rows */
     this.rows = null;
-    this.sorted = true;  // whether the rows are in time order
+    this.sorted = true; // whether the rows are in time order
     this.count = 0;
-    this.active = 0;  // the selected position among the filtered rows
+    this.active = 0; // the selected position among the filtered rows
     this.open = -1; // the position whose details are expanded, or -1
     this.offset = 0; // the scroll position if the table had its full height
     this.scrolled = 0; // the browser's actual scroll position
@@ -321,7 +321,7 @@ class OperationsTable {
       this.scrolled = this.grid.scrollTop;
       this.offset = this.scrolled * faster;
     }
-    const below = (this.open + 1) * row;  // the y offset of the expanded details
+    const below = (this.open + 1) * row; // the y offset of the expanded details
     const hidden = this.open < 0 ? 0 : Math.max(0, Math.min(extra, this.offset - below));
     const first = Math.floor((this.offset - hidden) / row);
     const shown = Math.max(0, Math.min(this.count - first, Math.ceil(high / row) + 1));

@@ -1,6 +1,6 @@
 // Formats the text that describes times, operations and periods on the timeline.
 
-const MAX_LABEL_CHARS = 200;  // limits the label in an operation's description
+const MAX_LABEL_CHARS = 200; // limits the label in an operation's description
 
 /**
  * Formats a time in µs with enough digits to resolve `step`: `1.204 s`, or `1204.25 ms`.

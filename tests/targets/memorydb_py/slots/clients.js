@@ -11,7 +11,7 @@ async function connect() {
   }
   const { createCluster } = require("redis");
   const client = createCluster({ rootNodes: [{ url: `redis://${host}:${port}` }] });
-  client.on("error", () => {});  // ignore connection errors: the client reconnects
+  client.on("error", () => {}); // ignore connection errors: the client reconnects
   await client.connect();
   return client;
 }
@@ -40,7 +40,9 @@ async function main() {
   const until = Date.now() + 1000 * Number(seconds);
   const results = { operations: 0, errors: [] };
   await Promise.all([...Array(10).keys()].map((n) => work(client, n, until, results)));
-  console.log(JSON.stringify({ operations: results.operations, errors: results.errors.slice(0, 20) }));
+  console.log(
+    JSON.stringify({ operations: results.operations, errors: results.errors.slice(0, 20) }),
+  );
   process.exit(0);
 }
 
