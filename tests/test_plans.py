@@ -272,7 +272,7 @@ def test_omitted_fault_arguments_are_generated(tmp_path: Path) -> None:
            "arguments": {"kind": "one", "grudge": {"primary": ["replica 5"]}}}],
          "unknown host or role 'replica 5'"),
         ([{"at_s": 1, "fault": "partition", "until_s": 2, "arguments": {"kind": "az"}}],
-         "set both 'kind' and 'grudge' (the links"),
+         "partition-az is not available"),
         ([{"at_s": 1, "fault": "partition", "until_s": 2,
            "arguments": {"kind": "odd", "grudge": {}}}], "Invalid enum value 'odd'"),
         ([{"at_s": 40, "fault": "kill", "until_s": 42}], "0 and the --time-limit of 30 s"),

@@ -101,7 +101,7 @@ def test_examples_are_valid(name: str, tmp_path: Path, monkeypatch: pytest.Monke
         ("run --host db1", "--nodes"),
         ("run --fault-comand a b", "--fault-command"),
         ("hunt --duration 5", "--for"),
-        ("hunt --jobs 2", "--at-once"),
+        ("hunt --parallel 2", "--jobs"),
         ("matrix --at-once 2", "--jobs"),
         ("matrix --duration 5", "--time-limit"),
         ("run --nonsense", None),

@@ -140,7 +140,7 @@ def test_skipped_combinations_are_reported(
     [
         (["matrix", "--file", "no.toml"], "--file: cannot read no.toml: No such file"),
         (["matrix", "--file", "m.toml", "--seeds", "2"], "--file defines the combinations"),
-        (["matrix", "--", "--test-count", "2"], "--test-count applies to the whole matrix"),
+        (["matrix", "--", "--runs", "2"], "--runs applies to the whole matrix"),
         (["matrix", "--", "--quiet"], "--json or --quiet applies to the whole matrix"),
         (["matrix", "--", "--help"], "options that can follow --"),
         (["matrix", "--", "--time-limt", "2"], "--time-limt"),

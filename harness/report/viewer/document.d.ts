@@ -136,6 +136,8 @@ declare namespace data {
    *         workload's default.
    *     client_processes: The number of processes to run the workers in; None for the harness's own
    *         process.
+   *     fault_parameters: The fixed parameters of each fault in `nemesis`, as text. Parameters that
+   *         are passed in `nemesis`, as in `slow:delay_ms=50`, move here.
    */
   interface Spec {
     target: string;
@@ -184,6 +186,7 @@ declare namespace data {
     rest_s: number | null;
     storm: boolean;
     client_processes: number | null;
+    fault_parameters: Record<string, Record<string, string>>;
   }
 
   /**
