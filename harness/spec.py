@@ -143,6 +143,10 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             process.
         fault_parameters: The fixed parameters of each fault in `nemesis`, as text. Parameters that
             are passed in `nemesis`, as in `slow:delay_ms=50`, move here.
+        application_must_pass: The application's result also decides the exit code.
+        may_lose: Glob patterns of an application's keys whose writes may be lost.
+        must_keep: Glob patterns of keys whose writes must not be lost, regardless of `may_lose`
+            and `max_loss_s`.
     """
 
     target: str = "redis"
@@ -192,6 +196,9 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     storm: bool = False
     client_processes: int | None = None
     fault_parameters: dict[str, dict[str, str]] = {}
+    application_must_pass: bool = False
+    may_lose: tuple[str, ...] = ()
+    must_keep: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         if isinstance(self.nodes, str):

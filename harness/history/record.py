@@ -226,6 +226,8 @@ class Verdict(msgspec.Struct, kw_only=True):
         evidence: Supporting data, as JSON.
         judged: False for a check that only measures, and never makes a run invalid.
         headline: A short summary if the check did not pass; None in earlier releases.
+        of_application: The check belongs to the application's result instead of the database's
+            verdict. Such a check has `judged=False`.
     """
 
     valid: Valid
@@ -233,6 +235,7 @@ class Verdict(msgspec.Struct, kw_only=True):
     evidence: dict[str, Any] = {}
     judged: bool = True
     headline: str | None = None
+    of_application: bool = False
 
 
 class NodeCoverage(msgspec.Struct, kw_only=True, omit_defaults=True):
