@@ -293,8 +293,9 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 "and remove --rest",
             ),
             (
-                self.max_loss_s is None or self.workload == "set",
-                "--max-loss requires --workload set, in which every lost write can be counted",
+                self.max_loss_s is None or self.workload == "set" or self.is_recorded,
+                "--max-loss requires --workload set, --application or --driver, in which every "
+                "lost write can be counted",
             ),
             (
                 self.value_size is None or 0 <= self.value_size <= VALUE_SIZE_MAX,
@@ -312,16 +313,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 self.max_recovery_s is None or 0 < self.max_recovery_s <= 600,
                 "--max-recovery must be between 0 and 600 seconds",
             ),
-            (
-                self.application is not None
-                or (self.repeat_s is None and not self.application_variables),
-                "--for and --application-variable require --application",
-            ),
-            (
-                self.driver is None or self.application is None,
-                "--driver and --application cannot be combined: --driver runs a built-in workload, "
-                "and --application runs your own",
-            ),
+            *self._application_checks(),
             (
                 self.first_port is None or 0 < self.first_port <= 65535 - self.node_count,
                 "--port must be between 1 and 65535 minus the number of nodes",
@@ -355,6 +347,38 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             (
                 self.timeout_s is None or 0.01 <= self.timeout_s <= 1e4,
                 "--timeout must be between 0.01 and 1e4 seconds",
+            ),
+        ]
+
+    def _application_checks(self) -> list[tuple[bool, str]]:
+        """Return a (passed, error message) pair for each option of applications and drivers."""
+        contradictory = sorted(set(self.may_lose) & set(self.must_keep))
+        return [
+            (
+                self.application is not None
+                or (self.repeat_s is None and not self.application_variables),
+                "--for and --application-variable require --application",
+            ),
+            (
+                self.driver is None or self.application is None,
+                "--driver and --application cannot be combined: --driver runs a built-in workload, "
+                "and --application runs your own",
+            ),
+            (
+                self.is_recorded or not self.application_must_pass,
+                "--application-must-pass requires --application or --driver",
+            ),
+            (
+                self.is_recorded or not (self.may_lose or self.must_keep),
+                "--may-lose and --must-keep require --application or --driver",
+            ),
+            (
+                "" not in (*self.may_lose, *self.must_keep),
+                "--may-lose and --must-keep need a pattern, such as 'cache:*', but one is empty",
+            ),
+            (
+                not contradictory,
+                f"both --may-lose and --must-keep list {shlex.join(contradictory)}: remove one",
             ),
         ]
 
@@ -428,14 +452,13 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 and name not in randomized
             ):
                 args += [f"--{flag}", _format_option_value(value)]
-        if self.storm:
-            args.append("--storm")
-        if self.beyond_tolerance:
-            args.append("--beyond-tolerance")
-        if self.tls:
-            args.append("--tls")
-        if self.keep_values:
-            args.append("--keep-values")
+        for name in ("storm", "beyond_tolerance", "tls", "keep_values", "application_must_pass"):
+            if getattr(self, name):
+                args.append(f"--{name.replace('_', '-')}")
+        for pattern in self.may_lose:
+            args += ["--may-lose", pattern]
+        for pattern in self.must_keep:
+            args += ["--must-keep", pattern]
         for name, value in self.options.items():
             args += ["--option", f"{name}={value}"]
         for name, value in self.env_options.items():

@@ -45,14 +45,15 @@ NOT_IN_FILES: Final = ("resume", "file")
 OFTEN_MISPLACED: Final = (
     *MATRIX_AXES, "time-limit", "seed", "runs", "junit", "nodes", "expect", "env", "rate",
     "concurrency", "application", "max-unavailable", "max-loss", "max-recovery", "max-p99",
-    "require-ok", "write-concern",
+    "require-ok", "write-concern", "application-must-pass", "may-lose", "must-keep",
 )  # fmt: skip
+APPLICATION_FLAGS: Final = ("--application", "--application-variable", "--may-lose", "--must-keep")
 # For an option on the command line, by parameter name: the settings of a file that it replaces.
 REPLACES: Final = {
     "application": ("--workload", "--driver"),
-    "workload": ("--application", "--application-variable"),
-    "workloads": ("--application", "--application-variable"),
-    "driver": ("--application", "--application-variable"),
+    "workload": APPLICATION_FLAGS,
+    "workloads": APPLICATION_FLAGS,
+    "driver": APPLICATION_FLAGS,
     "repeat_s": ("--time-limit",),
     "plan": ("--nemesis",),
     "nemesis": ("--plan",),
@@ -205,6 +206,10 @@ class _Translator:
         has_application = "application" in typed or "--application" in settings
         if "--for" in settings and self._name != "hunt" and not has_application:
             self._report_ignored(settings.pop("--for").path, "there is no application to repeat")
+        has_client = has_application or "driver" in typed or "--driver" in settings
+        if "--application-must-pass" in settings and not has_client:
+            path = settings.pop("--application-must-pass").path
+            self._report_ignored(path, "there is no application")
 
     def _select_faults(self, settings: dict[str, Setting], typed: Mapping[str, Any]) -> None:
         """Add the faults' parameters to --nemesis, and drop unselected custom faults, in place."""

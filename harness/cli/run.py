@@ -12,6 +12,11 @@ from click.core import ParameterSource
 
 from harness import pipeline
 from harness.campaigns.repeat import run_seeds
+from harness.cli.application_options import (
+    APPLICATION_MUST_PASS_OPTION,
+    MAY_LOSE_OPTION,
+    MUST_KEEP_OPTION,
+)
 from harness.cli.completion import name_completer, name_list_completer
 from harness.cli.file_options import TEST_FILE_ARGUMENT, CommandWithTestFile
 from harness.cli.interrupts import Interrupts
@@ -72,7 +77,8 @@ GROUPS = {
     "--binary --seed --junit",
     "Workload and clients": "--concurrency --rate --timeout --write-concern --keys --value-size "
     "--clients --client-processes --driver",
-    "Your application": "--for --application-variable --keep-values",
+    "Your application": "--application-must-pass --for --application-variable --may-lose "
+    "--must-keep --keep-values",
     "Faults": "--interval --rest --storm --plan --beyond-tolerance --fault-command "
     "--fault-commands",
     "Thresholds": "--max-loss --max-unavailable --max-recovery --max-p99 --require-ok "
@@ -140,6 +146,9 @@ def require_single_value(
     help="Run your own program as the workload. It finds the database through REDIS_URL and other "
     "environment variables; see docs/my-application.md.",
 )
+@APPLICATION_MUST_PASS_OPTION
+@MAY_LOSE_OPTION
+@MUST_KEEP_OPTION
 @click.option(
     "--for",
     "repeat_s",
@@ -355,7 +364,8 @@ def require_single_value(
     "max_loss_s",
     type=Time(),
     help="Tolerate data loss in a failover if the lost writes were acknowledged at most this long "
-    "before the new primary's first write, such as 2s. Requires --workload set.",
+    "before the new primary's first write, such as 2s. Requires --workload set, --application "
+    "or --driver.",
 )
 @click.option(
     "--max-unavailable",

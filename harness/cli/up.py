@@ -9,10 +9,15 @@ from typing import Any, Literal
 
 import click
 
+from harness.cli.application_options import (
+    APPLICATION_MUST_PASS_OPTION,
+    MAY_LOSE_OPTION,
+    MUST_KEEP_OPTION,
+)
 from harness.cli.background import NAME_OPTION
 from harness.cli.completion import name_completer
 from harness.cli.output.text import RESULTS, LiveLine
-from harness.cli.parameters import Command
+from harness.cli.parameters import Command, Time
 from harness.cli.server_options import (
     BINARY_OPTION,
     ENVIRONMENT_OPTION,
@@ -49,6 +54,8 @@ SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN
     },
     groups={
         "Common options": "--target --nodes --name --export --reuse",
+        "Checks at `harness down`": "--application-must-pass --write-concern --max-loss "
+        "--may-lose --must-keep --max-unavailable",
         "Faults": "--fault-command",
         **SERVER_GROUPS,
         "Output": "--json --keep-values --results",
@@ -92,6 +99,29 @@ SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN
 @TLS_OPTION
 @TLS_CA_OPTION
 @TLS_CERT_OPTION
+@APPLICATION_MUST_PASS_OPTION
+@click.option(
+    "--write-concern",
+    default=None,
+    metavar="CONCERN",
+    help="Acknowledgements that your programs require for each write: wait=N (N replicas, using "
+    "WAIT) or waitaof=LOCAL,REPLICAS (AOF fsyncs, using WAITAOF).  [default: none]",
+)
+@click.option(
+    "--max-loss",
+    "max_loss_s",
+    type=Time(),
+    help="Tolerate data loss in a failover if the lost writes were acknowledged at most this long "
+    "before the new primary's first write, such as 2s.",
+)
+@MAY_LOSE_OPTION
+@MUST_KEEP_OPTION
+@click.option(
+    "--max-unavailable",
+    "max_unavailable_s",
+    type=Time(),
+    help="Fail the run if writes are unavailable for longer than this, such as 10s.",
+)
 @click.option(
     "--keep-values",
     is_flag=True,
@@ -154,7 +184,8 @@ def _start_database(
 ) -> None:
     for fault in fault_commands:
         catalogue.fault(fault, fault_commands)  # raises `UsageError` if the definition is invalid
-    options = {name: value for name, value in params.items() if value not in (None, (), False)}
+    # Compare with False by identity: a threshold of 0 equals False, but is set.
+    options = {k: v for k, v in params.items() if v is not False and v not in (None, ())}
     spec, password = spec_from_options(
         {**options, "workload": APPLICATION, "fault_commands": fault_commands}
     )

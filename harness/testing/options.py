@@ -78,6 +78,8 @@ def _convert_option(field: str, value: Any, name: str) -> Any:
         return parse_byte_size(value, name)
     if isinstance(value, str) and field == "keys":
         return parse_whole_number(value, name)
+    if isinstance(value, str) and field in ("may_lose", "must_keep"):
+        return (value,)
     if field in ("options", "env_options") and (several or isinstance(value, str)):
         return parse_options(tuple(value) if several else (value,), name)
     if (

@@ -1,0 +1,26 @@
+"""The options that decide whether an application passes, shared by `harness run` and `up`."""
+
+from __future__ import annotations
+
+import click
+
+APPLICATION_MUST_PASS_OPTION = click.option(
+    "--application-must-pass",
+    is_flag=True,
+    help="Exit with the worse of two results: the database's verdict, and the application's "
+    "result (its exit code and the client-side checks).  [default: only the verdict counts]",
+)
+MAY_LOSE_OPTION = click.option(
+    "--may-lose",
+    multiple=True,
+    metavar="PATTERN",
+    help="Tolerate lost writes to the application's keys that match this glob pattern, such as "
+    "'cache:*'. Can be repeated.",
+)
+MUST_KEEP_OPTION = click.option(
+    "--must-keep",
+    multiple=True,
+    metavar="PATTERN",
+    help="Tolerate no lost write to the keys that match this glob pattern, such as 'order:*', "
+    "regardless of --may-lose and --max-loss. Can be repeated.",
+)
