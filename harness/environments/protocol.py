@@ -11,6 +11,7 @@ An environment is a class that takes `EnvironmentOptions`, registered by an entr
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from os import PathLike
 from pathlib import Path
@@ -660,6 +661,25 @@ class ServesApplications(Environment, Protocol):
 
     async def guard_group(self, pid: int, *, guard: bool) -> None:
         """Register an application's process group to be killed at exit, or unregister it."""
+        ...
+
+
+@runtime_checkable
+class CanMoveEndpoint(ServesApplications, Protocol):
+    """An environment that can move the address `PRIMARY` without closing open connections.
+
+    Attributes:
+        given: The options with which the environment was created.
+        admits: Whether `admit` was called.
+        followed: The argument of the last call of `follow`; None before the first call.
+    """
+
+    given: EnvironmentOptions
+    admits: bool
+    followed: str | None
+
+    def keeping_connections(self) -> AbstractAsyncContextManager[None]:
+        """Return a context in which `follow` does not reset connections to the former primary."""
         ...
 
 

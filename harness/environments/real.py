@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Collection, Coroutine, Sequence
+from collections.abc import AsyncIterator, Collection, Coroutine, Sequence
+from contextlib import asynccontextmanager
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -55,6 +56,8 @@ class RealTimeEnvironment:
         self._links: dict[tuple[str, str], int] = {}  # the proxy's port for each link
         self._credentials = options.credentials
         self.admits = False  # whether applications may connect
+        self.followed: str | None = None
+        self._keeps_connections = False
         self.trusted: Path | None = None
         self._recording_path: Path | None = None
         self._application_ports: dict[
@@ -106,7 +109,21 @@ class RealTimeEnvironment:
         return self.control_address(process) if port is None else (LOOPBACK, port)
 
     async def follow(self, primary: str) -> None:
-        self._application_ports[PRIMARY] = await self.proxy.follow(self.client_hosts[0], primary)
+        await self._point_endpoint(primary)
+        self.followed = primary
+
+    async def _point_endpoint(self, process: str) -> None:
+        self._application_ports[PRIMARY] = await self.proxy.follow(
+            self.client_hosts[0], process, reset=not self._keeps_connections
+        )
+
+    @asynccontextmanager
+    async def keeping_connections(self) -> AsyncIterator[None]:
+        self._keeps_connections = True
+        try:
+            yield
+        finally:
+            self._keeps_connections = False
 
     async def heard(self) -> TrafficCounts:
         return await self.proxy.heard()
@@ -156,8 +173,8 @@ class RealTimeEnvironment:
             self._application_ports[process] = await self.proxy.open_application_port(
                 self.client_hosts[0], process, hosts
             )
-            if PRIMARY not in self._application_ports:
-                await self.follow(process)
+        if self.admits and PRIMARY not in self._application_ports:
+            await self._point_endpoint(process)
 
     async def helpers_ended(self) -> list[str]:
         helpers = {"the fault proxy": self.proxy.ended, "the guard": self.guard.ended}

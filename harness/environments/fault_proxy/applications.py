@@ -70,16 +70,17 @@ class ApplicationPorts:
             rewriter.add(sink, known, link.to[1], (LOOPBACK, port))
         return port
 
-    async def do_follow(self, source: str, sink: str) -> int:
+    async def do_follow(self, source: str, sink: str, reset: bool = True) -> int:
         """Point the applications' port for the current primary at `sink`; return its number.
 
-        Connections to the former primary are reset, as by a managed database with one endpoint.
+        With `reset`, connections to the former primary are reset, as by a load balancer. Otherwise
+        they stay open, as when a DNS record changes.
         """
         former, self._primary = self._primary, (source, sink)
         if self._primary_port is None:
             self._primary_port = Port(self._accept_for_primary)
             await self._primary_port.open()
-        elif former is not None and former != self._primary:
+        elif reset and former is not None and former != self._primary:
             self._traffic.reset_all(self._links[former].there.number)
         return self._primary_port.number
 

@@ -137,9 +137,13 @@ class ProxyControl:
         """
         await self.send_command("record", path=str(path), **limits)
 
-    async def follow(self, source: str, sink: str) -> int:
-        """Point the applications' port for the current primary at `sink`; return its number."""
-        return int(await self.send_command("follow", source=source, sink=sink))
+    async def follow(self, source: str, sink: str, *, reset: bool = True) -> int:
+        """Point the applications' port for the current primary at `sink`; return its number.
+
+        Args:
+            reset: Whether to reset the connections to the former primary.
+        """
+        return int(await self.send_command("follow", source=source, sink=sink, reset=reset))
 
     async def heard(self) -> TrafficCounts:
         """Return the counts of the traffic recorded so far."""

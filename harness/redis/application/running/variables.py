@@ -13,6 +13,8 @@ from harness.environments.fault_proxy import BUNDLE, CA
 from harness.environments.protocol import PRIMARY, ServesApplications
 from harness.errors import UsageError
 from harness.host import Address
+from harness.redis.application.running.endpoint import leads_to
+from harness.redis.application.running.endpoint import needs_fixed_address as needs_fixed_address
 from harness.redis.client import Credentials
 
 # Variables that point to a database, or to the fault API of `harness up`.
@@ -58,7 +60,7 @@ def variables(
     topology = target.topology()
     nodes = [node for shard in topology.shards for node in shard.nodes]
     first = next(iter(topology.primaries), nodes[0])
-    host, port = env.public_address(PRIMARY if needs_fixed_address(target) else first)
+    host, port = env.public_address(PRIMARY if leads_to(env, target, first) else first)
     values = {
         "REDIS_URL": _redis_url((host, port), credentials, tls=env.trusted is not None),
         "REDIS_HOST": host, "REDIS_PORT": str(port),
@@ -84,14 +86,6 @@ def credentials_of(target: Database) -> Credentials:
     """Return the credentials for a target's servers. The target may have generated a password."""
     options = getattr(target, "options", None)
     return options.credentials if isinstance(options, TargetOptions) else Credentials()
-
-
-def needs_fixed_address(target: Database) -> bool:
-    """Return whether applications need a fixed address that follows the primary.
-
-    They do unless Sentinel or Cluster provides topology discovery.
-    """
-    return not target.features.sentinels and not isinstance(target, MovesSlots)
 
 
 def _redis_url(address: Address, credentials: Credentials, *, tls: bool) -> str:
