@@ -21,6 +21,7 @@ from harness.history.application_events import (
     TrafficSeen,
     UnrecordedTrafficSeen,
 )
+from harness.history.client_activity import ClientActivity
 from harness.history.operations import NEMESIS, Op, Pair
 
 START, STOP = "start-", "stop-"
@@ -490,6 +491,7 @@ RunEventPayload = (
     | ApplicationEnded
     | DriverCalled
     | Replayed
+    | ClientActivity
 )
 EventPayload = FaultBegan | FaultEnded | RunEventPayload
 _EVENT_TYPES_BY_NAME: dict[str, type[RunEventPayload]] = {
@@ -522,6 +524,7 @@ _EVENT_TYPES_BY_NAME: dict[str, type[RunEventPayload]] = {
         ApplicationEnded,
         DriverCalled,
         Replayed,
+        ClientActivity,
     )
 }
 T_co = TypeVar("T_co", bound=EventPayload, covariant=True)

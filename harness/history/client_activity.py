@@ -1,0 +1,166 @@
+"""The history event that summarizes what an application's clients did, for the client-side checks.
+
+The operations of a history are not enough for those checks: a large recording keeps only a sample,
+and pub/sub commands and connection attempts are not operations. The summary has a bounded size, and
+contains the names of commands, keys and channels but no values. All times are history times in ns.
+"""
+
+from __future__ import annotations
+
+from typing import ClassVar, Final, Literal
+
+import msgspec
+
+# Failures that have no error code, because the server sent no reply.
+REFUSED: Final = "refused"
+NO_REPLY: Final = "no reply"
+Span = tuple[int, int]
+
+
+class CallerOutage(msgspec.Struct, frozen=True, kw_only=True):
+    """An interval in which callers tried to use a shard, and no comparable command succeeded.
+
+    An attempt fails if its connection is refused, it gets an error such as READONLY or LOADING, it
+    gets no reply, or the reply takes 0.5 s or longer. Successful reads do not end an outage of
+    writes.
+
+    Attributes:
+        since: When the first failed attempt began.
+        until: When the last failed attempt ended. The callers may have been idle afterwards.
+        recovered: When the next command succeeded; None if none did.
+        idle: The longest pause between two failed attempts.
+        cause: The most frequent failure: an error code, `REFUSED` or `NO_REPLY`.
+    """
+
+    shard: str
+    since: int
+    until: int
+    recovered: int | None = None
+    idle: int = 0
+    cause: str = NO_REPLY
+
+
+class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
+    """Failures of one kind at one node, with no success of the failing command in between.
+
+    Attributes:
+        code: The error code, `REFUSED` or `NO_REPLY`.
+        command: The name of the command, with the start of a script's SHA-1.
+        times: A sample of the times of the failures, including the first and the last. For
+            `NO_REPLY`, when the command was sent and when its connection ended.
+        count: The number of failures.
+        repeats: The failures on connections that had failed before, or were opened after the first
+            failure. The others only show that a pool discards its old connections one by one.
+        worked_at: The node at which the command last succeeded before the streak, if any.
+        ended: When the command next succeeded; None if it never did.
+    """
+
+    code: str
+    node: str
+    command: str = ""
+    times: list[int] = []
+    count: int = 0
+    repeats: int = 0
+    worked_at: str | None = None
+    ended: int | None = None
+
+
+class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
+    """The last attempt to consume from a list, sorted set or stream, and the work added since.
+
+    Attributes:
+        group: The consumer group of a stream.
+        command: The name of the consuming command.
+        attempts: The number of attempts to consume, including those that found nothing.
+        last: When the last attempt was sent.
+        pause: The longest time between two attempts that was not caused by a failure.
+        interrupted: When the last attempt failed, or the server closed its connection; None if
+            neither happened.
+        hanging: The last attempt got no reply, and its connection stayed open until `until`.
+        concurrent: Work was added between the attempts, and not only before them.
+        added: The number of commands that added work after the last attempt.
+        first_added: When the first of those commands succeeded.
+        until: When the application deleted the queue, or else when its traffic ended.
+        left: Whether the final read found work in the queue; None if that is unknown.
+    """
+
+    key: str
+    group: str | None = None
+    command: str
+    attempts: int = 0
+    last: int
+    pause: int = 0
+    interrupted: int | None = None
+    hanging: bool = False
+    concurrent: bool = False
+    added: int = 0
+    first_added: int | None = None
+    until: int
+    left: bool | None = None
+
+
+# Why a subscription delivered nothing: the server ended it, the client closed its connection
+# without unsubscribing, or the connection stayed open but received nothing.
+GapCause = Literal["dropped", "closed", "silent"]
+
+
+class SubscriptionGap(msgspec.Struct, frozen=True, kw_only=True):
+    """An interval in which no connection received the messages of a subscription.
+
+    Attributes:
+        command: SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE.
+        channel: The channel or pattern.
+        renewed: When the application subscribed again; None if it never did.
+        missed: The number of messages that the application published to the channel in the gap.
+        last_missed: When the last of those messages was published.
+    """
+
+    command: str
+    channel: str
+    cause: GapCause
+    since: int
+    renewed: int | None = None
+    missed: int = 0
+    last_missed: int | None = None
+
+
+class CommandActivity(msgspec.Struct, frozen=True, kw_only=True):
+    """When the application sent one kind of command.
+
+    Attributes:
+        command: The name of the command, with the start of a script's SHA-1.
+        pause: The longest time between two such commands.
+    """
+
+    command: str
+    first: int
+    last: int
+    pause: int = 0
+
+
+class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
+    """A summary of the application's traffic and connection attempts, without the final read.
+
+    Attributes:
+        until: The last time at which the application is known to have been running.
+        whole: The summary covers all traffic.
+        omitted: By kind, how many queues, subscriptions or streaks exceeded the size limits.
+        discovers: The application queried a Sentinel or the topology of a cluster.
+        shards: The shard of each node.
+        writes: By node, the intervals in which it was sent writes that it did not refuse.
+        unavailable: By node, the intervals in which it replied with errors such as LOADING.
+    """
+
+    NAME: ClassVar[str] = "clients"
+    until: int = 0
+    whole: bool = True
+    omitted: dict[str, int] = {}
+    discovers: bool = False
+    shards: dict[str, str] = {}
+    writes: dict[str, list[Span]] = {}
+    unavailable: dict[str, list[Span]] = {}
+    outages: list[CallerOutage] = []
+    streaks: list[ErrorStreak] = []
+    queues: list[QueueActivity] = []
+    gaps: list[SubscriptionGap] = []
+    commands: list[CommandActivity] = []
