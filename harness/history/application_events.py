@@ -101,6 +101,8 @@ class ApplicationEnded(msgspec.Struct, frozen=True, kw_only=True):
         stopped: The harness terminated it at the time limit.
         seconds: The time since it started.
         output: The last lines that it printed before its first failure, or else before the end.
+        longest_s: The duration of its longest finished run; 0 in earlier releases.
+        unfinished_s: How long the run that the harness terminated had lasted.
     """
 
     NAME: ClassVar[str] = "application"
@@ -110,6 +112,8 @@ class ApplicationEnded(msgspec.Struct, frozen=True, kw_only=True):
     stopped: bool = False
     seconds: float = 0.0
     output: list[str] = []
+    longest_s: float = 0.0
+    unfinished_s: float = 0.0
 
 
 class DriverCall(msgspec.Struct, frozen=True, array_like=True):
@@ -132,10 +136,17 @@ class DriverCall(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DriverCalled(msgspec.Struct, frozen=True, kw_only=True):
-    """A batch of calls that the client library under test has made."""
+    """A batch of calls that the client library under test has made.
+
+    Attributes:
+        client: How the driver program constructed the library's client, if it reported that.
+        until: When the harness stopped waiting for results, in ns; None in earlier releases.
+    """
 
     NAME: ClassVar[str] = "calls"
     calls: list[DriverCall] = []
+    client: str | None = None
+    until: int | None = None
 
 
 Outcome = Literal["confirmed", "model-defect", "inconclusive"]

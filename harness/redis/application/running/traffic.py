@@ -31,13 +31,13 @@ from harness.redis.application.recording.operations import (
     no_final_read,
     operations,
 )
+from harness.redis.application.running.endpoint import poll_primaries
 from harness.redis.application.running.existing_servers import (
     ForeignActivityTracker,
     track_foreign_activity,
 )
 from harness.redis.application.running.final_read import read_final_state
 from harness.redis.application.running.monitor_observer import MonitorObserver, observe_nodes
-from harness.redis.application.running.variables import needs_fixed_address
 from harness.redis.client import RedisConnection, replies
 from harness.running.assembly import TRAFFIC
 from harness.running.context import RunContext
@@ -46,7 +46,6 @@ from harness.running.record import start_history_clock
 from harness.running.resolving import model_of_commands
 from harness.spec import Spec
 
-POLL_S: Final = 0.05  # The interval between two polls of the primaries.
 # The number of TIME commands for measuring the clock offset. The fastest reply has the smallest
 # error, and is used.
 CLOCK_SAMPLES: Final = 5
@@ -79,7 +78,7 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
     run.recorder.hold()
-    polling = asyncio.create_task(_poll_primaries(run, env))
+    polling = asyncio.create_task(poll_primaries(run, env))
     final_read: FinalRead = no_final_read
     try:
         yield
@@ -95,23 +94,6 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
             # request.
             if not run.spec.keep_values:
                 (run.folder.path / TRAFFIC).unlink(missing_ok=True)
-
-
-async def _poll_primaries(run: RunContext, env: ServesApplications) -> None:
-    """Poll for changes of the primaries, and point the application's proxy port at the primary.
-
-    In other workloads the history recorder checks the primaries on each write, but an application's
-    writes are processed only after the run.
-    """
-    routed_to: str | None = None
-    while True:
-        run.primaries.update()
-        primary = next(iter(run.target.topology().primaries), None)
-        if needs_fixed_address(run.target) and primary not in (None, routed_to):
-            with contextlib.suppress(EnvironmentFailed):
-                await env.follow(primary)
-                routed_to = primary
-        await asyncio.sleep(POLL_S)
 
 
 async def _clock_ahead_ms(run: RunContext) -> float | None:
