@@ -17,7 +17,7 @@ from harness.pipeline import CheckedRun
 from harness.points import collect_marks
 from harness.results import Run
 from harness.spec import Spec
-from harness.verdicts import UNKNOWN, Valid
+from harness.verdicts import FAILED, UNDECIDED, UNKNOWN, Valid
 from harness.violations import ViolationType, type_of
 
 # Workers receive the password in this environment variable, since a `Spec` never contains it.
@@ -61,6 +61,9 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         error: The error that ended the run without a verdict.
         bug_hits: How often the deliberate bug was triggered; None without a bug.
         crashed: Whether a process exited unexpectedly.
+        application: The application's result, such as `application failed`; empty if there is none.
+            If the application must pass, its failed checks follow the database's in `violations`.
+        application_undecided: The application must pass, and its result is unknown.
     """
 
     spec: Spec
@@ -74,6 +77,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     bug_hits: int | None = None
     crashed: bool = False
     signatures: list[Signature] = []
+    application: str = ""
+    application_undecided: bool = False
 
     @property
     def signature(self) -> Signature:
@@ -114,14 +119,21 @@ def outcome_of(judged: CheckedRun) -> Outcome:
         if not hunting.fails_by_design(each.claim, faults, record.spec.options)
     ]
     worst = results.claims[found[0].claim].headline if found else None
-    signatures = (Signature(claim=v.claim, id=v.id, kind=v.kind, cause=v.cause) for v in found)
+    signatures = [Signature(claim=v.claim, id=v.id, kind=v.kind, cause=v.cause) for v in found]
+    application = results.application
+    if application is not None and results.application_exit_code == FAILED:
+        failed = [name for name in application.checks if name in results.required_checks]
+        signatures += [Signature(claim=name, id=name, kind=name) for name in failed]
+        worst = worst or application.headline
     return Outcome(
         spec=record.spec,
         verdict=results.valid,
         headline=worst or results.headline or results.why,
-        violations=list(dict.fromkeys((each.claim, each.kind) for each in found)),
+        violations=list(dict.fromkeys((each.claim, each.kind) for each in signatures)),
         signatures=list(dict.fromkeys(signatures)),
         folder=str(judged.run.path),
         bug_hits=results.bug_hits,
         crashed=bool(judged.recorded.events.of(ProcessEnded)),
+        application="" if application is None else application.label,
+        application_undecided=results.application_exit_code == UNDECIDED,
     )

@@ -35,7 +35,8 @@ def command(name: str | None, outputs: Outputs) -> int:
     """Stop the background database and check the recorded commands.
 
     The database is the one that `harness up` started. The exit code is 0 if the recorded history is
-    valid, 1 if it is invalid, and 2 if the verdict is unknown.
+    valid, 1 if it is invalid, and 2 if the verdict is unknown. After `harness up
+    --application-must-pass`, the result of the client-side checks also counts.
     """
     database = find_database(name)
     run_index = outputs.announce_runs(database.name)

@@ -207,9 +207,10 @@ class _Translator:
         if "--for" in settings and self._name != "hunt" and not has_application:
             self._report_ignored(settings.pop("--for").path, "there is no application to repeat")
         has_client = has_application or "driver" in typed or "--driver" in settings
-        if "--application-must-pass" in settings and not has_client:
-            path = settings.pop("--application-must-pass").path
-            self._report_ignored(path, "there is no application")
+        if not has_client:
+            # Without an application, none can fail. The key is not reported as ignored, because
+            # `harness init` sets it for an application that the user adds later.
+            settings.pop("--application-must-pass", None)
 
     def _select_faults(self, settings: dict[str, Setting], typed: Mapping[str, Any]) -> None:
         """Add the faults' parameters to --nemesis, and drop unselected custom faults, in place."""

@@ -33,6 +33,8 @@ target = "memorydb"
 workload = "register"
 # To test your own program, replace the workload with its command.
 # application = "pytest tests"
+# Also fail if that program fails, hangs or does not recover from a fault.
+application-must-pass = true
 
 # The faults to inject; see `harness list faults`. Faults in one list overlap in time.
 nemesis = ["partition"]
@@ -78,7 +80,7 @@ jobs:
       # harness is not on PyPI. Build a wheel on Linux with the Python version above, and commit it:
       # pip wheel --no-deps --wheel-dir wheels PATH_TO_HARNESS
       - run: pip install wheels/consistency_harness-*.whl
-      # The step fails if the verdict is invalid or unknown.
+      # The step fails if the verdict is invalid or unknown, or if an application does not pass.
       - run: {command}
       - uses: actions/upload-artifact@v4
         if: always()

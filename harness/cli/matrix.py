@@ -23,7 +23,7 @@ from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER_OPTION, RenamedOptio
 from harness.cli.run import command as run_options
 from harness.errors import UsageError
 from harness.history.sentences import format_count
-from harness.printing import COLOUR, Styled, display_path, echo
+from harness.printing import Styled, display_path, echo
 from harness.report.overview import group_failures, table, write_overview
 from harness.results import Run, plan_run
 from harness.results.listing import Entry, entries
@@ -139,7 +139,7 @@ def command(
 
     Prints a table of the verdicts and writes an overview page. RUN_OPTIONS are options of `harness
     run` that apply to every run. FILE is a test file, as for `harness run`; its table [matrix]
-    lists the alternatives. The exit code is that of the worst verdict.
+    lists the alternatives. The exit code is that of the worst run.
     """
     if options and not options[0].startswith("-"):
         options = options[1:]  # the test file, which has already been translated into options
@@ -273,7 +273,8 @@ def _print_for_terminal(found: Sequence[Entry], folder: Path, outputs: Outputs) 
             echo(line)
     for group in group_failures(found):
         first = group.runs[0]
-        label = Styled(first.verdict, COLOUR.get(first.verdict, "red"))
+        colour = "yellow" if first.verdict == "unknown" else "red"
+        label = Styled(first.verdict, colour)
         heading = Styled(f"{group.what} ({format_count(len(group.runs), 'run')})", bold=True)
         screen.show([()], screen.paragraph(label, heading, first.why))
         for name, text in _report_and_rerun_links(first, folder).items():

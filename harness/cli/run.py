@@ -418,8 +418,8 @@ def require_single_value(
 @click.option(
     "--until-invalid",
     is_flag=True,
-    help="Keep running with consecutive seeds until a run is invalid. --runs limits the number of "
-    "runs.",
+    help="Keep running with consecutive seeds until a run is invalid, or until an application "
+    "that must pass fails. --runs limits the number of runs.",
 )
 @click.option("--repeat", type=click.Choice(["until-invalid"]), hidden=True)  # a released spelling
 @click.option("--trace", is_flag=True, help="Write every event of a simulated run to trace.log.")
@@ -440,7 +440,7 @@ def command(
     The harness starts the database (or connects to yours), runs concurrent clients while it injects
     faults, and records every operation in a history. It then checks the history and writes an HTML
     report. The exit code is 0 if the run is valid, 1 if it is invalid (a violation was found), and
-    2 if the verdict is unknown.
+    2 if the verdict is unknown. With --application-must-pass, the application's result also counts.
 
     FILE is a test file in TOML, whose keys are these options without their dashes. Options on the
     command line override it. `harness init` writes one.
@@ -468,6 +468,8 @@ def command(
         folder = plan_run(results_dir, spec.directory_name)
         results, interrupted = _execute_run(spec, folder, password, outputs, trace=trace)
         failed = outputs.add(index, results, folder).code == FAILED
+        if failed and results.application_exit_code == FAILED:
+            return True
         return results.valid is False and (failed or spec.expect == "invalid")
 
     for is_invalid in run_seeds(run_seed, first_seed, test_count or (None if until_invalid else 1)):

@@ -11,7 +11,7 @@ import msgspec
 
 from harness.spec import Spec
 from harness.topology import Shard
-from harness.verdicts import CODES, UNKNOWN, Valid
+from harness.verdicts import CODES, PASSED, UNKNOWN, Valid, worst, worst_code
 
 # The format version of a run's folder. `harness.history.migrations` upgrades earlier versions.
 FORMAT: Final = 2
@@ -330,6 +330,35 @@ class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):
     sentence: str
 
 
+class ApplicationResult(msgspec.Struct, kw_only=True):
+    """The result of an application or a client library, as opposed to the database's verdict.
+
+    Attributes:
+        valid: The worst result of its checks.
+        result: `passed`, `failed` or `unknown`; or `stopped` if no check failed, but the program
+            was still running when --for ended, and has no exit code to show for that time.
+        subject: `application` or `client library`.
+        headline: The result in a short sentence.
+        required: The result also decides the exit code (--application-must-pass).
+        checks: The checks that failed or, if none did, the checks that are unknown.
+        possible: The findings without proof. They do not affect the result.
+    """
+
+    valid: Valid
+    result: str
+    subject: str = "application"
+    headline: str
+    why: str
+    required: bool = False
+    checks: list[str] = []
+    possible: list[str] = []
+
+    @property
+    def label(self) -> str:
+        """The result in a few words, such as `application failed`."""
+        return f"{self.subject} {self.result}"
+
+
 class Results(msgspec.Struct, kw_only=True):
     """The content of results.json.
 
@@ -340,8 +369,10 @@ class Results(msgspec.Struct, kw_only=True):
             is no such bug or the count is unknown.
         by_settings: The target's persistence settings may explain the violation.
         tested: The run's coverage; None if no run was checked, and in earlier releases.
-        headline: The result in a short sentence; None in earlier releases.
+        headline: The verdict in a short sentence, followed by the application's result if there is
+            one; None in earlier releases.
         violations: The violations, most severe first. A check may list only a sample.
+        application: None for a built-in workload without a driver, and in earlier releases.
     """
 
     valid: Valid
@@ -354,9 +385,28 @@ class Results(msgspec.Struct, kw_only=True):
     tested: Scope | None = None
     headline: str | None = None
     violations: list[ViolationRecord] = []
+    application: ApplicationResult | None = None
+
+    @property
+    def required_checks(self) -> dict[str, Verdict]:
+        """The application's checks if they decide the exit code, otherwise none."""
+        required = self.application is not None and self.application.required
+        return {n: check for n, check in self.claims.items() if required and check.of_application}
+
+    @property
+    def application_exit_code(self) -> int:
+        """The exit code for the application's result. It is 0 unless the application must pass."""
+        if self.application is None or not self.application.required:
+            return PASSED
+        return CODES[worst(check.valid for check in self.required_checks.values())]
 
     @property
     def exit_code(self) -> int:
+        """The worse of the exit codes for the verdict and for the application's result."""
+        return worst_code([self.verdict_exit_code, self.application_exit_code])
+
+    @property
+    def verdict_exit_code(self) -> int:
         """0 if the verdict is the expected one, 1 if not, 2 if it is unknown."""
         expected = self.valid == UNKNOWN or self.expect == "valid"
         return CODES[self.valid if expected else not self.valid]

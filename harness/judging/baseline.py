@@ -137,6 +137,7 @@ class Gate:
     def outcome(self, spec: Spec, results: Results) -> Outcome:
         """Return the outcome of a run, which passes if every failure in it is known."""
         claims = {name: claim for name, claim in results.claims.items() if claim.judged}
+        claims |= results.required_checks
         entries = (
             [] if spec.expect == "invalid" else [k for k in self.baseline if k.applies_to(spec)]
         )
@@ -144,6 +145,9 @@ class Gate:
         known = {name: k for k, ids in matches for name in ids if claims[name].valid is False}
         passed = [k for k, ids in matches if ids and all(claims[n].valid is True for n in ids)]
         code, why, headline = results.exit_code, results.why, results.headline or results.why
+        application = results.application
+        if application is not None and code != results.verdict_exit_code:
+            why = f"{application.label}: {application.why}"
         if known:
             others = {name: claim for name, claim in claims.items() if name not in known}
             remaining = worst(claim.valid for claim in others.values())
@@ -152,9 +156,12 @@ class Gate:
                 first, claim = next(each for each in others.items() if each[1].valid == remaining)
                 why = f"{first}: {claim.why}"
                 headline = f"{first}: {claim.headline or claim.why}"
+                if application is not None and not claim.of_application:
+                    headline += f". {application.headline}"
         if code == UNDECIDED and self.allow_unknown:
             code = PASSED
-        absent = [k for k, ids in matches if not ids]
+        optional = [name for name, claim in results.claims.items() if claim.of_application]
+        absent = [k for k, ids in matches if not ids and not k.claims(optional)]
         return Outcome(
             code=code, why=why, headline=headline, known=known, passed=passed, absent=absent
         )

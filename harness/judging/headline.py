@@ -110,7 +110,7 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
     if results.valid == UNKNOWN:
         inconclusive = (each.headline for each in claims.values() if each.headline)
         return next(inconclusive, INCONCLUSIVE)
-    clean = _valid_run_headline(results.tested)
+    clean = _valid_run_headline(results.tested, tolerated_losses(results))
     # If writes are acknowledged with WAIT or WAITAOF, linearizability is measured but does not
     # decide the verdict.
     if {"acknowledged", "linearizable"} <= claims.keys() and claims["linearizable"].valid is False:
@@ -118,11 +118,30 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
     return clean
 
 
-def _valid_run_headline(tested: Scope | None) -> str:
-    """Return a headline such as `No violations in 14,587 operations under 8 network partitions`."""
+def tolerated_losses(results: Results) -> int:
+    """Return the number of lost writes that --max-loss or --may-lose tolerated."""
+    counts = [
+        # The check `loss` passes despite lost writes only if it tolerates all of them.
+        check.evidence.get("tolerated", check.evidence.get("lost", 0) if name == "loss" else 0)
+        for name, check in results.claims.items()
+        if check.judged and check.valid is True
+    ]
+    return max((count for count in counts if isinstance(count, int)), default=0)
+
+
+def _valid_run_headline(tested: Scope | None, tolerated: int = 0) -> str:
+    """Return a headline such as `No violations in 14,587 operations under 8 network partitions`.
+
+    Args:
+        tolerated: The number of lost writes that the user's options tolerated.
+    """
+    finding = "No violations"
+    if tolerated:
+        were = "was" if tolerated == 1 else "were"
+        finding = f"{format_count(tolerated, 'lost write')} {were} tolerated; no other violations"
     if tested is None:
-        return "No violations found"
-    clean = f"No violations in {format_count(sum(tested.operations.values()), 'operation')}"
+        return f"{finding} found"
+    clean = f"{finding} in {format_count(sum(tested.operations.values()), 'operation')}"
     kinds = [name for name, each in tested.faults.items() if each.effective]
     if not kinds:
         injected = any(each.injected for each in tested.faults.values())

@@ -53,6 +53,7 @@ from harness.history.operations import CRASHED
 from harness.history.record import Promise, ResolvedSpec, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_effect, format_count, join_with_and
+from harness.judging.application_result import with_application_result
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
@@ -94,9 +95,12 @@ def judge(
         say(f"checking {number} of {len(checkers)}: {title(name)}")
         checked[name] = checker.check(recorded)
     data_checks = {*workload_checkers, "waited", "copies"}
-    claims = excuse_interference(checked, data_checks, recorded)
+    # Neither other clients nor the target's guarantees excuse a failure of the application.
+    of_application = {name: check for name, check in checked.items() if check.of_application}
+    of_database = {name: check for name, check in checked.items() if not check.of_application}
+    claims = excuse_interference(of_database, data_checks, recorded)
     guarantees = (record.asked or ResolvedSpec()).under
-    claims = apply_guarantees(claims, guarantees, recorded, workload_checkers)
+    claims = apply_guarantees(claims, guarantees, recorded, workload_checkers) | of_application
     valid = worst(v.valid for v in claims.values() if v.judged)
     # The explanation starts with the first check that has the run's verdict. Put `coverage` first
     # if it is unknown: a run that tested too little is often why other checks are unknown.
@@ -135,7 +139,7 @@ def judge(
     )  # fmt: skip
     results = with_headlines(results, recorded)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
-    return results
+    return with_application_result(results, spec)
 
 
 def _true_time_checker(
@@ -208,7 +212,7 @@ def _generic_checkers(
             primary_part=workload.primary_part,
         ),
         "performance": Performance(spec.max_p99_s),
-        **({} if spec.application is None else {"application": ExitCode()}),
+        **({} if spec.application is None else {"application": ExitCode(spec.repeat_s)}),
     }
 
 
@@ -277,7 +281,12 @@ def _workload_checkers(
     write), such replies are excluded from the checks that decide the verdict, and linearizability
     of the full history is only measured.
     """
-    checkers = workload.claims()
+    checkers = {
+        name: checker
+        for name, checker in workload.claims().items()
+        # A history of an earlier release may lack the events that a newer check needs.
+        if not hasattr(checker, "applies_to") or checker.applies_to(recorded)
+    }
     linearizable = checkers.get("linearizable")
     if record.spec.write_concern == "none" or recorded.fenced or linearizable is None:
         return checkers

@@ -44,12 +44,34 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
             "(--time-limit) or more clients (--concurrency) often provide it."
         )
         steps = [Advice(text=text), repeat]
+    elif results.application is not None and results.application.valid is not True:
+        steps = [repeat]
     else:
         steps = [*_another_seed_advice(record), repeat]
+    for_application = [*_application_advice(record, results)]
+    steps = steps + for_application if results.valid is False else for_application + steps
     if simulated:
         text = "Replay the simulation and show the first difference from this run, if any."
         steps.append(Advice(text=text, command="harness replay FOLDER"))
     return steps
+
+
+def _application_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield the next steps for an application that did not pass."""
+    application = results.application
+    if application is None or application.valid is True:
+        return
+    if record.spec.application is not None:
+        yield Advice(
+            text="Read the application's output.", command="cat FOLDER/logs/application.log"
+        )
+    if not application.required and any(
+        results.claims[n].of_application for n in application.checks
+    ):
+        yield Advice(
+            text=f"Let the {application.subject}'s result decide the exit code too.",
+            command=f"{record.command} --application-must-pass",
+        )
 
 
 def _disable_bug_advice(record: RunRecord) -> Iterator[Advice]:

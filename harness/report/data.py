@@ -21,8 +21,9 @@ from harness.checkers.health.performance import series
 from harness.checkers.replication.sessions import SourceResult
 from harness.history.names import key_names
 from harness.history.operations import Op
-from harness.history.record import Results, RunRecord, Scope, Verdict
+from harness.history.record import ApplicationResult, Results, RunRecord, Scope, Verdict
 from harness.history.recorded import Recorded
+from harness.judging.application_result import SHARED_CHECKS, check_result, guide_of, possible_of
 from harness.judging.headline import with_headlines
 from harness.judging.impact import summarize_impact
 from harness.judging.violation_time import violation_interval
@@ -32,6 +33,7 @@ from harness.report.advice import Advice, advice
 from harness.report.event_tables import EventRow, FaultRow
 from harness.report.evidence import Table, evidence_rows, evidence_tables
 from harness.report.explanations import ViolationGroup, explained
+from harness.report.guide import GuideSection, read_section
 from harness.report.logs import Logs, logs
 from harness.report.operation_columns import Operations, operations
 from harness.report.scope import lines
@@ -47,6 +49,9 @@ class ClaimRow(msgspec.Struct, kw_only=True):
         judged: Whether the check counts towards the run's verdict.
         evidence: The details that the check reported, as (label, text).
         tables: The details that are shown as tables, by label.
+        result: For a check of the application: see `check_result`.
+        possible: The findings without proof.
+        guide: The section of the manual on the findings.
     """
 
     name: str
@@ -55,6 +60,9 @@ class ClaimRow(msgspec.Struct, kw_only=True):
     why: str
     evidence: list[tuple[str, str]]
     tables: dict[str, Table] = {}
+    result: str = ""
+    possible: list[str] = []
+    guide: str = ""
 
 
 class Document(msgspec.Struct, kw_only=True):
@@ -77,6 +85,9 @@ class Document(msgspec.Struct, kw_only=True):
         ladder: The consistency models that held, for each source of reads, such as one node or the
             primary.
         next: Suggested next steps.
+        application_checks: The checks of the application, the worst result first. `claims` also
+            lists them.
+        guides: The sections of the manual that those checks cite, by reference.
     """
 
     record: RunRecord
@@ -103,6 +114,9 @@ class Document(msgspec.Struct, kw_only=True):
     terms: list[Term]
     ladder: list[SourceResult]
     next: list[Advice]
+    application: ApplicationResult | None = None
+    application_checks: list[ClaimRow] = []
+    guides: dict[str, GuideSection] = {}
 
     def embedded(self) -> Document:
         """Return the copy to embed in the HTML page, without data that its script ignores."""
@@ -138,7 +152,10 @@ def document(
         why=results.why,
         expect=results.expect,
         warnings=_warnings(record, results),
-        claims=[_claim_row(name, claim) for name, claim in results.claims.items()],
+        claims=[
+            _claim_row(name, claim, has_application=results.application is not None)
+            for name, claim in results.claims.items()
+        ],
         explained=groups,
         tested=results.tested,
         tested_lines=lines(results.tested, results) if results.tested else [],
@@ -167,25 +184,46 @@ def document(
         ],
         next=advice(record, results),
     )
-    extended: Document = compat().extend_document(report, results, recorded)
+    extended: Document = compat().extend_document(
+        _with_application(report, results), results, recorded
+    )
     return extended
 
 
-def _claim_row(name: str, claim: Verdict) -> ClaimRow:
+def _with_application(report: Document, results: Results) -> Document:
+    """Add the application's result, its checks, and the sections of the manual that they cite."""
+    order = ("failed", "unknown", "possible", "measured", "stopped", "passed")
+    rows = sorted((row for row in report.claims if row.result), key=lambda r: order.index(r.result))
+    sections = filter(None, (read_section(row.guide) for row in rows))
+    return msgspec.structs.replace(
+        report, application=results.application, application_checks=rows,
+        guides={section.reference: section for section in sections},
+    )  # fmt: skip
+
+
+def _claim_row(name: str, claim: Verdict, *, has_application: bool = False) -> ClaimRow:
+    possible, evidence, result = possible_of(claim), claim.evidence, ""
+    if claim.of_application or (name in SHARED_CHECKS and has_application):
+        result = check_result(name, claim)
+        evidence = {k: v for k, v in evidence.items() if k not in ("possible", "guide")}
     return ClaimRow(
         name=name,
         verdict=VERDICT_NAMES[claim.valid],
         judged=claim.judged,
         why=claim.why,
-        evidence=evidence_rows(claim.evidence),
-        tables=evidence_tables(claim.evidence),
+        evidence=evidence_rows(evidence),
+        tables=evidence_tables(evidence),
+        result=result,
+        possible=possible,
+        guide=guide_of(claim),
     )
 
 
 def _warnings(record: RunRecord, results: Results) -> list[str]:
-    """Return the run's warnings, except a warning that the suggested next steps repeat."""
+    """Return the run's warnings, except those that another part of the report repeats."""
     in_advice = record.volatile if results.by_settings else None
-    return [each for each in results.warnings if each != in_advice]
+    repeated = [in_advice, *(results.application.possible if results.application else ())]
+    return [each for each in results.warnings if each not in repeated]
 
 
 def lost_writes(results: Results) -> list[Term]:

@@ -16,6 +16,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
 from harness.history.record import Results
+from harness.judging.application_result import result_name, with_guide
 from harness.printing import escape_unprintable
 from harness.report.scope import lines
 from harness.results import write_whole
@@ -50,7 +51,9 @@ def write_junit(path: Path, suites: Sequence[Suite]) -> None:
     """Write the suites atomically. Raises `UsageError` on failure.
 
     An invalid check is a failure with its counterexample as text, an unknown check is an error, and
-    an allowed failure is skipped. With `--expect invalid`, the overall verdict is the only check.
+    an allowed failure is skipped. With `--expect invalid`, the overall verdict replaces the
+    database's checks. An application's check that does not pass is skipped, unless the application
+    must pass.
     """
     root = ET.Element("testsuites")
     names: dict[str, int] = {}
@@ -68,12 +71,13 @@ def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     results = suite.results
     if results.expect == "invalid":
         expected = Verdict(
-            valid=UNKNOWN if results.valid == UNKNOWN else results.exit_code == 0,
+            valid=UNKNOWN if results.valid == UNKNOWN else results.verdict_exit_code == 0,
             why=f"expected to be invalid: {results.headline or results.why}",
         )
         claims = {"expected-invalid": expected}
     else:
         claims = {n: v for n, v in results.claims.items() if v.judged}
+    claims |= {n: v for n, v in results.claims.items() if v.of_application}
     element = ET.Element(
         "testsuite", name=name, id=id, package="harness", hostname="localhost",
         timestamp=suite.began.strftime("%Y-%m-%dT%H:%M:%S"), time=f"{suite.seconds or 0:.3f}",
@@ -96,7 +100,7 @@ def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
             continue
         counts[kind] += 1
         problem = ET.SubElement(
-            case, kind, message=escape_unprintable(verdict.headline or verdict.why)
+            case, kind, message=escape_unprintable(_message(results, claim, verdict))
         )
         problem.text = _join_escaped(_failure_details(verdict))
         if kind != "skipped":
@@ -113,13 +117,22 @@ def _problem_tag(suite: Suite, claim: str, verdict: Verdict) -> str | None:
     """Return the name of the XML element for a check that did not pass; None if it passed."""
     if verdict.valid is True:
         return None
+    if verdict.of_application and claim not in suite.results.required_checks:
+        return "skipped"
     if verdict.valid is False:
         return "skipped" if claim in suite.forgiven else "failure"
     return "skipped" if suite.allow_unknown else "error"
 
 
+def _message(results: Results, claim: str, verdict: Verdict) -> str:
+    message = verdict.headline or verdict.why
+    if verdict.of_application and claim not in results.required_checks:
+        return f"{result_name(verdict.valid)} (allowed without --application-must-pass): {message}"
+    return message
+
+
 def _failure_details(verdict: Verdict) -> Iterator[str]:
-    yield verdict.why
+    yield with_guide(verdict.why, verdict)
     for witness in witnesses(verdict.evidence):
         if witness.sentence:
             yield from ("", witness.sentence, *witness.words)

@@ -9,6 +9,7 @@ from statistics import median
 from typing import NamedTuple
 from urllib.parse import quote
 
+from harness.judging.application_result import format_result_counts
 from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
 from harness.results.listing import Entry
@@ -67,6 +68,12 @@ class Test(NamedTuple):
         """The worst verdict of the runs."""
         return next(v for v in VERDICTS if self.verdicts.get(v))
 
+    @property
+    def application(self) -> str:
+        """The number of runs with each result of the application, as text."""
+        counts = Counter(run.application for run in self.runs if run.application)
+        return ", ".join(f"{count} {result}" for result, count in sorted(counts.items()))
+
 
 def tests(found: Sequence[Entry]) -> list[Test]:
     """Group runs into tests by target, workload and nemesis, sorted in that order."""
@@ -85,12 +92,15 @@ def tests(found: Sequence[Entry]) -> list[Test]:
 
 
 def failure_signature(run: Entry) -> str:
-    """Return a run's target, workload and failed or undecided checks; "" if it is valid."""
-    if run.verdict == "valid":
+    """Return a run's target, workload and failed or undecided checks; "" if it passed."""
+    if run.passed:
         return ""
     claims = ", ".join(run.failed or run.undecided)
     how = claims if run.failed else f"{run.verdict} {claims}".strip()
-    return f"{run.target} {run.workload}: {how}"
+    parts = [] if run.verdict == "valid" else [how]
+    if run.application_checks:
+        parts.append(f"{run.subject} {run.application} ({', '.join(run.application_checks)})")
+    return f"{run.target} {run.workload}: {'; '.join(parts) or f'{run.subject} {run.application}'}"
 
 
 def group_failures(entries: Sequence[Entry]) -> list[FailureGroup]:
@@ -124,11 +134,13 @@ class Grid(NamedTuple):
 
     Attributes:
         verdicts: The verdicts that occur, the worst first.
+        application_results: `failed` and `unknown`, if an application has that result.
     """
 
     targets: list[str]
     rows: list[Row]
     verdicts: list[str]
+    application_results: Sequence[str] = ()
 
 
 def grid(found: Sequence[Entry]) -> Grid:
@@ -145,20 +157,24 @@ def grid(found: Sequence[Entry]) -> Grid:
         )
         for (workload, nemesis), runs in sorted(by_name.items())
     ]
-    return Grid(targets, rows, [v for v in VERDICTS if any(run.verdict == v for run in found)])
+    verdicts = [v for v in VERDICTS if any(run.verdict == v for run in found)]
+    results = sorted({run.application for run in found} & {"failed", "unknown"})
+    return Grid(targets, rows, verdicts, results)
 
 
 def format_verdict_counts(entries: Sequence[Entry]) -> str:
     """Return the number of runs with each verdict, as text."""
     counts: Counter[str] = Counter(run.verdict for run in entries)
-    return ", ".join(f"{counts[v]} {NO_VERDICT.get(v, v)}" for v in VERDICTS if counts[v])
+    verdicts = ", ".join(f"{counts[v]} {NO_VERDICT.get(v, v)}" for v in VERDICTS if counts[v])
+    labels = Counter(f"{run.subject} {run.application}" for run in entries if run.application)
+    return verdicts + format_result_counts(labels)
 
 
 def differences(old: Test, new: Test) -> tuple[list[str], bool]:
     """Compare two results of a test. Return the differences, and whether they are a regression.
 
     It is a regression if a smaller share of the runs is valid, a larger share is invalid or has no
-    verdict, or an additional check fails.
+    verdict, or an additional check fails. The same holds for an application that must pass.
     """
     before, now = (
         {verdict: t.verdicts.get(verdict, 0) / len(t.runs) for verdict in VERDICTS}
@@ -177,18 +193,35 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
     changed += [f"{claim} now fails" for claim in sorted(failed[1] - failed[0])]
     now_passing = failed[0] - failed[1] - undecided_now if decided else set()
     changed += [f"{claim} now passes" for claim in sorted(now_passing)]
+    if old.application != new.application:
+        changed.append(f"application {old.application or 'none'} -> {new.application or 'none'}")
     for label, figure, form in FIGURES:
         one, other = getattr(old, figure), getattr(new, figure)
         if one is not None and other is not None and form.format(one) != form.format(other):
             changed.append(f"{label} {form.format(one)} -> {form.format(other)}")
     improved = now["valid"] > before["valid"]
     worse = now["valid"] < before["valid"] or now["invalid"] > before["invalid"]
+    worse = worse or _application_regressed(old, new)
     return changed, worse or bool(more_frequent and not improved) or bool(failed[1] - failed[0])
+
+
+def _application_regressed(old: Test, new: Test) -> bool:
+    """Return whether an application that must pass fails, or does not pass, in more of its runs."""
+
+    def share(test: Test, results: tuple[str, ...]) -> float:
+        return sum(run.application in results for run in test.runs) / len(test.runs)
+
+    return any(run.application_required for run in new.runs) and any(
+        share(new, results) > share(old, results)
+        for results in (("failed",), ("failed", "unknown"))
+    )
 
 
 def table(found: Sequence[Entry]) -> list[str]:
     """Return a table of tests as lines of text."""
-    rows = [("test", "valid", "ops/s", "p99 ms", "available", "writes lost")]
+    rows: list[tuple[str, ...]] = [
+        ("test", "valid", "ops/s", "p99 ms", "available", "writes lost", "application")
+    ]
     for test in tests(found):
         rows.append(
             (
@@ -198,8 +231,11 @@ def table(found: Sequence[Entry]) -> list[str]:
                 _format_optional(test.p99_ms, "{:.0f}"),
                 _format_optional(test.available, "{:.0%}"),
                 _format_optional(test.lost, "{}"),
+                test.application,
             )
         )
+    if not any(run.application for run in found):
+        rows = [row[:-1] for row in rows]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     return [
         "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)).rstrip()
@@ -231,7 +267,9 @@ def _report_url(run: Entry) -> str:
 
 
 def _worst_verdict(entries: Sequence[Entry]) -> str:
-    return next(verdict for verdict in VERDICTS if any(run.verdict == verdict for run in entries))
+    """Return the worst verdict, counting a failed application as invalid."""
+    found = {run.verdict for run in entries} | {run.application for run in entries}
+    return next(v for v in VERDICTS if v in found or (v == "invalid" and "failed" in found))
 
 
 def _median(values: Sequence[float | None]) -> float | None:

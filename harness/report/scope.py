@@ -69,8 +69,11 @@ def _found_no_loss(results: Results) -> bool:
     A valid run can still lose writes: within --max-loss, or where loss is only measured.
     """
     return results.valid is True and all(
-        check.valid is not False and "losses" not in check.evidence
+        check.valid is not False
+        and "losses" not in check.evidence
+        and not check.evidence.get("tolerated")
         for check in results.claims.values()
+        if not check.of_application
     )
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from harness.errors import UsageError
+from harness.history.record import ApplicationResult
 from harness.printing import escape_unprintable
 
 MAX_CELL_CHARS = 300
@@ -20,6 +21,7 @@ class Row(NamedTuple):
         report: The path of the report; empty if there is none.
         again: The command that reproduces the run; empty if there is none.
         passes: Whether the job passes regardless of the verdict, as for a known failure.
+        findings: The details of the application's result.
     """
 
     name: str
@@ -29,6 +31,8 @@ class Row(NamedTuple):
     report: str
     again: str = ""
     passes: bool = False
+    application: ApplicationResult | None = None
+    findings: Sequence[str] = ()
 
 
 def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: bool = True) -> None:
@@ -42,8 +46,16 @@ def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: b
     lines = lines if header else []
     mark = f"{row.verdict} (allowed)" if row.passes else f"**{row.verdict}**"
     mark = row.verdict if row.verdict == "valid" else mark
+    if (application := row.application) is not None:
+        label = application.label
+        if application.valid is not True:
+            is_allowed = row.passes or not application.required
+            label = f"**{label}**{' (allowed)' if is_allowed else ''}"
+        mark += f", {label}"
     seed = "" if row.seed is None else str(row.seed)
-    why = _format_cell("; ".join([*notes, row.why]))
+    # The headline of a run with an application has two sentences.
+    why = _format_cell("; ".join([*notes, row.why]), 1 if application is None else 2)
+    why += "".join(f"<br>{_format_cell(finding, 2)}" for finding in row.findings)
     if row.again:
         why += f"<br>Reproduce: <code>{_escape_markdown(row.again)}</code>"
     lines.append(
@@ -56,8 +68,9 @@ def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: b
         raise UsageError(f"--summary: cannot write {path}: {e.strerror}") from e
 
 
-def _format_cell(text: str) -> str:
-    return _escape_markdown(text if len(text) <= MAX_CELL_CHARS else f"{text[:MAX_CELL_CHARS]}…")
+def _format_cell(text: str, sentences: int = 1) -> str:
+    limit = sentences * MAX_CELL_CHARS
+    return _escape_markdown(text if len(text) <= limit else f"{text[:limit]}…")
 
 
 def _escape_markdown(text: str) -> str:

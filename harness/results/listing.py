@@ -10,12 +10,12 @@ from typing import Literal
 
 import msgspec
 
-from harness.history.record import FORMAT, Scope
+from harness.history.record import FORMAT, ApplicationResult, Scope
 from harness.history.wording import label_faults
 from harness.inputs.fault_parameters import format_nemesis
 from harness.inputs.files import to_utf8
 from harness.results import Run
-from harness.spec import system_name
+from harness.spec import APPLICATION, system_name
 from harness.verdicts import UNKNOWN, VERDICT_NAMES, Valid
 
 MAX_DEPTH = 4  # folder levels that are searched for runs
@@ -39,6 +39,10 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         lost: The number of acknowledged writes that were lost.
         lost_s: The largest loss, in seconds of writes.
         faults: The faults actually injected, if they are fewer than `nemesis` names.
+        application: The application's result, if any; see `ApplicationResult.result`.
+        subject: `application` or `client library`.
+        application_checks: The checks that made that result `failed` or `unknown`.
+        application_required: That result also decided the exit code.
     """
 
     path: str
@@ -59,6 +63,15 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     lost: int | None = None
     lost_s: float | None = None
     faults: str = ""
+    application: str = ""
+    subject: str = "application"
+    application_checks: list[str] = []
+    application_required: bool = False
+
+    @property
+    def passed(self) -> bool:
+        """Whether the run is valid, and its application, if any, failed no check."""
+        return self.verdict == "valid" and self.application not in ("failed", "unknown")
 
 
 class _FormatVersion(msgspec.Struct):
@@ -112,6 +125,7 @@ class _EvidenceFields(msgspec.Struct):
     available: float | None = None
     losses: list[_LossFields] = []
     terms: list[_TermFields] = []
+    code: int | None = None
 
 
 class _CheckFields(msgspec.Struct):
@@ -135,6 +149,7 @@ class _ResultFields(msgspec.Struct):
     claims: dict[str, _CheckFields]
     tested: Scope | None = None
     headline: str | None = None
+    application: ApplicationResult | None = None
 
 
 def entries(folder: Path) -> list[Entry]:
@@ -220,6 +235,16 @@ def _with_results(summary: Entry, results: _ResultFields) -> Entry:
         for name in ("performance", "availability", "loss")
     )
     faults = label_faults(summary.nemesis, results.tested)
+    if (found := results.application) is not None:
+        summary = msgspec.structs.replace(
+            summary, application=found.result, subject=found.subject,
+            application_checks=found.checks, application_required=found.required,
+        )  # fmt: skip
+    elif APPLICATION in claims and claims[APPLICATION].decoded_evidence().code:
+        # Earlier releases stored only the exit code.
+        summary = msgspec.structs.replace(
+            summary, application="failed", application_checks=[APPLICATION]
+        )
     return msgspec.structs.replace(
         summary,
         faults=faults if faults != summary.nemesis else "",

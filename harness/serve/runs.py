@@ -141,6 +141,6 @@ def _group_into_lines(matching: Sequence[Entry], *, grouped: bool) -> list[Line]
     """Group runs with the same failure into one line. Lines keep the order of their first runs."""
     lines: dict[str, list[Entry]] = {}
     for run in matching:
-        alone = not grouped or run.verdict in ("valid", "running")
+        alone = not grouped or run.passed or run.verdict == "running"
         lines.setdefault(f"/{run.path}" if alone else failure_signature(run), []).append(run)
     return [Line(runs[:MAX_EXPANDED_RUNS], len(runs), what) for what, runs in lines.items()]

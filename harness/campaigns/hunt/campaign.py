@@ -72,6 +72,9 @@ class HuntState(msgspec.Struct, kw_only=True):
         error: The most recent error that left a run without a verdict.
         spent_s: The part of the time budget that is used.
         crashed: The number of runs without a violation in which a process exited unexpectedly.
+        applications: The number of runs with each result of the application.
+        undecided: The number of runs with a verdict whose application must pass, but has an
+            unknown result.
     """
 
     format: int = FORMAT
@@ -81,6 +84,8 @@ class HuntState(msgspec.Struct, kw_only=True):
     spent_s: float = 0.0
     groups: list[Group] = []
     crashed: int = 0
+    applications: dict[str, int] = {}
+    undecided: int = 0
 
     @property
     def runs(self) -> int:
@@ -88,7 +93,7 @@ class HuntState(msgspec.Struct, kw_only=True):
 
     @property
     def conclusive_runs(self) -> int:
-        return self.runs - self.verdicts[VERDICT_NAMES[UNKNOWN]]
+        return self.runs - self.verdicts[VERDICT_NAMES[UNKNOWN]] - self.undecided
 
     def verdict(self, *, interrupted: bool = False) -> Valid:
         """Return the verdict of the hunt. An interrupted hunt is at best unknown."""
@@ -250,6 +255,9 @@ class Hunt:
         outcome, state = entry.outcome, self._state
         self._generator.record(entry.number, outcome.spec, outcome.reached)
         state.verdicts[VERDICT_NAMES[outcome.verdict]] += 1
+        if label := outcome.application:
+            state.applications[label] = state.applications.get(label, 0) + 1
+        state.undecided += outcome.application_undecided and outcome.verdict != UNKNOWN
         state.error = outcome.error or state.error
         state.spent_s = entry.spent_s
         if not outcome.violations:

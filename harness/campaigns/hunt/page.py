@@ -13,6 +13,7 @@ from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntr
 from harness.campaigns.hunt.groups import COMMANDS, CRASHED, FOUND, SHRUNK, Group
 from harness.campaigns.journal import read_entries
 from harness.history.sentences import format_count
+from harness.judging.application_result import format_result_counts
 from harness.printing import command_line
 from harness.report.template import rendered
 from harness.results import write_whole
@@ -54,6 +55,7 @@ class Failure(NamedTuple):
 
 def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
     """Write the page into the folder of the hunt. Raises `HistoryError`."""
+    runs = read_entries(folder / LOG, RunEntry)
     page = rendered(
         Path(__file__).with_name("hunt.html.j2"),
         state=state,
@@ -65,13 +67,14 @@ def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
             ["harness", "hunt", "--resume", str(folder), "--for", _resume_budget(state)]
         ),
         failures=[_failure_with_links(group, folder) for group in state.groups],
-        excused=state.verdicts["invalid"] - sum(group.times for group in state.groups),
-        workloads=_verdicts_by_workload(read_entries(folder / LOG, RunEntry)),
+        excused=sum(run.outcome.verdict is False and not run.outcome.violations for run in runs),
+        workloads=_verdicts_by_workload(runs),
         crashes={
             report.parent.name: _relative_url(report, folder)
             for report in sorted(folder.glob(f"{CRASHED}/*/report.html"))
         },
         counted=format_count,
+        application_counts=format_result_counts(state.applications),
     )
     write_whole(folder / PAGE, page)
 

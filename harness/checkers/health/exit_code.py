@@ -1,7 +1,8 @@
-"""Reports how the user's application exited, alongside the verdict on the database.
+"""Checks how the user's application exited. This is part of the application's result.
 
-The exit code does not decide the verdict. A test suite may fail because the database was
-unavailable, and may pass although the database lost its writes.
+A program that the harness had to stop has no exit code. From the outside, a service looks like a
+test suite that hangs, so the user's options decide: --for asks for a run of that length, whereas
+--time-limit is a deadline. Being stopped never fails the check, because it proves nothing.
 """
 
 from __future__ import annotations
@@ -11,30 +12,63 @@ from typing import Final
 
 import msgspec
 
-from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.application_events import ApplicationEnded
 from harness.history.recorded import Recorded
 
 QUOTED_OUTPUT_LINES: Final = 2  # lines of output in the message; the evidence has more
+GUIDE: Final = "docs/results.md#a-program-that-is-stopped"
+# A repetition may hang if it has lasted this many times as long as any other, and this much longer.
+HANG_FACTOR, HANG_MARGIN_S = 2, 5.0
 
 
 class ExitCode:
-    """Reports the application's exit code and the last lines of its output."""
+    """Checks the application's exit code, and reports the last lines of its output.
+
+    `repeat_s` is the value of --for, if it was passed.
+    """
+
+    def __init__(self, repeat_s: float | None = None) -> None:
+        self._repeats = repeat_s is not None
 
     def check(self, recorded: Recorded, /) -> Verdict:
         for event in recorded.events.of(ApplicationEnded):
-            output = " | ".join(event.what.output[-QUOTED_OUTPUT_LINES:])
-            why = _describe_exit(event.what) + (f": {output}" if output else "")
-            evidence = msgspec.to_builtins(event.what)
-            return Verdict(valid=True, why=why, evidence=evidence, judged=False)
+            return self._verdict(event.what)
+        why = "the application's exit code is unknown, because the history does not record its exit"
+        return Verdict(valid=UNKNOWN, why=why, judged=False, of_application=True)
+
+    def _verdict(self, ended: ApplicationEnded) -> Verdict:
+        output = " | ".join(ended.output[-QUOTED_OUTPUT_LINES:])
+        quoted = f": {output}" if output else ""
+        evidence = msgspec.to_builtins(ended)
+        valid: Valid = True
+        headline = None
+        if ended.code:
+            valid = False
+            runs = f" in {ended.failed} of {ended.runs} runs" if ended.runs > 1 else ""
+            last = f"; last output: {output}" if output else ""
+            headline = f"{_describe_exit_code(ended.code)}{runs}{last}"
+        elif ended.code is None and not self._repeats:
+            valid = UNKNOWN
+            evidence["guide"] = GUIDE
+            headline = (
+                f"it was still running after {ended.seconds:g} s and may have hung; if it is a "
+                "service, pass --for instead of --time-limit"
+            )
+        elif ended.code is None:
+            evidence["unfinished"] = True
+        elif ended.unfinished_s > max(
+            HANG_FACTOR * ended.longest_s, ended.longest_s + HANG_MARGIN_S
+        ):
+            possible = (
+                f"possible: the application's last run hung; it was stopped after "
+                f"{ended.unfinished_s:g} s, and no other run took more than {ended.longest_s:g} s"
+            )
+            evidence |= {"unfinished": True, "possible": [possible], "guide": GUIDE}
         return Verdict(
-            valid=UNKNOWN,
-            why=(
-                "the application's exit code is unknown, because the history does not record its "
-                "exit"
-            ),
-            judged=False,
-        )
+            valid=valid, why=_describe_exit(ended) + quoted, evidence=evidence, judged=False,
+            headline=headline, of_application=True,
+        )  # fmt: skip
 
 
 def _describe_exit(ended: ApplicationEnded) -> str:

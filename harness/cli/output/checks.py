@@ -5,6 +5,7 @@ from __future__ import annotations
 import csv
 import io
 import json
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -16,9 +17,10 @@ from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.checkers.witness import strongest_satisfied_models, witness_size, witnesses
 from harness.cli.output import screen
 from harness.cli.output.screen import closing_block, copyable_line, paragraph
-from harness.cli.output.verdict import check_counts, check_lines, print_checks
+from harness.cli.output.verdict import check_counts, check_lines, colour_of, print_checks
 from harness.history.record import Results
 from harness.history.sentences import format_count
+from harness.judging.application_result import format_result_counts
 from harness.printing import COLOUR, Styled, echo, echo_data, escape_unprintable
 from harness.verdicts import USAGE, VERDICT_NAMES
 
@@ -51,7 +53,18 @@ class Row:
 
     @property
     def why(self) -> str:
-        return self.results.why
+        application = self.results.application
+        if application is None:
+            return self.results.why
+        if application.valid is True:
+            return f"{self.results.why}. {application.headline}"
+        return f"{application.headline}. The database: {self.results.why}"
+
+    @property
+    def passed(self) -> bool:
+        """Whether the history is valid, and its application, if any, failed no check."""
+        application = self.results.application
+        return self.verdict == "valid" and (application is None or application.valid is True)
 
     @property
     def exit_code(self) -> int:
@@ -140,20 +153,23 @@ def _print_details(row: Row, *, whole: bool = False) -> None:
 
 
 def _closing_block(rows: Sequence[Row]) -> list[screen.Line]:
-    worst = max(rows, key=lambda row: ("valid", "unknown", "invalid", "error").index(row.verdict))
+    order = ("valid", "unknown", "invalid", "error")
+    worst = max(rows, key=lambda row: (order.index(row.verdict), not row.passed))
     reason = worst.results.headline or worst.why
+    colour = colour_of(row.results for row in rows) if worst.verdict == "valid" else None
     if len(rows) > 1:
-        first = "" if worst.verdict == "valid" else f"{worst.file}: {reason}"
-        return closing_block(worst.verdict, _format_verdict_totals(rows), first)
+        first = "" if worst.passed else f"{worst.file}: {reason}"
+        return closing_block(worst.verdict, _format_verdict_totals(rows), first, colour=colour)
     size = "" if worst.operations is None else f", {format_count(worst.operations, 'operation')}"
     counts = check_counts(worst.results.claims) if _has_multiple_checks(worst) else ""
-    return closing_block(worst.verdict, worst.file + size, reason, counts)
+    return closing_block(worst.verdict, worst.file + size, reason, counts, colour=colour)
 
 
 def _format_verdict_totals(rows: Sequence[Row]) -> str:
     verdicts = [row.verdict for row in rows]
     counts = ", ".join(f"{verdicts.count(word)} {word}" for word in dict.fromkeys(sorted(verdicts)))
-    return f"{len(rows)} histories: {counts}"
+    labels = Counter(row.results.application.label for row in rows if row.results.application)
+    return f"{len(rows)} histories: {counts}{format_result_counts(labels)}"
 
 
 def print_table(rows: Sequence[Row]) -> None:
@@ -180,7 +196,7 @@ def print_table(rows: Sequence[Row]) -> None:
         colour = COLOUR.get(row[0], "red") if n else None
         echo(Styled(verdict, colour), "  ", "  ".join(others).rstrip())
     for r in rows:
-        if r.verdict != "valid" or screen.is_verbose():
+        if not r.passed or screen.is_verbose():
             text = r.why if r.why.startswith(f"{r.file}:") else f"{r.file}: {r.why}"
             echo()
             if screen.is_terminal():
@@ -204,6 +220,7 @@ def print_json(row: Row) -> None:
         "verdict": row.verdict,
         "why": row.why,
         "exit_code": row.exit_code,
+        "application": msgspec.to_builtins(row.results.application),
         "operations": row.operations,
         "holds": list(row.strongest_models),
         "witness": row.counterexample_size,

@@ -16,6 +16,7 @@ from harness.cli.output.text import LiveLine
 from harness.cli.output.verdict import check_lines, print_checks
 from harness.errors import HarnessError
 from harness.history.sentences import format_count, join_with_and
+from harness.judging.application_result import format_result_counts
 from harness.printing import Styled, display_path, echo
 from harness.results import Run
 from harness.verdicts import VERDICT_NAMES
@@ -73,7 +74,7 @@ def _format_hunt_totals(state: HuntState) -> str:
     verdicts = ", ".join(f"{count} {word}" for word, count in state.verdicts.items() if count)
     return (
         f"{format_count(state.runs, 'run')} in {state.spent_s:.0f} s: "
-        f"{verdicts or 'no verdict yet'}"
+        f"{verdicts or 'no verdict yet'}{format_result_counts(state.applications)}"
     )
 
 
@@ -116,6 +117,8 @@ def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interru
         reason = f"Found {kinds}. The first: {state.groups[0].headline}"
     elif state.conclusive_runs:
         reason = "No violation was found."
+    elif state.undecided:
+        reason = "The application's result is unknown in every run that reached a verdict."
     else:
         reason = "No run reached a valid or invalid verdict."
     if interrupted:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
@@ -18,13 +19,14 @@ import msgspec
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.output import screen
 from harness.cli.output.screen import VERBOSE_OPTION, closing_block, copyable_line
-from harness.cli.output.verdict import links, print_brief_verdict, print_verdict
+from harness.cli.output.verdict import colour_of, links, print_brief_verdict, print_verdict
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.record import Results, RunRecord
 from harness.history.sentences import format_count, join_with_and
 from harness.history.wording import label_faults
 from harness.inputs import user_errors as users_code
 from harness.inputs.files import create_folder_of
+from harness.judging.application_result import format_result_counts, guide_of, with_guide
 from harness.judging.baseline import Gate, Outcome, read_baseline
 from harness.printing import COLOUR, command_line, display_path, echo, echo_json
 from harness.report.junit import Suite, write_junit
@@ -209,15 +211,20 @@ class Outputs:
             "again": record.command, "version": record.target.version,
             "faults": label_faults(spec.faults, results.tested),
         }  # fmt: skip
+        application = results.application
+        if application is not None:
+            properties["application"] = application.result
         run.suite = Suite(
             name=run.name, results=results, properties=properties, began=run.started_at,
             seconds=run.seconds, forgiven=outcome.known, allow_unknown=self.gate.allow_unknown,
         )  # fmt: skip
         self._write_junit()
-        again = "" if results.valid is True else record.command
-        passes = outcome.code == PASSED
-        word = VERDICT_NAMES[results.valid]
-        row = Row(run.name, spec.seed, word, outcome.headline, report, again, passes)
+        is_clean = results.valid is True and (application is None or application.valid is True)
+        row = Row(
+            run.name, spec.seed, VERDICT_NAMES[results.valid], outcome.headline, report,
+            again="" if is_clean else record.command, passes=outcome.code == PASSED,
+            application=application, findings=_application_findings(results),
+        )  # fmt: skip
         self._append_summary_row(
             row, [*_weakened_fault_notes(spec.faults, results), *outcome.notes]
         )
@@ -322,14 +329,13 @@ class Outputs:
         worst_runs = [
             run for run in self._checked_runs if run[0].valid == valid and valid is not True
         ]
-        for results, folder, record in worst_runs[:1]:
+        for results, folder, record in (worst_runs or self._runs_with_failed_application())[:1]:
             if with_links:
                 paths = links(folder, record)
                 screen.show(*(copyable_line(label, paths[label]) for label in ("report", "again")))
             which = f"{record.spec.directory_name}, seed {record.spec.seed}"
-            reasons.append(
-                f"First {VERDICT_NAMES[valid]} run ({which}): {results.headline or results.why}"
-            )
+            kind = f"{VERDICT_NAMES[valid]} run" if worst_runs else "run that did not pass"
+            reasons.append(f"First {kind} ({which}): {results.headline or results.why}")
         if len({record.spec.directory_name for _, _, record in self._checked_runs}) == 1:
             reasons.append(self._invalid_seeds() if len(worst_runs) > 1 else "")
         if interrupted:
@@ -338,11 +344,24 @@ class Outputs:
         elif worst_runs and not errors and all(each.code == PASSED for each in self.finished):
             reasons.append("Every run passes, because of --expect, --baseline or --allow-unknown.")
         totals = ": ".join(filter(None, (runs, self._verdict_counts())))
-        screen.show(closing_block("error" if errors else VERDICT_NAMES[valid], totals, *reasons))
+        word = "error" if errors else VERDICT_NAMES[valid]
+        colour = colour_of(run[0] for run in self._checked_runs) if word == "valid" else None
+        screen.show(closing_block(word, totals, *reasons, colour=colour))
+
+    def _runs_with_failed_application(self) -> list[tuple[Results, Run, RunRecord]]:
+        """Return the runs whose application failed, then those where its result is unknown."""
+        return [
+            run
+            for valid in (False, UNKNOWN)
+            for run in self._checked_runs
+            if run[0].application is not None and run[0].application.valid == valid
+        ]
 
     def _verdict_counts(self) -> str:
         verdicts = [VERDICT_NAMES[results.valid] for results, _, _ in self._checked_runs]
-        return ", ".join(f"{verdicts.count(word)} {word}" for word in COLOUR if word in verdicts)
+        counts = ", ".join(f"{verdicts.count(word)} {word}" for word in COLOUR if word in verdicts)
+        labels = [r.application.label for r, _, _ in self._checked_runs if r.application]
+        return counts + format_result_counts(Counter(labels))
 
     def _invalid_seeds(self) -> str:
         seeds = [str(record.spec.seed) for r, _, record in self._checked_runs if r.valid is False]
@@ -365,6 +384,16 @@ def _weakened_fault_notes(faults: str, results: Results) -> list[str]:
     return [] if actual == faults else [f"faults {actual}"]
 
 
+def _application_findings(results: Results) -> list[str]:
+    """Return the application's failed checks and possible problems, each with its guide."""
+    failed = [
+        with_guide(f"{name}: {check.why}", check)
+        for name, check in results.claims.items()
+        if check.of_application and check.valid is not True and guide_of(check)
+    ]
+    return failed + (results.application.possible if results.application else [])
+
+
 def _json_summary(
     record: RunRecord, results: Results, outcome: Outcome, folder: Run
 ) -> dict[str, Any]:
@@ -376,10 +405,8 @@ def _json_summary(
         "headline": outcome.headline,
         "why": outcome.why,
         "exit_code": outcome.code,
-        "claims": {
-            name: {"verdict": VERDICT_NAMES[claim.valid], "judged": claim.judged, "why": claim.why}
-            for name, claim in results.claims.items()
-        },
+        "application": msgspec.to_builtins(results.application),
+        "claims": {name: _json_check(claim) for name, claim in results.claims.items()},
         "tested": msgspec.to_builtins(results.tested),
         "violations": msgspec.to_builtins(results.violations),
         "known": outcome.notes,
@@ -387,3 +414,10 @@ def _json_summary(
         "report": str(folder.report),
         "again": record.command,
     }
+
+
+def _json_check(check: Verdict) -> dict[str, Any]:
+    fields = {"verdict": VERDICT_NAMES[check.valid], "judged": check.judged, "why": check.why}
+    if check.of_application:
+        fields |= {"of_application": True, "guide": guide_of(check) or None}
+    return fields

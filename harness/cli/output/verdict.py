@@ -13,17 +13,32 @@ from harness.history.record import Results, RunRecord, Verdict
 from harness.history.sentences import format_count
 from harness.history.wording import label_faults
 from harness.inputs.fault_parameters import format_nemesis
+from harness.judging.application_result import (
+    TIME_TO_RECOVER,
+    check_result,
+    guide_of,
+    result_name,
+    with_guide,
+)
+from harness.judging.headline import tolerated_losses
 from harness.printing import COLOUR, Styled, command_line, display_path, echo
 from harness.results import Run
 from harness.spec import APPLICATION
-from harness.verdicts import VERDICT_NAMES
+from harness.verdicts import VERDICT_NAMES, worst
 from harness.violations.titles import title
 
 # Lost writes are listed for each term (a period with one primary), for at most this many terms.
 MAX_TERMS: Final = 5
 PROMPT_ROWS: Final = 1  # the shell's prompt follows the output
 # The labels of checks on a terminal and their colours, the most important last.
-STATUSES: Final = {"passed": "green", "measured": None, "unknown": "yellow", "failed": "red"}
+STATUSES: Final = {
+    "passed": "green",
+    "stopped": None,
+    "measured": None,
+    "possible": "yellow",
+    "unknown": "yellow",
+    "failed": "red",
+}
 
 
 def print_verdict(
@@ -45,7 +60,7 @@ def print_verdict(
     if screen.is_terminal():
         reasons = [
             _interruption_notice(results) * interrupted,
-            results.headline or results.why,
+            *headline_sentences(results),
             *remarks,
         ]
         _print_for_terminal(results, folder, record, known, reasons)
@@ -62,6 +77,8 @@ def print_verdict(
         for text in texts:
             echo(f"  {label:8}  {text}")
     print_checks(_checks_to_list(results, record))
+    for note in _exit_code_notes(results):
+        echo(f"  note      {note}")
     for warning in results.warnings:
         echo(f"  warning   {warning}")
     for label, text in links(folder, record).items():
@@ -89,13 +106,17 @@ def _print_for_terminal(
         *_labelled_paragraphs("program", _application_lines(results, record)),
         *_labelled_paragraphs(Styled("warning", "yellow"), results.warnings),
         *_labelled_paragraphs("known", known),
+        *_labelled_paragraphs("note", _exit_code_notes(results)),
     ]
     failures = check_lines(checks) + _labelled_paragraphs(
         Styled("lost", "red"), _lost_write_lines(results)
     )
     link_lines = [line for label, text in paths.items() for line in copyable_line(label, text)]
     subject = _describe_run(results, record)
-    end = closing_block(VERDICT_NAMES[results.valid], subject, *reasons, check_counts(checks))
+    counts = check_counts(results.claims if results.application else checks)
+    end = closing_block(
+        VERDICT_NAMES[results.valid], subject, *reasons, counts, colour=colour_of([results])
+    )
     spare_rows = (
         screen.terminal_size().lines
         - PROMPT_ROWS
@@ -112,6 +133,34 @@ def _print_for_terminal(
     screen.show(tested, anomalies, notes, failures, [()], link_lines, replay, end)
 
 
+def colour_of(runs: Iterable[Results]) -> str:
+    """Return the colour of the worst result, so that a failed application is never green."""
+    found = [each.valid for run in runs for each in (run, run.application) if each is not None]
+    return COLOUR[VERDICT_NAMES[worst(found)]]
+
+
+def headline_sentences(results: Results) -> list[str]:
+    """Return the headline, with the application's result apart so that it is never cut off."""
+    headline = results.headline or results.why
+    if results.application is None:
+        return [headline]
+    start = results.application.headline.partition(": ")[0]
+    first, found, rest = headline.partition(f". {start}")
+    return [first, start + rest] if found else [headline]
+
+
+def _exit_code_notes(results: Results) -> list[str]:
+    """Return a note if the application failed without an effect on the exit code."""
+    application = results.application
+    failed = any(each.of_application and each.valid is False for each in results.claims.values())
+    if application is None or application.required or not failed:
+        return []
+    return [
+        f"the {application.subject} failed, but this affects the exit code only with "
+        "--application-must-pass"
+    ]
+
+
 def _interruption_notice(results: Results) -> str:
     outcome = "A check failed" if results.valid is False else "No check failed"
     return f"Interrupted. {outcome} on the operations recorded so far."
@@ -121,29 +170,37 @@ def _labelled_paragraphs(label: str | Styled, texts: Iterable[str]) -> list[Line
     return [line for text in texts for line in paragraph(label, text)]
 
 
-def _check_status(check: Verdict) -> str:
-    if not check.judged:
-        return "measured"
-    return {"valid": "passed", "invalid": "failed"}.get(VERDICT_NAMES[check.valid], "unknown")
+def _check_status(name: str, check: Verdict) -> str:
+    if check.of_application:
+        return check_result(name, check)
+    return result_name(check.valid) if check.judged else "measured"
 
 
 def _check_title(check_id: str, check: Verdict) -> str:
-    return title(check_id, decided=_check_status(check) in ("passed", "failed"))
+    return title(check_id, decided=_check_status(check_id, check) in ("passed", "failed"))
 
 
 def _check_paragraph(check_id: str, check: Verdict) -> list[Line]:
-    status = _check_status(check)
+    status = _check_status(check_id, check)
     heading = Styled(f"{_check_title(check_id, check)} [{check_id}]", bold=True)
-    return paragraph(Styled(status, STATUSES[status]), heading, check.why)
+    lines = paragraph(Styled(status, STATUSES[status]), heading, check.why)
+    guide = guide_of(check) if check.valid is not True else ""
+    return lines + (copyable_line("", f"see {guide}") if guide else [])
 
 
 def _anomaly_lines(checks: Mapping[str, Verdict]) -> list[Line]:
     """Return the lines for informational checks that found an anomaly.
 
-    These checks are labelled `measured`, and do not affect the verdict.
+    These checks are labelled `measured`, and do not affect the verdict. An interruption of the
+    application counts as an anomaly.
     """
-    found = {name: each for name, each in checks.items() if not each.judged and each.valid is False}
-    return [line for name, check in found.items() for line in _check_paragraph(name, check)]
+    return [
+        line
+        for name, check in checks.items()
+        if _check_status(name, check) == "measured"
+        and (check.valid is False or (name == TIME_TO_RECOVER and check.evidence.get("longest_s")))
+        for line in _check_paragraph(name, check)
+    ]
 
 
 def check_lines(checks: Mapping[str, Verdict]) -> list[Line]:
@@ -153,15 +210,15 @@ def check_lines(checks: Mapping[str, Verdict]) -> list[Line]:
         line
         for status in wanted
         for name, check in checks.items()
-        if _check_status(check) == status
+        if _check_status(name, check) == status
         for line in _check_paragraph(name, check)
     ]
 
 
 def check_counts(checks: Mapping[str, Verdict]) -> str:
     """Return a line such as `Checks: 2 failed, 6 passed, 4 measured (-v shows all)`."""
-    counts = Counter(map(_check_status, checks.values()))
-    order = ("failed", "unknown", "passed", "measured")
+    counts = Counter(_check_status(name, check) for name, check in checks.items())
+    order = ("failed", "unknown", "possible", "passed", "stopped", "measured")
     hidden = not screen.is_verbose() and (counts["passed"] or counts["measured"])
     listed = ", ".join(f"{counts[status]} {status}" for status in order if counts[status])
     return f"Checks: {listed}{' (-v shows all)' if hidden else ''}"
@@ -170,17 +227,28 @@ def check_counts(checks: Mapping[str, Verdict]) -> str:
 def print_checks(checks: Mapping[str, Verdict]) -> None:
     """Print a line for each check, for piped output. `--verbose` appends the titles."""
     for name, check in checks.items():
-        mark = VERDICT_NAMES[check.valid] if check.judged else "measured"
+        mark = VERDICT_NAMES[check.valid] if check.judged else _check_status(name, check)
         suffix = f" [{_check_title(name, check)}]" if screen.is_verbose() else ""
-        echo(f"  {mark:8}  {name}: {check.why}", suffix)
+        echo(f"  {mark:8}  {name}: {_reason(check)}", suffix)
+
+
+def _reason(check: Verdict) -> str:
+    """Return why a check has its result. A warning cites the manual for a possible problem."""
+    return check.why if check.valid is True else with_guide(check.why, check)
 
 
 def print_brief_verdict(results: Results, record: RunRecord, *, wrap: bool = False) -> None:
     """Print the verdict of a run and its reason in one line, or with `wrap` in one paragraph."""
-    reason = f": {results.headline}" if results.valid is not True and results.headline else ""
+    application = results.application
+    is_clean = (
+        results.valid is True
+        and not tolerated_losses(results)
+        and (application is None or (application.valid is True and not application.possible))
+    )
+    reason = f": {results.headline}" if results.headline and not is_clean else ""
     if wrap:
         word = VERDICT_NAMES[results.valid]
-        label = Styled(word, COLOUR[word], bold=True)
+        label = Styled(word, colour_of([results]), bold=True)
         screen.show(paragraph(label, _describe_run(results, record) + reason))
     else:
         _print_first_line(results, record, reason)
@@ -199,7 +267,7 @@ def links(folder: Run, record: RunRecord) -> dict[str, str]:
 
 def _print_first_line(results: Results, record: RunRecord, more: str = "") -> None:
     word = VERDICT_NAMES[results.valid]
-    echo(Styled(word, COLOUR[word], bold=True), f"  {_describe_run(results, record)}{more}")
+    echo(Styled(word, colour_of([results]), bold=True), f"  {_describe_run(results, record)}{more}")
 
 
 def _describe_run(results: Results, record: RunRecord) -> str:
@@ -210,6 +278,7 @@ def _describe_run(results: Results, record: RunRecord) -> str:
         f"{spec.system} {spec.workload}{driver}, faults {faults}, seed {spec.seed}"
         + (f", {record.target.version}" if record.target.version else "")
         + (" (expected to be invalid)" if spec.expect == "invalid" else "")
+        + (f"; {results.application.label}" if results.application else "")
     )
 
 
@@ -232,7 +301,7 @@ def _checks_to_list(results: Results, record: RunRecord) -> dict[str, Verdict]:
 def _application_lines(results: Results, record: RunRecord) -> list[str]:
     if record.spec.application is None or APPLICATION not in results.claims:
         return []
-    return [f"{record.spec.application}: {results.claims[APPLICATION].why}"]
+    return [f"{record.spec.application}: {_reason(results.claims[APPLICATION])}"]
 
 
 def _random_choices(record: RunRecord) -> list[str]:

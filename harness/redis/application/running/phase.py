@@ -81,6 +81,8 @@ class _ApplicationRun:
         self._exit_codes: list[int] = []
         self._output_tail: list[str] = []  # output of the first failed run, or else of the last run
         self._was_stopped = False
+        self._longest_run_ns = 0
+        self._run_began_ns: int | None = None  # None while the program is not running
         self._finished = asyncio.Event()
         self.traffic_counts = TrafficCounts()
 
@@ -115,7 +117,10 @@ class _ApplicationRun:
         A program that sent no commands is not repeated.
         """
         while True:
+            self._run_began_ns = began_ns = self._run.now()
             code = await self._program.run()
+            self._run_began_ns = None
+            self._longest_run_ns = max(self._longest_run_ns, self._run.now() - began_ns)
             if not any(self._exit_codes):
                 self._output_tail = self._program.output_tail()
             self._exit_codes.append(code)
@@ -135,6 +140,7 @@ class _ApplicationRun:
     def ended(self) -> ApplicationEnded:
         """Return the event that describes how the application ended."""
         failed = [code for code in self._exit_codes if code]
+        unfinished_ns = 0 if self._run_began_ns is None else self._run.now() - self._run_began_ns
         return ApplicationEnded(
             code=next(iter(failed), 0) if self._exit_codes else None,
             runs=len(self._exit_codes),
@@ -142,4 +148,6 @@ class _ApplicationRun:
             stopped=self._was_stopped,
             seconds=round(self._run.now() / 1e9, 1),
             output=self._output_tail or self._program.output_tail(),
+            longest_s=round(self._longest_run_ns / 1e9, 1),
+            unfinished_s=round(unfinished_ns / 1e9, 1),
         )

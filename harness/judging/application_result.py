@@ -1,0 +1,140 @@
+"""Derives the result of an application or a client library from the checks of its behavior.
+
+This result is separate from the database's verdict. A test suite may fail because the database was
+unavailable, and may pass although the database lost its writes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.history.record import ApplicationResult, Results, Verdict
+from harness.history.sentences import format_count
+from harness.judging.headline import MAX_HEADLINE_CHARS
+from harness.spec import APPLICATION, Spec
+from harness.verdicts import UNKNOWN, Valid, worst
+
+# These checks of a client library have always counted towards the verdict. They also count towards
+# the library's result, which would otherwise be `passed` for a library that duplicates writes.
+SHARED_CHECKS: Final = ("driver", "fresh-cache")
+TIME_TO_RECOVER: Final = "time-to-recover"  # only measures, and never fails
+
+
+def with_application_result(results: Results, spec: Spec) -> Results:
+    """Return the results with the application's result added, also to the headline and warnings."""
+    checks = {
+        name: check
+        for name, check in results.claims.items()
+        if check.of_application or (spec.driver is not None and name in SHARED_CHECKS)
+    }
+    if not checks and not spec.application_must_pass:
+        return results
+    result = _result_of(checks, spec)
+    # A shared check may already be the subject of the verdict's headline.
+    is_repeated = any(checks[name].judged for name in result.checks[:1]) and results.headline
+    sentence = result.headline.partition(": ")[0] if is_repeated else result.headline
+    return replace(
+        results,
+        application=result,
+        headline=f"{(results.headline or results.why).removesuffix('.')}. {sentence}",
+        warnings=[*results.warnings, *result.possible],
+    )
+
+
+def _result_of(checks: Mapping[str, Verdict], spec: Spec) -> ApplicationResult:
+    subject = "application" if spec.driver is None else "client library"
+    valid = worst(check.valid for check in checks.values())
+    decisive = [] if valid is True else [name for name in checks if checks[name].valid == valid]
+    # A client-side check names the symptom, so it explains more than the exit code does.
+    decisive.sort(key=lambda name: name == APPLICATION)
+    possible = [with_guide(text, check) for check in checks.values() for text in possible_of(check)]
+    was_stopped = APPLICATION in checks and checks[APPLICATION].evidence.get("unfinished", False)
+    start = _outcome_clause(subject, valid, was_stopped=was_stopped)
+    if decisive:
+        why = "; ".join(f"{name}: {checks[name].why}" for name in decisive)
+        headline = _fit_headline(start, [_short_reason(checks[name]) for name in decisive])
+    elif checks:
+        why = f"no check of the {subject} failed"
+        problems = format_count(len(possible), "possible problem")
+        headline = f"{start}, with {problems}" if possible else start
+    else:
+        why = f"the recording has no data for any check of the {subject}"
+        headline = f"{start}: {why}"
+    return ApplicationResult(
+        valid=valid,
+        result=result_name(valid, was_stopped=was_stopped),
+        subject=subject,
+        headline=headline,
+        why=why,
+        required=spec.application_must_pass,
+        checks=decisive,
+        possible=possible,
+    )
+
+
+def result_name(valid: Valid, *, was_stopped: bool = False) -> str:
+    """Return `passed`, `stopped`, `failed` or `unknown`; see `ApplicationResult.result`."""
+    if valid is True:
+        return "stopped" if was_stopped else "passed"
+    return UNKNOWN if valid == UNKNOWN else "failed"
+
+
+def check_result(name: str, check: Verdict) -> str:
+    """Return the result of one of an application's checks.
+
+    It is that of `result_name`, or `possible` for findings without proof, or `measured`.
+    """
+    if check.valid is True and possible_of(check):
+        return "possible"
+    if check.valid is True and name == TIME_TO_RECOVER:
+        return "measured"
+    return result_name(check.valid, was_stopped=check.evidence.get("unfinished", False))
+
+
+def _outcome_clause(subject: str, valid: Valid, *, was_stopped: bool) -> str:
+    if valid == UNKNOWN:
+        return f"The {subject}'s result is unknown"
+    if valid and was_stopped:
+        return f"The {subject} ran until it was stopped and failed no check"
+    return f"The {subject} {result_name(valid)}"
+
+
+def _short_reason(check: Verdict) -> str:
+    reason = (check.why if check.judged else check.headline or check.why).removesuffix(".")
+    # The reason continues a sentence. A word in capitals, such as READONLY, stays as it is.
+    return reason[:1].lower() + reason[1:] if reason.partition(" ")[0].istitle() else reason
+
+
+def _fit_headline(start: str, reasons: Sequence[str]) -> str:
+    """Append as many reasons as fit into a headline. The first is truncated if it is too long."""
+    for count in range(len(reasons), 0, -1):
+        headline = f"{start}: {'; '.join(reasons[:count])}"
+        if len(headline) < MAX_HEADLINE_CHARS:
+            return headline
+    return f"{start}: {reasons[0][: MAX_HEADLINE_CHARS - len(start) - 4]}…"
+
+
+def possible_of(check: Verdict) -> list[str]:
+    """Return a check's findings that lack proof."""
+    return list(check.evidence.get("possible", ())) if check.of_application else []
+
+
+def guide_of(check: Verdict) -> str:
+    """Return the section of the manual on a check's findings, or "" if it has no findings."""
+    has_findings = check.valid is not True or possible_of(check)
+    return str(check.evidence.get("guide", "")) if has_findings else ""
+
+
+def with_guide(text: str, check: Verdict) -> str:
+    """Append the section of the manual on a check's findings, if any, to a sentence about them."""
+    guide = guide_of(check)
+    return f"{text} (see {guide})" if guide else text
+
+
+def format_result_counts(runs_by_label: Mapping[str, int]) -> str:
+    """Return a suffix for the totals of several runs, such as `; application failed in 2`."""
+    counts = [f"{label} in {count:,}" for label, count in sorted(runs_by_label.items())]
+    return f"; {', '.join(counts)}" if counts else ""

@@ -1,0 +1,68 @@
+"""Quotes a section of the manual in a report.
+
+A report opens offline and on other machines, and the manual has no public address. A finding
+therefore links to a copy of its section in the report.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+_PACKAGE: Final = Path(__file__).parents[1]
+MANUAL_FOLDERS: Final = (_PACKAGE / "docs", _PACKAGE.parent / "docs")  # a wheel, a source tree
+_REFERENCE: Final = re.compile(r"docs/([a-z-]+\.md)#([a-z0-9-]+)")
+_HEADING: Final = re.compile(r"(#+) (.*)")
+_BLOCK: Final = re.compile(r"^```[^\n]*\n(.*?)^```$|((?:^(?!```)[^\n]+\n?)+)", re.M | re.S)
+
+
+class Block(msgspec.Struct, frozen=True):
+    """A paragraph, with code in backticks, or preformatted text."""
+
+    text: str
+    preformatted: bool = False
+
+
+class GuideSection(msgspec.Struct, frozen=True, kw_only=True):
+    """A section of the manual. `reference` is its page and anchor, as in `docs/ci.md#setup`."""
+
+    reference: str
+    title: str
+    blocks: list[Block]
+
+
+def read_section(reference: str) -> GuideSection | None:
+    """Return the section that `reference` names; None if this installation lacks it."""
+    parts = _REFERENCE.fullmatch(reference)
+    pages = [folder / parts[1] for folder in MANUAL_FOLDERS] if parts else []
+    page = next(filter(Path.is_file, pages), None)
+    if parts is None or page is None:
+        return None
+    title, level = "", 0
+    blocks: list[Block] = []
+    for found in _BLOCK.finditer(page.read_text(encoding="utf-8")):
+        heading = _HEADING.match(found[2] or "")
+        if heading and title and len(heading[1]) <= level:
+            break
+        if title:
+            blocks += [Block(found[1], True)] if found[2] is None else _text_blocks(found[2])
+        elif heading and _anchor(heading[2]) == parts[2]:
+            title, level = heading[2].replace("`", ""), len(heading[1])
+    return GuideSection(reference=reference, title=title, blocks=blocks) if title else None
+
+
+def _anchor(heading: str) -> str:
+    return re.sub(r"[^a-z0-9 -]", "", heading.lower()).replace(" ", "-")
+
+
+def _text_blocks(markdown: str) -> list[Block]:
+    """Convert a paragraph, list or table to blocks without comments, emphasis and links."""
+    text = re.sub(r"<!--.*?-->|\*\*|^#+ ", "", markdown, flags=re.S)
+    text = re.sub(r"\[([^\]]+)\]\([^)]*\)", r"\1", text).strip()
+    if text.startswith("|"):
+        return [Block(text, True)]
+    items = re.split(r"\n(?=- |\d+\. )", text)
+    return [Block(" ".join(item.split())) for item in items if item]
