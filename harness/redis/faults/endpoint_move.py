@@ -19,8 +19,8 @@ from harness.nemesis.definition import Definition, Injection, Parameter
 from harness.nemesis.protocol import Arguments, Effect, NoPrimary, Skipped
 from harness.nemesis.role import NEW_PRIMARY, PromoteReplica
 from harness.nemesis.system import System
-from harness.redis.application.running.endpoint import has_endpoint
 from harness.redis.faults.admin_commands import ServerFailover
+from harness.running.endpoint import has_endpoint
 
 
 def _failover(target: Database, *, planned: bool = True) -> Definition:

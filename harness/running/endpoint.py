@@ -1,0 +1,59 @@
+"""Points the applications' endpoint, the address in REDIS_URL, at the primary.
+
+With plain replication, the endpoint follows every failover. A cluster with one shard has an
+endpoint too, but its clients are expected to follow MOVED, so only the fault `endpoint-move` moves
+that endpoint. With Sentinel or several shards, REDIS_URL is the address of a node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import Final
+
+from harness.db import Database, MovesSlots
+from harness.environments.protocol import CanMoveEndpoint, ServesApplications
+from harness.errors import EnvironmentFailed
+from harness.running.context import RunContext
+
+POLL_S: Final = 0.05  # The interval between two polls of the primaries.
+
+
+def needs_fixed_address(target: Database) -> bool:
+    """Return whether the endpoint follows every failover, because clients have no discovery."""
+    return not target.features.sentinels and not isinstance(target, MovesSlots)
+
+
+def has_endpoint(target: Database) -> bool:
+    """Return whether one address can lead applications to all the data."""
+    return not target.features.sentinels and len(target.topology().shards) == 1
+
+
+def leads_to(env: ServesApplications, target: Database, primary: str) -> bool:
+    """Return whether the endpoint leads to `primary`, or will after the next `update_endpoint`."""
+    return needs_fixed_address(target) or (
+        has_endpoint(target)
+        and isinstance(env, CanMoveEndpoint)
+        and env.followed in (None, primary)
+    )
+
+
+async def update_endpoint(env: ServesApplications, target: Database) -> None:
+    """Point the endpoint at the primary, if it should follow. Raises `EnvironmentFailed`."""
+    primary = next(iter(target.topology().primaries), None)
+    followed = env.followed if isinstance(env, CanMoveEndpoint) else None
+    if primary is not None and primary != followed and leads_to(env, target, primary):
+        await env.follow(primary)
+
+
+async def poll_primaries(run: RunContext, env: ServesApplications) -> None:
+    """Record the changes of the primaries and update the endpoint, until cancelled.
+
+    In other workloads the history recorder checks the primaries on each write, but an application's
+    writes are processed only after the run.
+    """
+    while True:
+        run.primaries.update()
+        with contextlib.suppress(EnvironmentFailed):
+            await update_endpoint(env, run.target)
+        await asyncio.sleep(POLL_S)
