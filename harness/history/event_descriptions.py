@@ -119,7 +119,7 @@ def _describe_data_event(what: RunEventPayload) -> str:
                 f"recorded {format_count(what.commands, 'command')} on "
                 f"{format_count(what.connections, 'connection')}"
             )
-        case UnrecordedTrafficSeen(written={}, untold=None):
+        case UnrecordedTrafficSeen(untold=None) if not what.written:
             return "no other program wrote to the servers"
         case UnrecordedTrafficSeen():
             return "other programs may have written to the servers"

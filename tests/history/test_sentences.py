@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from harness.history.application_events import UnrecordedTrafficSeen
 from harness.history.event_descriptions import describe_run_event
 from harness.history.events import Event, Healed, ReplicasCompared, RunEventPayload, Settled
 from harness.history.sentences import (
@@ -76,6 +77,11 @@ def test_formatting_of_counts_lists_and_sizes() -> None:
          "the database had not recovered 60.0 s after all faults were healed: n2 is silent"),
         (ReplicasCompared(held=1, primary="n1", replicas=["n2"]), None,
          "replica n2 matches n1 on 1 key"),
+        (UnrecordedTrafficSeen(), None, "no other program wrote to the servers"),
+        (UnrecordedTrafficSeen(written={"n1": {"SET": 3}}), None,
+         "other programs may have written to the servers"),
+        (UnrecordedTrafficSeen(untold="INFO is not permitted"), None,
+         "other programs may have written to the servers"),
     ],
 )  # fmt: skip
 def test_run_events_are_formatted_as_sentences(
