@@ -20,6 +20,7 @@ from harness.history.events import (
     Alarm,
     Crashed,
     CrashKind,
+    Doubt,
     Ended,
     Event,
     FaultBegan,
@@ -49,6 +50,9 @@ _CRASH_PATTERNS: Final[Mapping[str, CrashKind]] = {
 # "Replica was unable to write command to disk", at any time until its next successful save.
 _DISK_ERROR: Final = re.compile(r"(?i)\bto disk\b|no space left|input/output error")
 _OUT_OF_MEMORY: Final = "Out Of Memory allocating"
+ENVIRONMENTS_WITHOUT_LOGS: Final = ("external", "ssh-service")
+# The reasons for an unknown verdict that `running/auditing.py` records for a missing log.
+_LOST_LOG: Final = re.compile(r"cannot read the server logs|the log file of \S+ was deleted")
 UNEXPLAINED_CORRUPTION = TYPES["unexplained-corruption"]
 UNDETECTED_CORRUPTION = TYPES["undetected-corruption"]
 INVARIANT_BROKEN = TYPES["invariant-broken"]
@@ -240,6 +244,18 @@ def _unspecified_exits(recorded: Recorded) -> Iterator[str]:
             )
 
 
+def _why_logs_are_missing(recorded: Recorded) -> str | None:
+    """Return why the run did not read every server's log, or None if it did."""
+    record = recorded.record
+    if record is None or record.environment.environment in ENVIRONMENTS_WITHOUT_LOGS:
+        return "the logs of these servers are not available"
+    if not recorded.events.of(Ended):
+        return "the run ended before the logs were read"
+    if any(_LOST_LOG.match(event.what.what) for event in recorded.events.of(Doubt)):
+        return "a server's log could not be read"
+    return None
+
+
 class UnexplainedDamage:
     """Checks that corrupt data is always detected, and is reported only after disk faults.
 
@@ -260,6 +276,9 @@ class UnexplainedDamage:
             return findings.verdict({})
         alarms = [event for event in recorded.events.of(Alarm) if event.what.damage]
         if not alarms:
+            if reason := _why_logs_are_missing(recorded):
+                why = f"corrupt data cannot be detected, because {reason}"
+                return Verdict(valid=UNKNOWN, judged=False, why=why)
             why = "no server process reported corrupt data"
             return Verdict(valid=True, judged=False, why=why)
         explained = sorted(
@@ -295,6 +314,9 @@ class Invariants:
             )
         if findings:
             return findings.verdict({})
+        if reason := _why_logs_are_missing(recorded):
+            why = f"violations of internal invariants cannot be detected, because {reason}"
+            return Verdict(valid=UNKNOWN, judged=False, why=why)
         return Verdict(
             valid=True,
             judged=False,

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from harness import Spec, pipeline
 from harness.checkers.coverage import Coverage
-from harness.checkers.health.crashes import Crashes
+from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
 from harness.cli.commands import run_command
 from harness.environments.protocol import ProcessSpec
 from harness.errors import EnvironmentFailed
@@ -22,6 +22,7 @@ from harness.history import History, Op
 from harness.history.events import (
     Alarm,
     Crashed,
+    Doubt,
     Ended,
     EventPayload,
     FaultBegan,
@@ -302,3 +303,28 @@ def test_process_that_served_clients_is_not_reported_as_rejecting_its_data(
     ]
     history = History([*read, *(replace(op, index=op.index + 2) for op in run.history)])
     assert Crashes().check(Recorded(history, run.record)).valid == valid
+
+
+@pytest.mark.parametrize("checker", [UnexplainedDamage(()), Invariants()])
+def test_checks_of_the_logs_are_unknown_without_the_logs(checker: Any) -> None:
+    complete = recorded_with_events()
+    assert complete.record is not None
+    assert checker.check(complete).valid is True
+    without_logs = [
+        Recorded(
+            complete.history,
+            replace(
+                complete.record, environment=replace(complete.record.environment, environment=name)
+            ),
+        )
+        for name in ("external", "ssh-service")
+    ]
+    for recorded in (
+        *without_logs,
+        Recorded(History([]), complete.record),
+        recorded_with_events((1, Doubt(what="cannot read the server logs: no route to host"))),
+        recorded_with_events((1, Doubt(what="the log file of n1 was deleted or truncated"))),
+    ):
+        verdict = checker.check(recorded)
+        assert (verdict.valid, verdict.judged) == ("unknown", False)
+        assert "cannot be detected, because" in verdict.why
