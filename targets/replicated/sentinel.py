@@ -25,6 +25,7 @@ from harness.environments.protocol import (
     CanAnnounce,
     CanRevive,
     Environment,
+    EnvironmentOptions,
     HasMonitors,
     ProcessSpec,
     ProxiesOtherServers,
@@ -168,6 +169,9 @@ class Sentinel(Vanilla):
             raise UsageError(
                 "--option applies only to Sentinels and servers that the harness starts"
             )
+        if self._is_only_listed():
+            self.sentinels = ["sentinel1"]  # the addresses are placeholders, so query nothing
+            return
         if isinstance(self.env, HasMonitors):
             if not self.env.monitors:
                 raise UsageError(
@@ -197,6 +201,13 @@ class Sentinel(Vanilla):
         monitored = find_monitored_primary(addresses, options.credentials)
         self._primary_name, self._sentinel_credentials = monitored.name, monitored.login
         self._sentinel_options["down-after-milliseconds"] = monitored.down_after_ms
+
+    def _is_only_listed(self) -> bool:
+        """Return whether `harness list` created an environment that could provide Sentinels."""
+        given: EnvironmentOptions | None = getattr(self.env, "given", None)
+        if given is None or not given.only_listed:
+            return False
+        return isinstance(self.env, HasMonitors) or given.addresses is not None
 
     @property
     def watched_as(self) -> str:
