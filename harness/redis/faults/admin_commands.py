@@ -167,7 +167,8 @@ async def _find_sentinel(
 ) -> tuple[str, int, str] | None:
     """Return the address of a Sentinel that monitors a primary, and its name for that primary.
 
-    Sentinels publish both in their hello messages on the primary.
+    Sentinels publish both in their hello messages on the primary. Raises `Skipped` if the primary
+    has Sentinels, but no such message arrives.
     """
     client_list = str(await system.target.ask(primary, "CLIENT", "LIST"))
     if "name=sentinel-" not in client_list:
@@ -178,9 +179,14 @@ async def _find_sentinel(
     )
     await connection.open()
     try:
-        await connection.call("SUBSCRIBE", SENTINEL_HELLO_CHANNEL)
         async with asyncio.timeout(SENTINEL_HELLO_TIMEOUT_S):
+            await connection.call("SUBSCRIBE", SENTINEL_HELLO_CHANNEL)
             _, _, text = await connection.receive()
+    except (TimeoutError, rx.TimeoutError, rx.ConnectionError) as e:
+        raise Skipped(
+            f"no hello message from a Sentinel arrived on {primary} within "
+            f"{SENTINEL_HELLO_TIMEOUT_S:g} s, so no Sentinel could be asked for a failover"
+        ) from e
     finally:
         await connection.close()
     host, port, _, _, name, *_ = str(text).split(",")
