@@ -53,8 +53,8 @@ def examine_machine() -> Iterator[Finding]:
     yield _check_chromium()
 
 
-def _run_probe_command(command: tuple[str, ...]) -> tuple[bool, str]:
-    """Run a command. Return (whether it succeeded, the first line of its output or error)."""
+def _run_probe_command(command: tuple[str, ...], max_lines: int | None = 1) -> tuple[bool, str]:
+    """Run a command. Return (whether it succeeded, the first lines of its output or error)."""
     if shutil.which(command[0]) is None:
         return False, f"{command[0]} is not on PATH"
     try:
@@ -62,7 +62,7 @@ def _run_probe_command(command: tuple[str, ...]) -> tuple[bool, str]:
     except (OSError, subprocess.SubprocessError) as e:
         return False, str(e)
     output = (done.stdout if done.returncode == 0 else done.stderr or done.stdout).strip()
-    return done.returncode == 0, output.splitlines()[0] if output else ""
+    return done.returncode == 0, "\n".join(output.splitlines()[:max_lines])
 
 
 def _check_tool(what: str, command: tuple[str, ...]) -> Finding:
@@ -137,8 +137,8 @@ def _check_docker() -> str:
 def _check_ssh() -> str:
     from harness.environments.ssh.host_checks import DOCTOR_HINT
 
-    found, output = _run_probe_command(("ssh-add", "-l"))
-    agent = output.count("\n") + 1 if found else 0
+    found, output = _run_probe_command(("ssh-add", "-l"), max_lines=None)
+    agent = len(output.splitlines()) if found else 0
     return f"keys in ssh-agent: {agent}; {DOCTOR_HINT}"
 
 
