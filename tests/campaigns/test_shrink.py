@@ -10,12 +10,13 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
+from harness.campaigns.outcome import outcome_of
 from harness.campaigns.shrinking.candidates import (
     Candidate,
     OperationRanking,
-    unexpected_violations,
 )
 from harness.campaigns.shrinking.steps import ddmin, initial_operations, minimize
+from harness.campaigns.unexpected import unexpected_violations
 from harness.cli.commands import run_command
 from harness.history.record import PlannedFault, PlannedOperation
 from harness.judging.violations import violations
@@ -222,6 +223,18 @@ def test_shrinking_ignores_expected_failures(tmp_path: Path, seed: int) -> None:
         workload="set", rate=100, options={"appendonly": "no"}, seed=seed,
     )  # fmt: skip
     assert violations(checked.results, checked.recorded)
+    assert not unexpected_violations(checked)
+
+
+def test_shrinking_and_hunting_both_expect_losses_in_an_automatic_failover(tmp_path: Path) -> None:
+    checked = simulate(
+        tmp_path, fault("partition-primary", 0.3, 1.2), fault("failover", 0.8, 1.0),
+        target="redis-model", time_limit_s=2, workload="set", rate=100, seed=1,
+    )  # fmt: skip
+    assert violations(checked.results, checked.recorded)
+    # With Sentinel or Cluster, the servers fail over although the plan has only the partition.
+    checked.record.faults[:] = ["partition-primary"]
+    assert not outcome_of(checked).signatures
     assert not unexpected_violations(checked)
 
 

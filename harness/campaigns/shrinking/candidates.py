@@ -11,12 +11,12 @@ from pathlib import Path
 import msgspec
 
 from harness import pipeline
+from harness.campaigns.unexpected import unexpected_violations
 from harness.errors import HarnessError, UsageError
 from harness.history.events import Digests, ReplicasCompared
 from harness.history.operations import Pair
 from harness.history.record import Plan, PlannedFault, PlannedOperation
 from harness.history.sentences import format_count
-from harness.hunting import hunt_config_of
 from harness.judging.violations import Violation, violations
 from harness.pipeline import CheckedRun
 from harness.results import Run
@@ -56,15 +56,6 @@ class OperationRanking(msgspec.Struct, frozen=True):
     operations: Sequence[PlannedOperation]
     min_count: int
     end_s: float | None
-
-
-def unexpected_violations(judged: CheckedRun) -> list[Violation]:
-    """Return a run's violations, the most severe first, except those of checks that the target
-    fails by design under the run's faults and options."""
-    spec, faults = judged.record.spec, judged.record.faults
-    hunting = hunt_config_of(spec.target)
-    found = violations(judged.results, judged.recorded)
-    return [each for each in found if not hunting.fails_by_design(each.claim, faults, spec.options)]
 
 
 class CandidateRunner:

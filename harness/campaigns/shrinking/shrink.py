@@ -23,9 +23,9 @@ from harness.campaigns.shrinking.candidates import (
     CandidateRunner,
     check_simulated,
     rank,
-    unexpected_violations,
 )
 from harness.campaigns.shrinking.steps import initial_operations, minimize
+from harness.campaigns.unexpected import unexpected_violations
 from harness.errors import UsageError
 from harness.history.record import FORMAT, PlannedFault, Results, RunRecord
 from harness.judging.violations import violations
