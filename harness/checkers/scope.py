@@ -26,7 +26,7 @@ from harness.history.events import (
     RolesSeen,
     SlotsSeen,
 )
-from harness.history.operations import Op
+from harness.history.operations import Op, Pair
 from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
@@ -247,17 +247,23 @@ def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[Failo
     if not found:
         return [] if primary_terms(recorded) else None
     ledger = Ledger.by_kind(recorded.primary_pairs, workload.reads)
+    names_keys = any(workload.keys_of(p.invoke) for p in recorded.primary_pairs)
+
+    def keys_of(op: Op) -> Sequence[str | None]:
+        """If a workload names no keys, all its operations count as accessing the same data."""
+        return workload.keys_of(op) if names_keys else [None]
+
     last_read = {
         key: p.invoke.time
         for p in recorded.primary_pairs
-        if p.type == "ok" and p.invoke.f in workload.reads
-        for key in workload.keys_of(p.invoke)
+        if p.type == "ok" and _observes_data(p, workload)
+        for key in keys_of(p.invoke)
     }
 
     def at_risk(window: RiskWindow) -> int:
         """Count the writes at risk in a failover whose loss a later read would have shown."""
         return sum(
-            any(last_read.get(k, -1) > window.visible_at for k in workload.keys_of(w.pair.invoke))
+            any(last_read.get(k, -1) > window.visible_at for k in keys_of(w.pair.invoke))
             for w in ledger.acknowledged_by(window.node, window.start, window.end)
         )
 
@@ -267,3 +273,13 @@ def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[Failo
         )
         for shard, old, new, time, windows in found
     ]
+
+
+def _observes_data(pair: Pair, workload: KeyedWorkload) -> bool:
+    """Return whether a successful operation can reveal that an earlier write was lost.
+
+    A workload without reads can detect a loss only in the results of its writes, such as INCR.
+    """
+    if workload.reads:
+        return pair.invoke.f in workload.reads
+    return bool(pair.value != pair.invoke.value)

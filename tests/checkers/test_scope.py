@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -83,16 +84,17 @@ def compute_scope(recorded: Recorded, workload: Any = None) -> Scope:
     return scope_of(recorded, workload or SingleKeyWorkload(), NODES)
 
 
-def writes_at_risk(*rows: Row, changes: Sequence[tuple[int, str | None]]) -> list[int]:
+def writes_at_risk(
+    *rows: Row, changes: Sequence[tuple[int, str | None]], workload: Any = None
+) -> list[int]:
     """Return, for each failover, how many acknowledged writes it could have lost.
 
     Args:
         changes: The changes of the primary, each as (time in ms, new primary or None).
     """
     seen = Primaries(changes=[(ms * MS, "s1", node) for ms, node in changes])
-    return [
-        each.at_risk for each in compute_scope(with_events(overlapping(rows), seen)).failovers or []
-    ]
+    scope = compute_scope(with_events(overlapping(rows), seen), workload)
+    return [each.at_risk for each in scope.failovers or []]
 
 
 def test_node_is_classified_by_the_strongest_test_applied_to_it() -> None:
@@ -197,6 +199,25 @@ def test_writes_just_before_the_outage_that_led_to_a_failover_are_at_risk() -> N
     assert writes_at_risk(
         *writes, write("a", 5600, 5700, "info"), *reads, changes=FAILOVER_AT_5_S
     ) == [0]
+
+
+def test_writes_are_at_risk_in_a_workload_that_names_no_keys() -> None:
+    workload = SimpleNamespace(reads={"read"}, keys_of=lambda op: ())
+    rows = [write("a", 4500, 4501), read("a", 5100)]
+    assert writes_at_risk(*rows, changes=FAILOVER_AT_5_S, workload=workload) == [1]
+    assert writes_at_risk(rows[0], changes=FAILOVER_AT_5_S, workload=workload) == [0]
+
+
+def test_the_result_of_a_write_counts_as_a_read_in_a_workload_without_reads() -> None:
+    workload = SimpleNamespace(reads=frozenset(), keys_of=lambda op: ["tickets"])
+
+    def at_risk(result: int | None) -> list[int]:
+        before = Row("take", "ok", None, result, 4500, 4501)
+        after = Row("take", "ok", None, result, 5100, 5101)
+        return writes_at_risk(before, after, changes=FAILOVER_AT_5_S, workload=workload)
+
+    assert at_risk(7) == [2]  # n1 acknowledged both
+    assert at_risk(None) == [0]  # nothing would show a loss
 
 
 def test_return_of_the_same_primary_is_not_a_failover() -> None:
