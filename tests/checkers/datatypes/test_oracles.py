@@ -205,9 +205,16 @@ def corrupt_pair_reply(rng: random.Random, answer: Any) -> Any:
     if isinstance(answer, list) and len(answer) == 2 and not isinstance(answer[0], list):
         result = answer[1]
         if type(result) is int and rng.random() < 0.2:
-            return [answer[0], None] if rng.random() < 0 else [answer[0], result + 3]
+            return [answer[0], result + 3]
         return [answer[0], corrupt_reply(rng, result) if result is not None else rng.randint(1, 3)]
     return corrupt_reply(rng, answer)
+
+
+def corrupt_lock_reply(rng: random.Random, answer: Any) -> Any:
+    """Also turn a granted lock into a refusal. For a counter, None is only an unrecorded result."""
+    if isinstance(answer, list) and type(answer[1]) is int and rng.random() < 0.3:
+        return [answer[0], None]
+    return corrupt_pair_reply(rng, answer)
 
 
 def corrupt_set_reply(rng: random.Random, answer: Any) -> Any:
@@ -263,7 +270,7 @@ WORKLOADS: dict[str, OracleWorkload] = {
         lambda: {"holder": None, "token": 0},
         random_lock_operation,
         serve_lock,
-        corrupt_pair_reply,
+        corrupt_lock_reply,
         [FencingTokens(), MutualExclusion(TTL_MS), LinearizableLeases(TTL_MS)],
         lambda f, answer: f == "acquire" and (answer is None or answer[1] is not None),
         final="all",
