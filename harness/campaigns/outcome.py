@@ -9,10 +9,9 @@ from pathlib import Path
 import msgspec
 
 from harness import pipeline
+from harness.campaigns.unexpected import unexpected_violations
 from harness.errors import HarnessError, UsageError
 from harness.history.events import ProcessEnded
-from harness.hunting import hunt_config_of
-from harness.judging.violations import violations
 from harness.pipeline import CheckedRun
 from harness.points import collect_marks
 from harness.results import Run
@@ -110,14 +109,7 @@ def run_one(spec: Spec, folder: Path) -> Outcome:
 def outcome_of(judged: CheckedRun) -> Outcome:
     """Summarize a checked run."""
     results, record = judged.results, judged.record
-    hunting = hunt_config_of(record.spec.target, record.spec.program)
-    failed_over = results.tested is not None and results.tested.failovers
-    faults = [*record.faults, *(["failover"] if failed_over else [])]
-    found = [
-        each
-        for each in (violations(results, judged.recorded) if results.valid is False else ())
-        if not hunting.fails_by_design(each.claim, faults, record.spec.options)
-    ]
+    found = unexpected_violations(judged) if results.valid is False else []
     worst = results.claims[found[0].claim].headline if found else None
     signatures = [Signature(claim=v.claim, id=v.id, kind=v.kind, cause=v.cause) for v in found]
     application = results.application

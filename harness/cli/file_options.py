@@ -61,7 +61,7 @@ REPLACES: Final = {
 }
 # A placeholder such as `{password}` or `$PASSWORD` is not a password.
 PASSWORD_KEY: Final = re.compile(
-    r"(password|requirepass|-pass|(master|primary)auth)$", re.IGNORECASE
+    r"(password|requirepass|(?<!must)-pass|(master|primary)auth)$", re.IGNORECASE
 )
 PASSWORD_IN_TEXT: Final = re.compile(
     r"://[^/@\s]*:[^@\s{$][^@\s/]*@|[?&]password=[^{$]|^--password\b"

@@ -175,7 +175,8 @@ def require_single_value(
     default=None,
     metavar="DRIVER",
     help="Run the workload (set, queue, counter, lock or cache) through a client library: "
-    "redis-py, valkey-glide, ioredis, node-redis, or your own 'COMMAND …'. See docs/drivers.md.",
+    "redis-py, redis-py-url, valkey-glide, ioredis, node-redis, or your own 'COMMAND …'. See "
+    "docs/drivers.md.",
 )
 @click.option(
     "--nemesis",
@@ -343,7 +344,8 @@ def require_single_value(
     show_default=True,
     metavar="CONCERN",
     help="Acknowledgements required for each write: wait=N (N replicas, using WAIT) or "
-    "waitaof=LOCAL,REPLICAS (AOF fsyncs, using WAITAOF).",
+    "waitaof=LOCAL,REPLICAS (AOF fsyncs, using WAITAOF). An application must send these commands "
+    "itself.",
 )
 @click.option(
     "--value-size",

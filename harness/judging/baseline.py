@@ -20,7 +20,7 @@ from harness.history.record import Results
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
 from harness.spec import Spec
-from harness.verdicts import CODES, PASSED, UNDECIDED, worst
+from harness.verdicts import CODES, PASSED, UNDECIDED, worst, worst_code
 
 
 class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -151,7 +151,9 @@ class Gate:
         if known:
             others = {name: claim for name, claim in claims.items() if name not in known}
             remaining = worst(claim.valid for claim in others.values())
-            code = CODES[remaining]
+            # No baseline excuses an application that must pass but could not be checked at all.
+            unchecked = PASSED if results.required_checks else results.application_exit_code
+            code = worst_code([CODES[remaining], unchecked])
             if remaining is not True:
                 first, claim = next(each for each in others.items() if each[1].valid == remaining)
                 why = f"{first}: {claim.why}"

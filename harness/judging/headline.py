@@ -110,7 +110,7 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
     if results.valid == UNKNOWN:
         inconclusive = (each.headline for each in claims.values() if each.headline)
         return next(inconclusive, INCONCLUSIVE)
-    clean = _valid_run_headline(results.tested, tolerated_losses(results))
+    clean = _valid_run_headline(results.tested, accepted_losses(results))
     # If writes are acknowledged with WAIT or WAITAOF, linearizability is measured but does not
     # decide the verdict.
     if {"acknowledged", "linearizable"} <= claims.keys() and claims["linearizable"].valid is False:
@@ -118,27 +118,31 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
     return clean
 
 
-def tolerated_losses(results: Results) -> int:
-    """Return the number of lost writes that --max-loss or --may-lose tolerated."""
-    counts = [
-        # The check `loss` passes despite lost writes only if it tolerates all of them.
-        check.evidence.get("tolerated", check.evidence.get("lost", 0) if name == "loss" else 0)
-        for name, check in results.claims.items()
-        if check.judged and check.valid is True
+def accepted_losses(results: Results) -> str:
+    """Describe the lost writes of a valid run that the user's options accept; "" without any."""
+    passed = {n: v.evidence for n, v in results.claims.items() if v.judged and v.valid is True}
+    recorded = passed.get("kept-writes", {})
+    # The check `loss` passes despite lost writes only if --max-loss tolerates all of them.
+    tolerated = recorded.get("tolerated") or passed.get("loss", {}).get("lost")
+    unconfirmed = recorded.get("lost_unconfirmed")
+    parts = [
+        f"{format_count(count, noun)} {'was' if count == 1 else 'were'} {outcome}"
+        for count, noun, outcome in (
+            (tolerated, "lost write", "tolerated"),
+            (unconfirmed, "unconfirmed write", "lost"),
+        )
+        if count
     ]
-    return max((count for count in counts if isinstance(count, int)), default=0)
+    return " and ".join(parts)
 
 
-def _valid_run_headline(tested: Scope | None, tolerated: int = 0) -> str:
+def _valid_run_headline(tested: Scope | None, losses: str = "") -> str:
     """Return a headline such as `No violations in 14,587 operations under 8 network partitions`.
 
     Args:
-        tolerated: The number of lost writes that the user's options tolerated.
+        losses: The description of the lost writes that the user's options accept, if any.
     """
-    finding = "No violations"
-    if tolerated:
-        were = "was" if tolerated == 1 else "were"
-        finding = f"{format_count(tolerated, 'lost write')} {were} tolerated; no other violations"
+    finding = f"{losses}; no other violations" if losses else "No violations"
     if tested is None:
         return f"{finding} found"
     clean = f"{finding} in {format_count(sum(tested.operations.values()), 'operation')}"

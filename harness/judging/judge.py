@@ -39,6 +39,7 @@ from harness.checkers.scope import (
 from harness.checkers.verdict import UNKNOWN, Checker, Valid, worst
 from harness.environments.nodes import node_names
 from harness.history.application_events import UnrecordedTrafficSeen
+from harness.history.attempts import ReportsAttempts
 from harness.history.events import (
     BugHit,
     InvariantBroken,
@@ -131,6 +132,9 @@ def judge(
         [] if low_availability is None or isinstance(workload, Scripted) else [low_availability]
     )
     caveats += workload.notes()
+    caveats += (
+        checked["kept-writes"].evidence.get("warnings", []) if "kept-writes" in checked else []
+    )
     caveats += _guarantee_notes(guarantees, valid)
     notes = [*warnings, *caveats, *_verdict_caveats(recorded, record, bug_hits)]
     results = Results(
@@ -210,6 +214,7 @@ def _generic_checkers(
             workload.keys_of,
             steady=not spec.is_recorded,
             primary_part=workload.primary_part,
+            attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
         ),
         "performance": Performance(spec.max_p99_s),
         **({} if spec.application is None else {"application": ExitCode(spec.repeat_s)}),

@@ -35,7 +35,7 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
             if _is_outage_only(results)
             else _settings_advice(record, results)
         )
-        settings = [*_disable_bug_advice(record), *remedies]
+        settings = [*_disable_bug_advice(record), *_loss_policy_advice(record, results), *remedies]
         smaller = [*_minimization_advice(record)]
         steps = [*settings[:1], *smaller[:1], repeat, *settings[1:], *smaller[1:]]
     elif results.valid == UNKNOWN:
@@ -72,6 +72,20 @@ def _application_advice(record: RunRecord, results: Results) -> Iterator[Advice]
             text=f"Let the {application.subject}'s result decide the exit code too.",
             command=f"{record.command} --application-must-pass",
         )
+
+
+def _loss_policy_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield the options that accept an application's lost writes, unless the target is durable."""
+    kept = results.claims.get("kept-writes")
+    is_durable = record.asked is not None and "fenced" in (record.asked.promises or ())
+    if kept is None or kept.valid is not False or is_durable:
+        return
+    confirm = "confirm important writes with WAIT and pass --write-concern, "
+    yield Advice(
+        text=f"Declare the loss that you accept: {'' if record.spec.driver else confirm}list "
+        "expendable keys with --may-lose, or limit the loss window with --max-loss. See "
+        "docs/red-to-green.md."
+    )
 
 
 def _disable_bug_advice(record: RunRecord) -> Iterator[Advice]:

@@ -7,6 +7,7 @@ from typing import Final
 
 from harness.history.record import Results, Scope
 from harness.history.sentences import format_count, join_with_and, names_with_verb
+from harness.judging.headline import accepted_losses
 
 LINKS: Final = {"nodes": "node-to-node", "clients": "client", "bus": "cluster bus"}
 MAX_COMMANDS: Final = 5  # limits the command names that one line lists
@@ -22,7 +23,7 @@ def lines(tested: Scope, results: Results | None = None) -> list[str]:
     first = [succeeded, *_describe_commands(tested.effects), *_describe_nodes(tested)]
     second = [
         *_describe_blocked_links(tested.links),
-        *_describe_failovers(tested, results is not None and _found_no_loss(results)),
+        *_describe_failovers(tested, results),
     ]
     return ["; ".join(part) for part in (first, second) if part]
 
@@ -68,18 +69,23 @@ def _found_no_loss(results: Results) -> bool:
 
     A valid run can still lose writes: within --max-loss, or where loss is only measured.
     """
-    return results.valid is True and all(
-        check.valid is not False
-        and "losses" not in check.evidence
-        and not check.evidence.get("tolerated")
+    if results.valid is not True or accepted_losses(results):
+        return False
+    return all(
+        check.valid is not False and "losses" not in check.evidence
         for check in results.claims.values()
         if not check.of_application
     )
 
 
-def _describe_failovers(tested: Scope, no_loss: bool) -> Iterator[str]:
+def _describe_failovers(tested: Scope, results: Results | None) -> Iterator[str]:
     if tested.failovers:
         count, at_risk = len(tested.failovers), sum(f.at_risk for f in tested.failovers)
+        if not at_risk and results is not None and results.valid is False:
+            # A custom workload can lose writes that the count misses.
+            yield f"{format_count(count, 'failover')} occurred"
+            return
+        no_loss = results is not None and _found_no_loss(results)
         writes = format_count(at_risk, "acknowledged write")
         exposed = f"at least {writes}" if at_risk else "no known acknowledged write"
         outcome = ", and no loss was found" if at_risk and no_loss else ""

@@ -20,7 +20,7 @@ from harness.judging.application_result import (
     result_name,
     with_guide,
 )
-from harness.judging.headline import tolerated_losses
+from harness.judging.headline import accepted_losses
 from harness.printing import COLOUR, Styled, command_line, display_path, echo
 from harness.results import Run
 from harness.spec import APPLICATION
@@ -242,7 +242,7 @@ def print_brief_verdict(results: Results, record: RunRecord, *, wrap: bool = Fal
     application = results.application
     is_clean = (
         results.valid is True
-        and not tolerated_losses(results)
+        and not accepted_losses(results)
         and (application is None or (application.valid is True and not application.possible))
     )
     reason = f": {results.headline}" if results.headline and not is_clean else ""

@@ -1,0 +1,42 @@
+"""Builds the results of runs with an application, without running one."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from harness.checkers.health.exit_code import ExitCode
+from harness.history import History
+from harness.history.application_events import ApplicationEnded
+from harness.history.events import operations
+from harness.history.record import Results, Verdict
+from harness.history.recorded import Recorded
+from harness.judging.application_result import with_application_result
+from harness.spec import Spec
+from harness.verdicts import Valid
+
+GUIDE = "docs/results.md#exit-codes"
+
+
+def exit_check(repeat_s: float | None = None, **ended: Any) -> Verdict:
+    """Return the check `application` for the fields of an `ApplicationEnded` event."""
+    history = History(operations(ApplicationEnded(**ended), None, 0, 0))
+    return ExitCode(repeat_s).check(Recorded(history))
+
+
+def client_check(valid: Valid, why: str = "a finding", *possible: str) -> Verdict:
+    evidence = {"guide": GUIDE, "possible": list(possible)}
+    return Verdict(valid=valid, why=why, evidence=evidence, judged=False, of_application=True)
+
+
+def results_of(spec: Spec, verdict: Valid, **checks: Verdict) -> Results:
+    """Return results whose check `kept-writes` has the verdict, and that also have `checks`."""
+    claims = {
+        "kept-writes": Verdict(valid=verdict, why="about the database"),
+        "coverage": Verdict(valid=True, why="enough was tested"),
+        **checks,
+    }
+    results = Results(
+        valid=verdict, why="kept-writes: about the database", expect=spec.expect, claims=claims,
+        headline="About the database",
+    )  # fmt: skip
+    return with_application_result(results, spec)
