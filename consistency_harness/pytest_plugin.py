@@ -1,4 +1,4 @@
-"""A pytest plugin that runs the harness as a test, and provides a database fixture.
+"""A pytest plugin that runs the harness as a test, and provides database fixtures.
 
     @pytest.mark.harness(target="valkey", workload="set", nemesis="kill", time_limit=10)
     def test_nothing_is_lost(): ...
@@ -17,8 +17,8 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-from collections.abc import Iterator, Mapping
-from contextlib import ExitStack
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from importlib.util import find_spec, module_from_spec, spec_from_file_location
 from pathlib import Path
 from types import ModuleType
@@ -30,6 +30,9 @@ if TYPE_CHECKING:
     from harness.testing.database import Database
 
 MARKER = "harness"
+TARGET_MARKER = "harness_target"
+# The running databases of the module and session fixtures, by the fixture's name.
+SHARED_DATABASES: pytest.StashKey[dict[str, Database]] = pytest.StashKey()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -49,7 +52,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
         "markers",
         "harness_target(target=…, nodes=…, …): configure the database that the "
-        "`harness_database` fixture starts",
+        "fixture `harness_database` or `harness_module_database` starts",
     )
 
 
@@ -96,6 +99,10 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
     for run in runs:
         # pytest writes the user properties to its JUnit XML file.
         item.user_properties.append(("harness_report", run["report"]))
+        if application := run.get("application"):
+            item.user_properties.append(("harness_application", application["result"]))
+            if run["exit_code"] == 0 and application["result"] in ("failed", "unknown"):
+                item.warn(pytest.PytestWarning(f"{application['headline']} (see {run['report']})"))
     if process.returncode == 0:
         return
     failures = [
@@ -143,28 +150,109 @@ def harness_database(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator
     """Start a database into which the test can inject faults. The default target is redis; use the
     marker `harness_target(target=…, nodes=…, option=…)` to change it. The marker's arguments are
     options of `harness run`, or fields of `harness.spec.Spec`."""
+    options = _marker_options(request.node.get_closest_marker(TARGET_MARKER))
+    with _running_database("harness_database", options, tmp_path) as database:
+        yield database
+
+
+@pytest.fixture(scope="module")
+def harness_module_database(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Database]:
+    """Like `harness_database`, but shared by the tests of a module. Faults are healed between
+    tests, and data is retained. Configure it with `pytestmark = pytest.mark.harness_target(…)`."""
+    options = _marker_options(request.node.get_closest_marker(TARGET_MARKER))
+    yield from _shared_database(request, options, tmp_path_factory)
+
+
+@pytest.fixture(scope="session")
+def harness_session_target() -> Mapping[str, Any]:
+    """The options of `harness_session_database`. Override this fixture in conftest.py, and return
+    the arguments of the marker `harness_target` as a dictionary."""
+    return {}
+
+
+@pytest.fixture(scope="session")
+def harness_session_database(
+    request: pytest.FixtureRequest,
+    tmp_path_factory: pytest.TempPathFactory,
+    harness_session_target: Mapping[str, Any],
+) -> Iterator[Database]:
+    """Like `harness_database`, but shared by all tests of a pytest process. Faults are healed
+    between tests, and data is retained. Configure it with the fixture `harness_session_target`."""
+    yield from _shared_database(request, harness_session_target, tmp_path_factory)
+
+
+def _shared_database(
+    request: pytest.FixtureRequest, options: Mapping[str, Any], folders: pytest.TempPathFactory
+) -> Iterator[Database]:
+    """Yield a database that `pytest_runtest_setup` heals. Each xdist worker starts its own."""
+    name = str(request.fixturename)
+    shared = request.config.stash.setdefault(SHARED_DATABASES, {})
+    with _running_database(name, options, folders.mktemp(name)) as database:
+        # Reading the variables makes the endpoint follow the primary. Do that from the start, so
+        # that a failover has the same effect in whichever order the tests run.
+        _ = database.variables
+        shared[name] = database
+        try:
+            yield database
+        finally:
+            del shared[name]
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Heal the faults that earlier tests left in the shared databases."""
+    used = getattr(item, "fixturenames", ())
+    _reject_ignored_marker(item, used)
+    for name, database in item.config.stash.get(SHARED_DATABASES, {}).items():
+        from harness.errors import HarnessError
+
+        try:
+            database.heal()
+        except HarnessError as e:
+            if name in used:  # tests without this database can still run
+                why = f"{name} is unusable after an earlier test: {e}"
+                raise pytest.fail.Exception(why, pytrace=False) from None
+
+
+def _reject_ignored_marker(item: pytest.Item, fixtures: Collection[str]) -> None:
+    """Fail a test whose `harness_target` marker cannot apply to its shared database."""
+    node, _ = next(item.iter_markers_with_node(TARGET_MARKER), (None, None))
+    if node is None or "harness_database" in fixtures:
+        return
+    if "harness_module_database" in fixtures:
+        if isinstance(node, pytest.Module):
+            return
+        why = "harness_module_database takes its options from the module: use `pytestmark`"
+    elif "harness_session_database" in fixtures:
+        why = "harness_session_database takes its options from the fixture harness_session_target"
+    else:
+        return
+    pytest.fail(f"this test's {TARGET_MARKER} marker has no effect: {why}", pytrace=False)
+
+
+@contextmanager
+def _running_database(fixture: str, options: Mapping[str, Any], folder: Path) -> Iterator[Database]:
+    """Run the database of a fixture. Fails the test if the database cannot start."""
     search_path = _load_search_path_module()
     found = find_spec("harness")
     # Do not import a user's `harness.py`: it may be a script that exits pytest.
     if found is not None and not search_path.is_installed(found.origin or ""):
-        pytest.fail(
-            f"harness_database: {search_path.name_conflict_advice('harness')}", pytrace=False
-        )
+        pytest.fail(f"{fixture}: {search_path.name_conflict_advice('harness')}", pytrace=False)
     try:
         from harness.errors import HarnessError
         from harness.testing.database import Database
         from harness.testing.options import spec_from_options
     except ImportError as e:
         why = search_path.name_conflict_advice(e.name or "harness") or e
-        raise pytest.fail.Exception(f"harness_database: {why}", pytrace=False) from None
+        raise pytest.fail.Exception(f"{fixture}: {why}", pytrace=False) from None
 
-    options = _marker_options(request.node.get_closest_marker("harness_target"))
     with ExitStack() as stack:
         try:
             spec, password = spec_from_options(
                 {"password": os.environ.get("HARNESS_PASSWORD"), **options}
             )
-            database = Database(spec, tmp_path / "harness", password=password)
+            database = Database(spec, folder / "harness", password=password)
             running = stack.enter_context(database)
         except HarnessError as e:
             raise pytest.fail.Exception(f"harness_target: {e}", pytrace=False) from None

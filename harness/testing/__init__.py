@@ -3,8 +3,8 @@
 The database runs in a separate process, `daemon`, which serves the requests of `http_api` with a
 `controller`. `launcher` starts that process and sends it requests, on behalf of two front ends:
 
-- `database.Database`, the pytest fixture. The plugin itself is `consistency_harness.pytest_plugin`,
-  which a user's `harness.py` cannot hide.
+- `database.Database`, the pytest fixtures, whose daemon uses a `fixture_controller`. The plugin
+  itself is `consistency_harness.pytest_plugin`, which a user's `harness.py` cannot hide.
 - `harness up`, `fault`, `heal` and `down`, which find the daemon through its `state_file`.
 
 `options` and `fault_syntax` parse the user's description of a database and of a fault.

@@ -39,6 +39,7 @@ from harness.running.context import RunContext
 from harness.running.healing import await_recovery
 from harness.running.phases import RecordingWorkload, recording_phases
 from harness.testing.controller import FaultController
+from harness.testing.fixture_controller import FixtureController
 from harness.testing.http_api import application
 from harness.testing.launcher import LaunchRequest
 from harness.testing.state_file import DatabaseState, StateFile, boot_id, clean_up_killed
@@ -240,7 +241,7 @@ def _run_fixture(launch: LaunchRequest, parent: ParentPipe) -> None:
 
 
 async def _run_until_eof(run: RunContext, parent: ParentPipe) -> None:
-    controller = FaultController(run, always_settle=True)
+    controller = FixtureController(run)
     serving = asyncio.create_task(_start_and_serve(run, controller, parent))
     await asyncio.to_thread(sys.stdin.read)
     serving.cancel()

@@ -1,7 +1,7 @@
 """A running database with faults, for the user's own tests.
 
 with Database(Spec(target="redis"), folder) as database:
-    client = redis.Redis(*database.address(database.primary()))
+    client = redis.Redis.from_url(database.url)
     with database.fault("partition-primary"):
         client.set("a", 1)
 
@@ -41,6 +41,7 @@ class Database:
         """
         self._nodes: Sequence[str] = ()
         self._api: tuple[str, str] | None = None  # URL and token, while the database runs
+        self._effects: dict[int, dict[str, Any]] = {}  # of the faults that `heal` ended, by number
         self._daemon = Daemon(
             LaunchRequest(name=None, spec=spec, folder=str(folder.absolute()), password=password)
         )
@@ -109,6 +110,29 @@ class Database:
         host, port = addresses[node]
         return host, port
 
+    @property
+    def variables(self) -> dict[str, str]:
+        """The environment variables of `harness up --export`, such as REDIS_URL and HARNESS_URL."""
+        variables = self._request("GET", "/")["variables"]
+        assert self._api is not None
+        return {**variables, "HARNESS_URL": self._api[0], "HARNESS_TOKEN": self._api[1]}
+
+    @property
+    def url(self) -> str:
+        """The value of REDIS_URL, which follows the primary as in `harness run --application`.
+
+        With Sentinel or Cluster, it is the address of a current primary.
+        """
+        url = self.variables.get("REDIS_URL")
+        if url is None:
+            raise UsageError("only a Redis-compatible target has a URL; use address(node)")
+        return url
+
+    def heal(self) -> None:
+        """Heal all active faults, including those injected over HTTP, and wait for all nodes."""
+        for healed in self._request("DELETE", "/faults"):
+            self._effects[healed["number"]] = healed["effect"]
+
     @contextmanager
     def fault(self, name: str, **arguments: Any) -> Iterator[dict[str, Any]]:
         """Inject a fault, and heal it at the end of the `with` block.
@@ -121,5 +145,8 @@ class Database:
         try:
             yield fault["did"]
         finally:
-            (healed,) = self._request("DELETE", f"/faults/{fault['number']}")
-            fault["did"]["effect"] = healed["effect"]
+            effect = self._effects.pop(fault["number"], None)
+            if effect is None:
+                (healed,) = self._request("DELETE", f"/faults/{fault['number']}")
+                effect = healed["effect"]
+            fault["did"]["effect"] = effect
