@@ -2,12 +2,23 @@
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
+from harness.checkers.health.outages import (
+    OUTAGE_ENDING_IDLE_NS,
+    Outages,
+    Window,
+    find_outages,
+    idle_between_faults,
+    merged,
+    outages_by_client,
+)
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
+from harness.history.attempts import Attempt
 from harness.history.events import FaultEnded, Settled, SlotsSeen
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
@@ -15,7 +26,6 @@ from harness.history.sentences import format_count
 from harness.topology import slot_of
 
 MIN_OUTAGE_NS = 500_000_000
-OUTAGE_ENDING_IDLE_NS = 10**9  # a pause this long between write attempts ends an outage
 LOW_AVAILABILITY_SHARE = (
     0.5  # a run that was available for a smaller share of its time gets a warning
 )
@@ -40,6 +50,8 @@ class Availability:
         steady: Whether clients send operations continuously. If not, as with an application that
             may be idle, only the time during which writes failed counts.
         primary_part: Returns the part of an operation that the primary served; see `Workload`.
+        attempts: Returns the attempts to write, if they differ from the operations. The clients are
+            then not steady, and the limit also applies to each caller and connection.
     """
 
     def __init__(
@@ -50,11 +62,13 @@ class Availability:
         *,
         steady: bool = True,
         primary_part: Callable[[Pair], Pair | None] | None = None,
+        attempts: Callable[[Recorded], Sequence[Attempt]] | None = None,
     ) -> None:
         self._max_outage_s = max_outage_s
         self._reads = reads
         self._keys_of = keys_of
-        self._steady = steady
+        self._steady = steady and attempts is None
+        self._attempts = attempts
         self._primary_part = primary_part or (lambda pair: pair)
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -64,19 +78,16 @@ class Availability:
             keys = [] if owner is None else self._keys_of(pair.invoke)
             return owner(keys[0]) if owner is not None and keys else ""
 
-        attempts = list(self._primary_attempts(recorded))
-        measured = _measure_availability(recorded, attempts, shard_of)
-        if self._max_outage_s is None and self._steady:
+        pairs = list(self._primary_attempts(recorded)) if self._attempts is None else []
+        measured = _measure_availability(recorded, pairs, shard_of) if self._steady else None
+        if self._max_outage_s is None and measured is not None:
             return measured
-        writes: dict[str, list[Pair]] = {}  # by shard; the key is "" if the shard is unknown
-        for p in attempts:
-            if p.invoke.f not in self._reads:
-                writes.setdefault(shard_of(p), []).append(p)
-        overall_s, by_shard_s = self._longest_outages(writes, recorded.ended_at)
-        worst = max(by_shard_s, key=lambda shard: (by_shard_s[shard], shard), default="")
-        longest_s = max(overall_s, by_shard_s.get(worst, 0.0))
-        where = f"in {worst} " if worst and longest_s > overall_s else ""
-        why = f"the longest write outage {where}lasted {longest_s:.3f} s"
+        writes: dict[str, list[Attempt]] = {}  # by shard; the key is "" if the shard is unknown
+        for each in self._write_attempts(recorded, pairs):
+            shard = "" if owner is None else each.shard if each.key is None else owner(each.key)
+            writes.setdefault(shard, []).append(each)
+        overall, by_shard, by_client = self._find_outages(writes, recorded)
+        longest_s, why = _describe_longest(overall, by_shard, by_client)
         if self._max_outage_s is None:
             gap_ns = _longest_gap_across_fault(
                 writes, [began.time for began, _ in recorded.events.faults()]
@@ -96,13 +107,21 @@ class Availability:
                 "; the verdict on --max-unavailable is unknown, because the cluster's slots are "
                 "split into too many ranges to measure the outages of each shard separately"
             )
-        outages: dict[str, Any] = {"longest_outage_s": overall_s}
-        if named := {shard: by_shard_s[shard] for shard in sorted(by_shard_s) if shard}:
-            outages["longest_outage_s_by_shard"] = named
-        if not self._steady:
-            return Verdict(valid=valid, why=why, evidence=outages)
-        why = f"{why}; {measured.why}"
-        return Verdict(valid=valid, why=why, evidence={**measured.evidence, **outages})
+        evidence: dict[str, Any] = {"longest_outage_s": overall.longest_s}
+        if named := {shard: by_shard[shard].longest_s for shard in sorted(by_shard) if shard}:
+            evidence["longest_outage_s_by_shard"] = named
+        if by_client:
+            evidence["longest_client_outage_s"] = max(f.longest_s for f in by_client.values())
+        if measured is None:
+            return Verdict(valid=valid, why=why, evidence=evidence)
+        evidence = {**measured.evidence, **evidence}
+        if valid is not False or measured.valid is not True:
+            return Verdict(valid=valid, why=f"{why}; {measured.why}", evidence=evidence)
+        # The measurement also counts reads and healthy shards, so it could report no outage.
+        windows = merged(w for found in (overall, *by_shard.values()) for w in found.windows)
+        share, total = _outage_total(windows, self._min_listed_ns, recorded)
+        evidence["available"] = min(evidence["available"], math.floor(share * 1e4) / 1e4)
+        return Verdict(valid=valid, why=f"{why}; {total}", evidence=evidence)
 
     def _primary_attempts(self, recorded: Recorded) -> Iterator[Pair]:
         """Yield the operations meant for the primary; any that a replica served count as failed."""
@@ -114,25 +133,73 @@ class Availability:
             elif (part := self._primary_part(pair)) is not None:
                 yield part
 
-    def _longest_outages(
-        self, writes: Mapping[str, Sequence[Pair]], end: int
-    ) -> tuple[float, dict[str, float]]:
-        """Return the longest write outage in seconds, of the whole database and of each shard.
+    def _write_attempts(self, recorded: Recorded, pairs: Sequence[Pair]) -> Sequence[Attempt]:
+        if self._attempts is not None:
+            return self._attempts(recorded)
+        has_shards = bool(_final_slot_owners(recorded))
+        return [
+            Attempt(
+                p.invoke.time,
+                recorded.ended_at if p.done is None else p.done.time,
+                p.type == "ok",
+                next(iter(self._keys_of(p.invoke)), None) if has_shards else None,
+            )
+            for p in pairs
+            if p.invoke.f not in self._reads
+        ]
 
-        Neither implies the other. A healthy shard hides a failed one from the overall figure. And
-        a workload that moves from key to key sees only a part of a long outage in each shard."""
-        everything = [p for shard_pairs in writes.values() for p in shard_pairs]
-        overall = (
-            _longest_outage_ns(everything, end, end + 1 if self._steady else OUTAGE_ENDING_IDLE_NS)
-            / 1e9
-        )
-        if len(writes) <= 1:
-            return overall, dict.fromkeys(writes, overall)
+    def _find_outages(
+        self, writes: Mapping[str, Sequence[Attempt]], recorded: Recorded
+    ) -> tuple[Outages, dict[str, Outages], dict[str, Outages]]:
+        """Return the write outages of the whole database, of each shard and of each client.
+
+        None implies another. A healthy shard or client hides a failed one from the overall figure.
+        And a workload that moves from key to key sees only a part of a long outage in each shard.
+        """
+        end, min_ns = recorded.ended_at, self._min_listed_ns
+        is_idle = None if self._steady else idle_between_faults(recorded)
+        everything = [each for in_shard in writes.values() for each in in_shard]
+        idle_ns = end + 1 if self._steady else OUTAGE_ENDING_IDLE_NS
+        overall = find_outages(everything, end, min_ns, idle_ns=idle_ns, is_idle=is_idle)
         # Even clients that send continuously may have nothing to write in one of several shards.
-        return overall, {
-            s: _longest_outage_ns(shard_pairs, end, OUTAGE_ENDING_IDLE_NS) / 1e9
-            for s, shard_pairs in writes.items()
+        by_shard = {
+            shard: find_outages(in_shard, end, min_ns, is_idle=is_idle)
+            if len(writes) > 1
+            else overall
+            for shard, in_shard in writes.items()
         }
+        return overall, by_shard, outages_by_client(everything, end, min_ns, is_idle)
+
+    @property
+    def _min_listed_ns(self) -> int:
+        """The length from which an outage is counted, which includes all that exceed the limit."""
+        if self._max_outage_s is None:
+            return MIN_OUTAGE_NS
+        return max(1, round(min(MIN_OUTAGE_NS, self._max_outage_s * 1e9)))
+
+
+def _describe_longest(
+    overall: Outages, by_shard: Mapping[str, Outages], by_client: Mapping[str, Outages]
+) -> tuple[float, str]:
+    """Return the length of the longest outage in seconds, and a clause that describes it."""
+    shards = {f"in {s} " if s else "": by_shard[s] for s in sorted(by_shard, reverse=True)}
+    clients = {f"of {client} ": found for client, found in by_client.items()}
+    where, found = max(
+        [("", overall), *shards.items(), *clients.items()], key=lambda each: each[1].longest_s
+    )
+    return found.longest_s, f"the longest write outage {where}lasted {found.longest_s:.3f} s"
+
+
+def _outage_total(windows: Sequence[Window], min_ns: int, recorded: Recorded) -> tuple[float, str]:
+    """Return the share of the run without a write outage, and a clause about those outages."""
+    share = _available_share(windows, recorded.began_at, recorded.ended_at)
+    length = f"of {min_ns / 1e9:g} s or longer"
+    # Round up, so that an outage is never shown as 0%.
+    percent = min(100, math.ceil((1 - share) * 100))
+    return (
+        share,
+        f"{format_count(len(windows), 'write outage')} {length} took {percent}% of the run",
+    )
 
 
 def _final_slot_owners(recorded: Recorded) -> str:
@@ -161,54 +228,17 @@ def _shard_lookup(recorded: Recorded) -> Callable[[str], str] | None:
     return owner if ranges else None
 
 
-def _longest_outage_ns(writes: Sequence[Pair], end: int, idle_ns: int) -> int:
-    """Return the longest time from a first attempt to the next success or the run's end.
-
-    Failed attempts with no success between them form one outage, however far apart they are. If no
-    attempt follows them for `idle_ns`, the outage ends with the last failure.
-    """
-    successes = sorted(p.done.time for p in writes if p.type == "ok" and p.done is not None)
-    attempts = sorted(
-        (p.invoke.time, end if p.done is None else p.done.time, p.type == "ok") for p in writes
-    )
-    longest = 0
-    for last, following in pairwise([-1, *successes, end]):
-        first = bisect_right(attempts, last, key=lambda each: each[0])
-        until = bisect_right(attempts, following, key=lambda each: each[0])
-        tried = attempts[first:until]
-        failed = [(invoked, min(ended, following)) for invoked, ended, ok in tried if not ok]
-        waited = [(invoked, following) for invoked, _, ok in tried if ok]
-        if failed:
-            waited.append((failed[0][0], max(ended for _, ended in failed)))
-        longest = max(longest, _longest_merged_span(waited, following, idle_ns))
-    return longest
-
-
-def _longest_merged_span(spans: Sequence[tuple[int, int]], following: int, idle_ns: int) -> int:
-    """Return the length of the longest span, merging spans at most `idle_ns` apart.
-
-    The last span extends to `following` if that is within `idle_ns` too.
-    """
-    longest, began, until = 0, -1, -1
-    for first, last in [*sorted(spans), (following, following)]:
-        if began < 0 or first - until > idle_ns:
-            began = first
-        until = max(until, last)
-        longest = max(longest, until - began)
-    return longest
-
-
-def _longest_gap_across_fault(writes: Mapping[str, Sequence[Pair]], faults: Sequence[int]) -> int:
+def _longest_gap_across_fault(
+    writes: Mapping[str, Sequence[Attempt]], faults: Sequence[int]
+) -> int:
     """Return the longest gap between two successes of a shard that spans a fault's start.
 
     This reveals outages without failures: a driver that waits for a primary sends nothing that
     could fail. Returns 0 if there is no such gap.
     """
     longest = 0
-    for shard_pairs in writes.values():
-        successes = sorted(
-            p.done.time for p in shard_pairs if p.type == "ok" and p.done is not None
-        )
+    for in_shard in writes.values():
+        successes = sorted(each.ended for each in in_shard if each.ok)
         for began in faults:
             after = bisect_right(successes, began)
             if 0 < after < len(successes):

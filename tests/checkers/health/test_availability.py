@@ -50,6 +50,24 @@ def test_outage_lasts_from_the_first_failed_attempt_to_the_next_success(
     assert not Availability().check(overlapping(rows)).judged
 
 
+@pytest.mark.parametrize(
+    ("limit_s", "total"),
+    [
+        (1.0, "1 write outage of 0.5 s or longer took 60%"),
+        (0.1, "2 write outages of 0.1 s or longer took 70%"),
+    ],
+)
+def test_failed_limit_reports_write_outages_although_reads_succeeded(
+    limit_s: float, total: str
+) -> None:
+    writes = [write(0, 1), write(100, 1295), write(1500, 1700), write(1999, 2000)]
+    run = overlapping([*writes, *map(read, range(10, 1990, 50))])
+    verdict = Availability(limit_s, frozenset({"read"})).check(run)
+    assert verdict.valid is False
+    assert verdict.why.endswith(f"--max-unavailable allows; {total} of the run")
+    assert verdict.evidence["available"] < 0.5
+
+
 def test_an_idle_application_has_no_outage() -> None:
     rows = [write(0, 1), write(100, 300, "fail"), write(5000, 5001)]
     steady = Availability(1.0).check(overlapping(rows))
@@ -209,21 +227,29 @@ def test_consecutive_failures_in_different_shards_are_one_outage() -> None:
     assert {"windows", "window_count", "recoveries", "available", "by_shard"} < {*verdict.evidence}
 
 
-def longest_outage_ms(attempts: list[tuple[int, str, bool]], end: int, *, may_idle: bool) -> int:
+def longest_outage_ms(
+    attempts: list[tuple[int, str, bool]], end: int, *, may_idle: bool, steady: bool
+) -> int:
     """The oracle: return the longest time from a failed attempt to the next success.
 
     If `may_idle` is set and the clients pause for more than a second before that success, the
-    outage ends at their last failure.
+    outage ends at their last failure. Unless they are `steady`, a pause also ends the outage if a
+    success follows within a second of the next failure.
     """
     longest, first, last = 0, None, 0
+    paused, resumed = 0, None  # the last pause between two failures
     for at, _, ok in [*attempts, (end, "", None)]:
         if ok is False:
+            if first is not None and at - last > 1000:
+                paused, resumed = last, at
             first, last = at if first is None else first, at + 1
             continue
         done = at + 1 if ok else end
         if first is not None:
+            if not steady and ok and resumed is not None and done - resumed <= 1000:
+                longest, first = max(longest, paused - first), resumed
             longest = max(longest, (last if may_idle and at - last > 1000 else done) - first)
-        longest, first = max(longest, done - at), None
+        longest, first, resumed = max(longest, done - at), None, None
     return longest
 
 
@@ -239,10 +265,13 @@ def test_outages_match_an_oracle_on_generated_histories(steady: bool) -> None:
             down = {*rng.sample([*SHARD_KEYS], rng.randint(0, 3))} if rng.random() < 0.1 else down
             attempts.append((at, shard, shard not in down))
         used = sorted({shard for _, shard, _ in attempts})
-        overall = longest_outage_ms(attempts, at + 1, may_idle=not steady)
+        overall = longest_outage_ms(attempts, at + 1, may_idle=not steady, steady=steady)
         by_shard = {
             s: longest_outage_ms(
-                [a for a in attempts if a[1] == s], at + 1, may_idle=not steady or len(used) > 1
+                [a for a in attempts if a[1] == s],
+                at + 1,
+                may_idle=not steady or len(used) > 1,
+                steady=steady,
             )
             for s in used
         }

@@ -1,0 +1,99 @@
+"""Derives an application's attempts to write from its commands and its connection attempts."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+
+from harness.checkers.health.outages import OUTAGE_ENDING_IDLE_NS, fault_free_periods
+from harness.history.attempts import Attempt
+from harness.history.client_activity import ClientActivity
+from harness.history.operations import Op, Pair
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.formatting import connection_of
+
+# For each blocking pop, the position of its timeout in seconds.
+_TIMEOUT_POSITION: Final = {
+    **dict.fromkeys(("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX"), -1),
+    **dict.fromkeys(("BLMPOP", "BZMPOP"), 1),
+}
+# Errors that a client handles by sending the command again, possibly on another connection.
+_ROUTINE_ERRORS: Final = ("MOVED", "ASK", "NOSCRIPT")
+# A period of failures becomes attempts of this length, so that a success inside it ends only the
+# outage before that success.
+_STEP_NS: Final = OUTAGE_ENDING_IDLE_NS // 4
+
+
+def application_attempts(
+    recorded: Recorded, keys_of: Callable[[Op], Sequence[str]]
+) -> list[Attempt]:
+    """Return the application's writes, and the failed attempts that reached no server.
+
+    The time for which a command may block is not part of an attempt. This also applies to the
+    commands that are pipelined behind it.
+    """
+    attempts = list(_failure_periods(recorded))
+    blocked_until: dict[int, int] = {}  # by connection
+    for pair in recorded.pairs:
+        connection = connection_of(pair)
+        ended = recorded.ended_at if pair.done is None else pair.done.time
+        due = max(pair.invoke.time, blocked_until.get(connection, 0))
+        if may_block_ns := blocking_time_ns(pair.invoke.value[1][0]):
+            due = blocked_until[connection] = int(min(due + may_block_ns, ended))
+        if pair.invoke.f == "read" or pair.invoke.node is not None:
+            continue
+        ok = pair.type == "ok" and recorded.on_primary(pair)
+        if pair.type in ("ok", "fail") or due < ended or due == pair.invoke.time:
+            key = next(iter(keys_of(pair.invoke)), None)
+            counted = connection if _shows_state_of_connection(pair) else None
+            attempts.append(Attempt(min(due, ended), ended, ok, key, connection=counted))
+    return attempts
+
+
+def _shows_state_of_connection(pair: Pair) -> bool:
+    """Return whether a write's duration and outcome are those that its caller experienced.
+
+    Without a reply they are not: the client may have given up unnoticed, behind a partition.
+    """
+    if pair.done is None or pair.type == "info" or pair.done.how == "unheard":
+        return False
+    return not (pair.done.error or "").startswith(_ROUTINE_ERRORS)
+
+
+def blocking_time_ns(args: Sequence[Any]) -> float:
+    """Return how long a command may wait for data: 0 if it never waits, or infinity."""
+    name = str(args[0]).upper()
+    try:
+        if name in _TIMEOUT_POSITION:
+            timeout_ns = float(args[_TIMEOUT_POSITION[name]]) * 1e9
+        elif name in ("XREAD", "XREADGROUP"):
+            options = [str(arg).upper() for arg in args[4 if name == "XREADGROUP" else 1 :]]
+            options = options[: options.index("STREAMS")]
+            timeout_ns = float(options[options.index("BLOCK") + 1]) * 1e6
+        else:
+            return 0
+    except (LookupError, TypeError, ValueError):  # no BLOCK, or arguments that a server refuses
+        return 0
+    return math.inf if timeout_ns == 0 else timeout_ns if timeout_ns > 0 else 0
+
+
+def _failure_periods(recorded: Recorded) -> Iterator[Attempt]:
+    """Yield attempts that cover the periods in which the recorder saw only failures.
+
+    A period may span two faults with a pause between them. That pause is idle time.
+    """
+    periods = list(fault_free_periods(recorded))
+    for event in recorded.events.of(ClientActivity):
+        for outage in event.what.outages:
+            pauses = [
+                (start, end)
+                for start, end in periods
+                if outage.since < start
+                and end <= outage.until
+                and outage.idle > max(OUTAGE_ENDING_IDLE_NS, (end - start) / 2)
+            ]
+            for began in range(outage.since, outage.until + 1, _STEP_NS):
+                ended = min(began + _STEP_NS, outage.until)
+                if not any(start < ended and began < end for start, end in pauses):
+                    yield Attempt(began, ended, False, shard=outage.shard)

@@ -1,0 +1,161 @@
+"""`--max-unavailable` counts the time in which an application tried and failed, not idle time."""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Sequence
+from typing import NamedTuple
+
+import pytest
+
+from harness.checkers.health.availability import Availability
+from harness.checkers.verdict import Verdict
+from harness.history import events
+from harness.history.client_activity import REFUSED, CallerOutage, ClientActivity
+from harness.history.operations import History, Op
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.attempts import application_attempts, blocking_time_ns
+from tests.support.exploration import seeds
+from tests.support.history_builders import MS
+
+READONLY = "READONLY You can't write against a read only replica."
+
+
+class Sent(NamedTuple):
+    """A write, with times in ms."""
+
+    called: int
+    returned: int
+    type: str = "ok"
+    command: str = "INCR k"
+    connection: int = 1
+    error: str | None = None
+
+
+def check(
+    sent: Sequence[Sent],
+    refused: Sequence[tuple[int, int, int]] = (),
+    faults: Sequence[tuple[int, int]] = (),
+) -> Verdict:
+    """Check a run of 100 s against a limit of 5 s.
+
+    Args:
+        refused: The periods of refused connections, as (since, until, longest pause) in ms.
+        faults: The start and the end of each fault, in ms.
+    """
+    ops: list[Op] = []
+    for number, each in enumerate(sent):
+        process, value = number * 1_000_000 + each.connection, ["k", [each.command.split(), None]]
+        ops.append(Op(0, each.called * MS, "invoke", process, "write", value))
+        ops.append(Op(0, each.returned * MS, each.type, process, "write", value, each.error, "n1"))
+    for number, (began, ended) in enumerate(faults):
+        ops += events.operations(
+            events.FaultBegan(fault="kill", number=number), None, 0, began * MS
+        )
+        ops += events.operations(
+            events.FaultEnded(fault="kill", number=number), None, 0, ended * MS
+        )
+    outages = [
+        CallerOutage(shard="s1", since=since * MS, until=until * MS, idle=idle * MS, cause=REFUSED)
+        for since, until, idle in refused
+    ]
+    ops += events.operations(ClientActivity(outages=outages), None, 0, 100_000 * MS)
+    ops.sort(key=lambda op: op.time)
+    for index, op in enumerate(ops):
+        op.index = index
+    checker = Availability(5, attempts=lambda run: application_attempts(run, lambda op: ["k"]))
+    return checker.check(Recorded(History(ops)))
+
+
+def test_worker_that_hangs_after_an_outage_fails_like_one_that_recovers() -> None:
+    before = [Sent(0, 1), Sent(500, 1000, "info", "BZPOPMIN k 5")]
+    for after in ([], [Sent(10_100, 10_101)]):
+        verdict = check([*before, *after], refused=[(1000, 10_000, 900)], faults=[(1000, 10_000)])
+        assert verdict.valid is False
+        assert 9 <= verdict.evidence["longest_outage_s"] <= 9.2
+
+
+@pytest.mark.parametrize(
+    ("sent", "valid"),
+    [
+        ([Sent(10, 60_000, "ok", "BLPOP k 0")], True),
+        ([Sent(10, 60_000, "info", "BLPOP k 0")], True),  # the program exited while it waited
+        ([Sent(10, 30_020, "ok", "BLPOP k 30")], True),
+        ([Sent(10, 60_000, "ok", "BLPOP k 0"), Sent(11, 60_001)], True),  # pipelined
+        ([Sent(10, 60_000, "info", "BLPOP k 0"), Sent(11, 60_000, "info")], True),
+        ([Sent(10, 60_000, "info", "BLPOP k 1")], False),  # the reply is overdue
+        ([Sent(10, 9000, "ok", "BLPOP k 1")], False),
+        ([Sent(10, 9000, "ok", "LPOP k")], False),
+        ([Sent(t, t + 1, "fail", "BLPOP k 0", 1, READONLY) for t in range(10, 7000, 500)], False),
+    ],
+)
+def test_blocking_counts_only_beyond_its_timeout(sent: list[Sent], valid: bool) -> None:
+    verdict = check([Sent(0, 1), *sent])
+    assert verdict.valid is valid, verdict.why
+
+
+@pytest.mark.parametrize(
+    ("command", "seconds"),
+    [
+        ("blpop a b 1.5", 1.5),
+        ("BLMPOP 2 1 a LEFT", 2),
+        ("BLMOVE a b LEFT RIGHT 0", math.inf),
+        ("XREADGROUP GROUP block streams BLOCK 250 STREAMS s >", 0.25),
+        ("XREADGROUP GROUP g c STREAMS block 5", 0),
+        ("XREAD BLOCK 0 STREAMS s $", math.inf),
+        ("BLPOP a soon", 0),
+        ("BLPOP a nan", 0),
+        ("BLPOP a -1", 0),
+        ("BLMPOP", 0),
+    ],
+)
+def test_blocking_time(command: str, seconds: float) -> None:
+    assert blocking_time_ns(command.split()) == seconds * 1e9
+
+
+@pytest.mark.parametrize(("error", "valid"), [(READONLY, False), ("MOVED 1 h:1", True)])
+def test_healthy_connection_does_not_hide_one_that_is_refused(error: str, valid: bool) -> None:
+    times = range(0, 8000, 200)
+    failing = [Sent(t + 50, t + 51, "fail", connection=2, error=error) for t in times]
+    verdict = check([*(Sent(t, t + 1) for t in times), *failing])
+    assert verdict.valid is valid
+    assert valid or "outage of connection 2 lasted 7.801 s" in verdict.why
+
+
+def test_pause_between_two_faults_is_idle_but_slow_retries_are_not() -> None:
+    faults = [(1000, 3000), (7000, 9000)]
+    assert check([Sent(0, 1)], [(1000, 9000, 4000)], faults).valid is True
+    assert check([Sent(0, 1)], [(1000, 9000, 1500)], faults).valid is False
+    retries = [Sent(t, t + 1, "fail", error=READONLY) for t in range(1000, 9000, 1500)]
+    assert check([Sent(0, 1), *retries], faults=faults).valid is False
+
+
+def test_outage_is_the_longest_period_of_failures_whatever_the_idle_time() -> None:
+    """Each fault makes the program fail for a known time. It then writes, blocks or is idle."""
+    verdicts = set()
+    for seed in seeds(200):
+        rng = random.Random(seed)
+        sent, refused, faults, at, longest = [Sent(0, 1)], [], [], 2000, 0
+        for connection in range(2, rng.randint(3, 5)):
+            length, calm = rng.randrange(200, 7000, 200), rng.randint(3000, 20_000)
+            end = at + length
+            faults.append((at, end))
+            longest = max(longest, length)
+            if rng.random() < 0.5:
+                refused.append((at, end, 200))
+            else:
+                times = range(at, end + 1, 200)
+                sent += [Sent(t, t, "fail", "INCR k", connection, READONLY) for t in times]
+            sent += rng.choice([
+                [],
+                [Sent(end + 1500, end + 1501)],
+                [Sent(end + 10, end + calm, "info", "BLPOP k 0", connection + 10)],
+                [Sent(end + 10, end + calm - 1100, "ok", "BLPOP k 0", connection + 10)],
+            ])  # fmt: skip
+            at = end + calm
+        verdict = check(sent, refused, faults)
+        assert verdict.evidence["longest_outage_s"] == longest / 1000, seed
+        assert verdict.valid is (longest <= 5000), seed
+        verdicts.add(verdict.valid)
+    assert verdicts == {True, False}
