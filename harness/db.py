@@ -108,6 +108,7 @@ class Features:
 
         volatile: Why killed processes may lose acknowledged writes with the current settings, and
             what to set instead; None if they cannot.
+        saves_at_shutdown: A graceful shutdown loses no writes, even if a kill can.
         sooner: Advice on the settings for faster failovers.
         found_settings: The durability settings that running servers reported, by node.
 
@@ -144,6 +145,7 @@ class Features:
     upgradable: Sequence[str] = ()
 
     volatile: str | None = None
+    saves_at_shutdown: bool = False
     sooner: str = ""
     found_settings: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
 
@@ -544,6 +546,21 @@ class Upgradable(Operations):
     @abstractmethod
     def upgrade(self) -> str:
         """Use the next version for every later restart, and return that version."""
+
+
+class ChangesAddresses(Operations):
+    """A database whose nodes can learn that a node has a new address."""
+
+    @abstractmethod
+    def why_addresses_are_fixed(self) -> str | None:
+        """Return why this configuration does not support new addresses, or None if it does."""
+
+    @abstractmethod
+    async def restart_at_new_address(self, node: str) -> None:
+        """Start a node whose address has changed, and make the other processes use that address.
+
+        It is called again after an error, so the node may already be running.
+        """
 
 
 class MovesSlots(Operations):

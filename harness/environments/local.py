@@ -75,6 +75,9 @@ class LocalProcesses(RealTimeEnvironment, Preloading):
     async def _kill_tree(self, process: str) -> None:
         await self.proxy.guard(process, await self._process_manager.kill(process), guard=False)
 
+    async def terminate(self, process: str) -> None:
+        self._process_manager.terminate(process)
+
     async def pause(self, process: str) -> None:
         await self._process_manager.pause(process)
 
@@ -104,6 +107,7 @@ class LocalEnvironment(LocalProcesses):
     """Local processes that can be killed, paused, and partitioned by the fault proxy."""
 
     name = "local"
+    proxies_peers = True
 
     def __init__(self, options: EnvironmentOptions) -> None:
         super().__init__(options)
@@ -124,7 +128,7 @@ class LocalEnvironment(LocalProcesses):
         await self.open_helpers()
         await self.delete_data_at_exit()
         for sink in self.processes:
-            others = [process for process in self.processes if process != sink]
+            others = self._peers_of(sink)
             if self._announces:
                 await self._open_shared_ports(sink, others)
             else:
@@ -174,6 +178,15 @@ class LocalEnvironment(LocalProcesses):
         if (process, port) in self._announced and seen_from not in self.client_hosts:
             return LOOPBACK, self._announced[process, port]
         return super().address(process, seen_from=seen_from, port=port)
+
+    def _peers_of(self, process: str) -> list[str]:
+        return [other for other in self.processes if other != process]
+
+    async def _replace_ports(self, process: str, numbers: set[int]) -> dict[int, int]:
+        announced = {n for (sink, _), n in self._announced.items() if sink == process}
+        moved = await super()._replace_ports(process, numbers | announced)
+        self._announced = {name: moved.get(n, n) for name, n in self._announced.items()}
+        return moved
 
     def _listen_address(self, process: str, port: str) -> Address:
         return LOOPBACK, self._ports[process, port]

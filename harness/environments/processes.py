@@ -67,6 +67,7 @@ class _ServerInstance:
         exited: Whether the server's exit has been recorded.
         gone: Whether all descendants have exited, so that their pids may be reused.
         killed: Whether the harness killed the server.
+        terminated: Whether the harness sent SIGTERM to the server.
     """
 
     def __init__(self, spec: ProcessSpec, process: asyncio.subprocess.Process, marker: int) -> None:
@@ -75,7 +76,7 @@ class _ServerInstance:
         self.tree = ProcessTree(process.pid, marker)
         self.server_pid: int | None = process.pid
         self.exited = self.gone = False
-        self.killed = False
+        self.killed = self.terminated = False
         self.watcher: asyncio.Task[None] | None = None
 
 
@@ -179,9 +180,10 @@ class ProcessManager:
     async def _watch(self, running: _ServerInstance) -> None:
         """Record the exit of a server, and kill its remaining descendants."""
         code = await running.process.wait()
-        exit = self._describe_exit(running, code, expected=running.killed and was_killed(code))
+        expected = is_expected(code, killed=running.killed, terminated=running.terminated)
+        exit = self._describe_exit(running, code, expected=expected)
         self._exits.append(exit)
-        if code == 0 and await _find_daemon(running):
+        if code == 0 and not running.terminated and await _find_daemon(running):
             # The process only launched a daemon, so delete the record of its exit and watch the
             # daemon.
             launcher = exit.process, exit.time
@@ -189,7 +191,8 @@ class ProcessManager:
             assert running.server_pid is not None
             await _await_exit(running.server_pid, math.inf, POLL_S)
             # The daemon is not a child of the harness, so its exit code is unavailable.
-            exit = self._describe_exit(running, -signal.SIGKILL, expected=running.killed)
+            expected = running.killed or running.terminated
+            exit = self._describe_exit(running, -signal.SIGKILL, expected=expected)
             self._exits.append(replace(exit, code_known=running.killed))
         running.server_pid, running.exited = running.process.pid, True
         if not running.killed and running.tree.members():
@@ -252,6 +255,16 @@ class ProcessManager:
         await _kill_and_wait(running.tree)
         if running.watcher is not None:
             await asyncio.shield(running.watcher)
+
+    def terminate(self, process: str) -> None:
+        """Send SIGTERM to a server, which must stop its descendants itself."""
+        running = self._running[process]
+        pid = running.server_pid
+        # A server that has already crashed must not count as terminated by the harness.
+        if pid is not None and not running.exited and status(pid) is not None:
+            running.terminated = True
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.kill(pid, signal.SIGTERM)
 
     async def pause(self, process: str) -> None:
         self._signal(process, signal.SIGSTOP)
@@ -329,6 +342,14 @@ def was_killed(code: int) -> bool:
     With any other code, a process that the harness tried to kill had already exited.
     """
     return code in (-9, 128 + 9)
+
+
+def is_expected(code: int, *, killed: bool, terminated: bool) -> bool:
+    """Return whether the harness's SIGKILL or SIGTERM explains an exit code.
+
+    After SIGTERM, any code other than success or that signal means that the shutdown failed.
+    """
+    return (killed and was_killed(code)) or (terminated and code in (0, -15, 128 + 15))
 
 
 def count_lines(log: str) -> int:

@@ -122,7 +122,7 @@ class Exit:
     Attributes:
         code: The exit code, negative for a signal.
         time: Nanoseconds since the start of the run.
-        expected: Whether the harness killed the process.
+        expected: Whether the harness killed the process, or asked it to shut down.
         code_known: False if `code` is meaningless, as for a daemon that is not a child of the
             harness.
         log_lines: The number of lines in the process's log at the exit, including the lines of
@@ -393,6 +393,42 @@ class CanKill(Environment, Protocol):
 
         Args:
             drop_held: Also discard the bytes that the process sent and a partition is holding back.
+        """
+        ...
+
+
+@runtime_checkable
+class CanTerminate(CanKill, Protocol):
+    """An environment that can ask processes to shut down."""
+
+    async def terminate(self, process: str) -> None:
+        """Send SIGTERM to a process, but not to its descendants, and return at once.
+
+        An exit with code 0 or by that signal then counts as expected. Call `kill` afterwards, even
+        if the process has exited.
+        """
+        ...
+
+
+@runtime_checkable
+class CanChangeAddress(CanKill, Protocol):
+    """An environment that can give a dead process a new address.
+
+    Attributes:
+        proxies_peers: Whether the address can also change for the target's other processes.
+    """
+
+    proxies_peers: bool
+
+    def client_address(self, process: str) -> Address:
+        """Return the address of a process for applications, or else for the first client host."""
+        ...
+
+    async def change_address(self, process: str, *, for_peers: bool) -> None:
+        """Give a dead process new addresses. Its old addresses refuse connections from now on.
+
+        Args:
+            for_peers: Also change the addresses that other processes use; needs `proxies_peers`.
         """
         ...
 

@@ -40,6 +40,7 @@ class RealTimeEnvironment:
     """
 
     simulated = False
+    proxies_peers = False
     client_hosts: tuple[str, ...] = CLIENT_HOSTS
 
     def __init__(self, options: EnvironmentOptions) -> None:
@@ -107,6 +108,28 @@ class RealTimeEnvironment:
         """Return the proxy's address for applications, or else the process's direct address."""
         port = self._application_ports.get(process)
         return self.control_address(process) if port is None else (LOOPBACK, port)
+
+    def client_address(self, process: str) -> Address:
+        if self.admits:
+            return self.public_address(process)
+        return self.address(process, seen_from=self.client_hosts[0])
+
+    async def change_address(self, process: str, *, for_peers: bool) -> None:
+        sources = (*CLIENT_HOSTS, *(self._peers_of(process) if for_peers else ()))
+        ends = [link_end_names((s, process), port) for s in sources for port in self._port_names]
+        numbers = [self._links.get(each) for each in ends] + [self._application_ports.get(process)]
+        await self._replace_ports(process, {number for number in numbers if number is not None})
+
+    def _peers_of(self, process: str) -> list[str]:
+        """Return the processes that reach `process` through the fault proxy."""
+        return []
+
+    async def _replace_ports(self, process: str, numbers: set[int]) -> dict[int, int]:
+        """Replace proxy ports that lead to a process, and return the new number of each."""
+        moved = await self.proxy.move(process, sorted(numbers))
+        self._links = {ends: moved.get(n, n) for ends, n in self._links.items()}
+        self._application_ports = {p: moved.get(n, n) for p, n in self._application_ports.items()}
+        return moved
 
     async def follow(self, primary: str) -> None:
         await self._point_endpoint(primary)

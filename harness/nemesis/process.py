@@ -120,7 +120,7 @@ class KilledProcess:
         dead = await system.env.state(node) == "dead"
         # Remember the death: an earlier attempt to heal may already have restarted the process.
         effective = self._died = self._died or dead
-        codes = [e.code for e in system.env.exits if e.process == node]
+        codes = [e.code if e.code_known else None for e in system.env.exits if e.process == node]
         if dead:
             await system.target.restart(node)
         system.down.discard(node)

@@ -48,6 +48,7 @@ class Traits:
         stops_everything: No process runs while the fault is active.
         moves_primary: The fault makes another node the primary.
         ends_processes: Processes lose the contents of their memory.
+        graceful: Processes get time to save their data before they exit.
         moves_slots: Keys migrate to other shards while the fault is active.
         widens: The fault keeps work in flight for longer, so the fuzzer, `harness hunt`, often adds
             it to other faults.
@@ -63,6 +64,7 @@ class Traits:
     stops_everything: bool = False
     moves_primary: bool = False
     ends_processes: bool = False
+    graceful: bool = False
     moves_slots: bool = False
     widens: bool = False
     preloads: bool = False

@@ -100,7 +100,8 @@ def data_loss_warning(run: RunContext) -> str | None:
 
     Returns None if it cannot lose data, or if no fault of the run kills processes.
     """
-    kills = any(fault.traits.ends_processes for fault in run.faults)
+    saves = run.target.features.saves_at_shutdown
+    kills = any(f.traits.ends_processes and not (f.traits.graceful and saves) for f in run.faults)
     synced = run.concern is not None and run.concern.local  # clients wait for fsync
     return run.target.features.volatile if kills and not synced else None
 

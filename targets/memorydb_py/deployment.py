@@ -84,6 +84,7 @@ class ProcessSpecs:
         self._python = env.program("python", None) if isinstance(env, Remote) else sys.executable
         self._module_and_bug = module, bug
         self._started_azs: dict[str, None] = {}
+        self._addresses: dict[str, Address] = {}
         self.simulated: dict[str, Node] = {}
 
     def spec_for(self, process: str) -> ProcessSpec:
@@ -95,12 +96,16 @@ class ProcessSpecs:
         return self._az_spec(process) if process in self._azs else self._node_spec(process)
 
     def node_addresses(self) -> Mapping[str, Address]:
-        """Return the addresses of the nodes as clients and other nodes know them."""
+        """Return the addresses of the nodes as clients and other nodes know them.
+
+        Nodes know each other by their first addresses. If a node's address for applications
+        changes, the fault proxy rewrites it in replies.
+        """
         env = self._env
         address_of = (
             env.public_address if isinstance(env, ServesApplications) else env.control_address
         )
-        nodes = {node: address_of(node) for node in env.nodes}
+        nodes = {node: self._addresses.setdefault(node, address_of(node)) for node in env.nodes}
         if self._env.simulated:
             return {node: (node, port) for node, (_, port) in nodes.items()}
         return nodes

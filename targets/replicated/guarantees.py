@@ -47,6 +47,10 @@ PROMISE_BY_FAULT: Final[Mapping[str, Promise]] = {
     "pause": _STALL_PROMISE,
     "client-pause": _STALL_PROMISE,
     "debug-sleep": _STALL_PROMISE,
+    "terminate": Promise(
+        "with an append-only file or snapshots, a server that exits within the grace period "
+        "restarts with every write that it acknowledged"
+    ),
     "config-set": Promise(
         "a server may reject writes or delay fsync, but it keeps its existing data"
     ),
@@ -93,7 +97,8 @@ GUARANTEED_CHECKS: Final = frozenset(
 )
 TERMINATING_FAULTS: Final = frozenset({
     "kill", "restart", "cut-and-kill", "pause-and-kill", "move-and-kill", "power", "power-all",
-    "full-disk", "failing-sync", "unreadable-disk", "upgrade", "membership",
+    "full-disk", "failing-sync", "unreadable-disk", "upgrade", "membership", "terminate",
+    "new-address",
 })  # fmt: skip
 DURABLE_OPTIONS: Final = {"appendonly": "yes", "appendfsync": "always"}
 HUNTING: Final = Hunting(
@@ -163,6 +168,12 @@ def data_loss_reason(settings: Mapping[str, str]) -> str | None:
             "disk is busy, so a killed node can lose the last 2 s of writes"
         )
     return None
+
+
+def saves_on_sigterm(settings: Mapping[str, str]) -> bool:
+    """Return whether a server with these settings writes all its data to disk on SIGTERM."""
+    snapshots = bool(settings["save"]) and "nosave" not in settings.get("shutdown-on-sigterm", "")
+    return settings["appendonly"] == "yes" or snapshots
 
 
 async def query_persistence_settings(

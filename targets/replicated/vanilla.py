@@ -37,6 +37,7 @@ from targets.replicated.guarantees import (
     data_loss_reason,
     data_loss_reason_of_nodes,
     query_persistence_settings,
+    saves_on_sigterm,
 )
 from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
 from targets.replicated.replication_state import query_replication_info
@@ -221,6 +222,15 @@ class Vanilla(OperatorFailover):
         binary = self._binaries.upgrade()
         return version_of(Path(binary)) if not isinstance(self.starter, Remote) else str(binary)
 
+    def why_addresses_are_fixed(self) -> str | None:
+        return None
+
+    async def restart_at_new_address(self, node: str) -> None:
+        """Start a node, and point its replicas at its new address, as an operator would."""
+        if await self.env.state(node) == "dead":
+            await self.restart(node)
+        await self.repoint([other for other in self.env.nodes if self.followed_by(other) == node])
+
     def _config_directives(self, node: str) -> dict[str, list[str]]:
         """Return a server's configuration directives, each with its arguments."""
         assert self.starter is not None
@@ -317,12 +327,22 @@ class Vanilla(OperatorFailover):
         """Why a killed server may lose acknowledged writes and how to fix it, or None."""
         if self.starter is None:
             return data_loss_reason_of_nodes(self.found_settings)
-        given = {name: " ".join(arguments) for name, arguments in self._user_directives.items()}
-        why = data_loss_reason({"appendfsync": "everysec", **SHORT_RUN_SETTINGS, **given})
+        why = data_loss_reason(self._own_settings())
         if why is None:
             return None
         text = f"the harness starts the servers {why}; pass {{options}} to test durability"
         return Suggestion(text, DURABLE_OPTIONS)
+
+    @property
+    def saves_at_shutdown(self) -> bool:
+        """Whether every server syncs its append-only file or saves a snapshot on SIGTERM."""
+        nodes = self.found_settings.values() if self.starter is None else [self._own_settings()]
+        return bool(nodes) and all(map(saves_on_sigterm, nodes))
+
+    def _own_settings(self) -> dict[str, str]:
+        """Return the settings of servers that the harness starts, as CONFIG GET would."""
+        given = {name: " ".join(arguments) for name, arguments in self._user_directives.items()}
+        return {"appendfsync": "everysec", **SHORT_RUN_SETTINGS, **given}
 
     def describe(self) -> TargetInfo:
         return TargetInfo(

@@ -11,7 +11,7 @@ from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.network.kernel import Location
 from harness.environments.nodes import node_names
 from harness.environments.preload.disk_clock_faults import Preloading
-from harness.environments.processes import was_killed
+from harness.environments.processes import is_expected
 from harness.environments.protocol import EnvironmentOptions, Exit
 from harness.environments.real import OnRealNetwork
 from harness.errors import EnvironmentFailed
@@ -35,6 +35,7 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
         self._containers: dict[str, Any] = {}  # by process
         self._addresses: dict[str, str] = {}  # by process
         self._killed: dict[str, None] = {}  # ids of the containers that the harness killed
+        self._terminated: set[str] = set()  # ids of the containers that are shutting down
 
     async def _register_location(self, process: str, addresses: tuple[str, ...]) -> None:
         """Apply the current link faults to a container, which has a new network namespace after
@@ -46,7 +47,9 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
         )
 
     def _record_exit(self, process: str, container_id: str, code: int) -> None:
-        expected = container_id in self._killed and was_killed(code)
+        killed, terminated = container_id in self._killed, container_id in self._terminated
+        self._terminated.discard(container_id)
+        expected = is_expected(code, killed=killed, terminated=terminated)
         self.exits.append(Exit(process=process, code=code, time=self.now(), expected=expected))
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
@@ -57,6 +60,15 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
             await in_thread(container.kill)
         await in_thread(container.wait, timeout=10)
         await self.proxy.handle_killed(process, drop_held=drop_held)
+
+    async def terminate(self, process: str) -> None:
+        if await self.state(process) == "dead":
+            return
+        container = self._containers[process]
+        self._terminated.add(container.id)
+        await self.network.unregister_location(process)
+        with contextlib.suppress(EnvironmentFailed):  # the container has exited meanwhile
+            await in_thread(container.kill, signal="SIGTERM")
 
     async def pause(self, process: str) -> None:
         await in_thread(self._containers[process].pause)

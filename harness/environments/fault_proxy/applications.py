@@ -7,6 +7,7 @@ import errno
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from itertools import product
 from pathlib import Path
 from socket import socket
 from typing import Any, Final
@@ -45,6 +46,8 @@ class ApplicationPorts:
         self._links = links
         self._open_port = port
         self._rewriters: list[Rewriter] = []
+        # By process: its port for applications, and the (hosts, port) that are rewritten to it.
+        self._public: dict[str, tuple[int, list[tuple[list[str], int]]]] = {}
         self.secured: TlsTerminator | None = None  # set if applications must use TLS
         # the proxy port that always forwards to the current primary
         self._primary_port: Port | None = None
@@ -68,7 +71,21 @@ class ApplicationPorts:
         known = {each: None for host in hosts for each in (host, *await resolve_host(host))}
         for rewriter in self._rewriters:
             rewriter.add(sink, known, link.to[1], (LOOPBACK, port))
+        self._public[sink] = port, [(list(known), link.to[1])]
         return port
+
+    async def do_rename(self, sink: str, moved: Sequence[tuple[int, int]]) -> None:
+        """Make replies name the port that has replaced the applications' port for `sink`.
+
+        `moved` lists the old and the new number of each replaced port.
+        """
+        old, addresses = self._public.get(sink, (0, []))
+        if (new := dict(moved).get(old)) is None:
+            return
+        # Servers may have been configured to announce the old port.
+        self._public[sink] = new, [*addresses, ([LOOPBACK], old)]
+        for rewriter, (hosts, port) in product(self._rewriters, self._public[sink][1]):
+            rewriter.add(sink, hosts, port, (LOOPBACK, new))
 
     async def do_follow(self, source: str, sink: str, reset: bool = True) -> int:
         """Point the applications' port for the current primary at `sink`; return its number.

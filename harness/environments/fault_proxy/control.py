@@ -199,6 +199,16 @@ class ProxyControl:
         """Forward new connections for `sink` to the address `to`, as after a restart."""
         await self.send_command("lead", sink=sink, host=to[0], port=to[1])
 
+    async def move(self, sink: str, numbers: Sequence[int]) -> dict[int, int]:
+        """Replace ports that lead to a dead process, and return the new number of each.
+
+        The old ports refuse connections from now on, and replies to applications name the new port.
+        """
+        new = await self.send_command("move", sink=sink, numbers=numbers)
+        moved = dict(zip(numbers, new, strict=True))
+        await self.send_command("rename", sink=sink, moved=list(moved.items()))
+        return moved
+
     async def apply(self, grudge: Grudge) -> None:
         flows = [(source, sink) for sink in sorted(grudge) for source in sorted(grudge[sink])]
         await self.send_command("cut", flows=flows)

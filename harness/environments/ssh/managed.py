@@ -16,7 +16,7 @@ from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.plugins import executable
 from harness.environments.preload.disk_clock_faults import Preloading
-from harness.environments.processes import tail, was_killed
+from harness.environments.processes import is_expected, tail
 from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import Shell
@@ -64,6 +64,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
         self._polled_at: dict[str, float] = {}  # the time of each process's last poll
         self._start_counts: dict[str, int] = {}  # how often each process was started
         self._killed: dict[str, None] = {}
+        self._terminated: set[str] = set()
         self._exited: dict[str, None] = {}  # processes whose exits are recorded
         self._polling: asyncio.Task[None] | None = None
 
@@ -186,6 +187,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
         await self._register_location(spec.name)
         self._start_counts[spec.name] = self._start_counts.get(spec.name, 0) + 1
         self._killed.pop(spec.name, None)
+        self._terminated.discard(spec.name)
         self._exited.pop(spec.name, None)
         self._polled_at.pop(spec.name, None)
         await self._run_on_host(
@@ -209,6 +211,13 @@ class SshEnvironment(OnRealNetwork, Preloading):
             await self._run_on_host(process, scripts.kill(self._hosts.folder, process))
         await self._poll_host(self.processes[process])
         await self.proxy.handle_killed(process, drop_held=drop_held)
+
+    async def terminate(self, process: str) -> None:
+        await self._poll_host(self.processes[process])  # an earlier exit must not count as expected
+        if await self.state(process) != "dead":
+            self._terminated.add(process)
+            await self._run_on_host(process, scripts.terminate(self._hosts.folder, process))
+            self._polled_at.pop(process, None)
 
     async def wipe(self, process: str) -> None:
         await self._run_on_host(process, f"rm -rf {self.data_dir(process)}\n")
@@ -262,13 +271,13 @@ class SshEnvironment(OnRealNetwork, Preloading):
         Args:
             status: The exit status as the shell reports it, or `?` for a daemon.
         """
-        killed = process in self._killed
-        number = 128 + 9 if status == "?" else int(status)
+        killed, terminated = process in self._killed, process in self._terminated
+        number = 128 + (15 if terminated and not killed else 9) if status == "?" else int(status)
         return Exit(
             process=process,
             code=128 - number if number > 128 else number,
             time=self.now(),
-            expected=killed and was_killed(number),
+            expected=is_expected(number, killed=killed, terminated=terminated),
             code_known=killed or status != "?",
             log_lines=log_lines,
         )

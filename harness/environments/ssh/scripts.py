@@ -241,6 +241,12 @@ def kill(folder: str, process: str) -> str:
     return signal(folder, process, "KILL") + await_exit(folder, process)
 
 
+def terminate(folder: str, process: str) -> str:
+    """Return a script that sends SIGTERM to a running process, but not to its descendants."""
+    base = f"{folder}/{process}"
+    return f'[ -e {base}.code ] || kill -TERM "$(cat {base}.pid)" 2>/dev/null || true\n'
+
+
 def await_exit(folder: str, process: str) -> str:
     """Return a script that waits until the exit of a process is recorded."""
     return _wait_until(f"-e {folder}/{process}.code", "the process did not exit") + "\n"

@@ -40,6 +40,7 @@ class SshServiceEnvironment(OnRealNetwork):
         self.processes: dict[str, str] = {node: node for node in self.nodes}
         self._pids: dict[str, str] = {}  # the pid of each running server, by node
         self._killed: dict[str, None] = {}
+        self._terminated: set[str] = set()
 
     async def open(self) -> None:
         await self.open_helpers()
@@ -79,15 +80,25 @@ class SshServiceEnvironment(OnRealNetwork):
         return self._hosts.by_node[process].address, self._port
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
-        await self.state(process)  # notices an earlier crash
+        # Querying the state also notices an earlier crash.
+        shut_down = await self.state(process) == "dead" and process in self._terminated
+        self._terminated.discard(process)
         self._killed.setdefault(process)
         await self._run_as_root(process, self._hosts.unless_undone + supervisors.KILL)
         state, pid = await self._query_state(process)
         if state != "dead":  # something restarted the server immediately
             self._pids[process] = pid
             self._killed.pop(process)
-        self.exits.append(Exit(process=process, code=-9, time=self.now(), expected=True))
+        self.exits.append(
+            Exit(process=process, code=-9, time=self.now(), expected=True, code_known=not shut_down)
+        )
         await self.proxy.handle_killed(process, drop_held=drop_held)
+
+    async def terminate(self, process: str) -> None:
+        await self.state(process)  # notices an earlier crash
+        self._killed.setdefault(process)
+        self._terminated.add(process)
+        await self._run_as_root(process, self._hosts.unless_undone + supervisors.TERMINATE)
 
     async def revive(self, process: str) -> None:
         await self._run_as_root(process, supervisors.START)

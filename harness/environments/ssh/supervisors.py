@@ -61,6 +61,9 @@ KILL = """
 service_alive && service_tree tree_signal KILL
 service_stop
 """
+# Ask the service manager, which would restart a server that a direct SIGTERM had stopped. The
+# command runs in the background, because it waits for the exit.
+TERMINATE = "service_stop >/dev/null 2>&1 </dev/null &\n"
 PAUSE = "service_alive && service_tree tree_signal STOP\n"
 RESUME = "service_alive && service_tree tree_signal CONT\n"
 START = """

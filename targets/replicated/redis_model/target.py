@@ -38,6 +38,8 @@ TERMINATING_FAULTS = frozenset(
         "cut-and-kill",
         "pause-and-kill",
         "restart",
+        "terminate",
+        "new-address",
         "power",
         "power-all",
         "full-disk",
