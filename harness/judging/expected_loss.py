@@ -31,12 +31,19 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
         return
     if "waited" in results.claims and results.claims["waited"].valid is False:
         return
-    if results.tested is not None and results.tested.failovers:
-        limit = "--max-loss 2s" if "loss" in results.claims else "--workload set --max-loss 2s"
-        tolerate = "" if spec.is_recorded else f"{limit} to tolerate a limited loss, or "
+    if results.tested is not None and results.tested.failovers and spec.is_recorded:
+        confirm = "" if spec.driver else "send WAIT after each write and pass --write-concern, or "
         yield (
             "data loss in a failover is expected if replication is asynchronous, as in Redis and "
-            f"Valkey: pass {tolerate}--expect invalid to require a violation"
+            f"Valkey: {confirm}pass --may-lose or --max-loss to tolerate a limited loss; see "
+            "docs/red-to-green.md"
+        )
+    elif results.tested is not None and results.tested.failovers:
+        limit = "--max-loss 2s" if "loss" in results.claims else "--workload set --max-loss 2s"
+        yield (
+            "data loss in a failover is expected if replication is asynchronous, as in Redis and "
+            f"Valkey: pass {limit} to tolerate a limited loss, or --expect invalid to require a "
+            "violation"
         )
     elif results.by_settings:
         yield (

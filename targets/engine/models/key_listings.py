@@ -36,7 +36,7 @@ def listing_differences(
         names = {_key_as_in_reply(key): key for key in held}
     else:
         pattern, is_exhaustive = _parse_listing_args(args)
-        matches_pattern = _glob_matcher(pattern)
+        matches_pattern = glob_matcher(pattern)
         names = {_key_as_in_reply(key): key for key in held if matches_pattern(key)}
         if is_exhaustive:
             listed_names = set(reply)
@@ -57,7 +57,7 @@ def _parse_listing_args(args: Sequence[Any]) -> tuple[bytes, bool]:
     return argument_bytes(options.get("MATCH", "*")), "TYPE" not in options
 
 
-def _glob_matcher(pattern: bytes) -> Callable[[bytes], bool]:
+def glob_matcher(pattern: bytes) -> Callable[[bytes], bool]:
     """Return a predicate that matches keys against a glob pattern."""
     if pattern == b"*":
         return lambda key: True

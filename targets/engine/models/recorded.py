@@ -7,7 +7,7 @@ key may have expired, both states are possible.
 
 from __future__ import annotations
 
-from collections.abc import Container, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import combinations
 from typing import Any, Final, NamedTuple
@@ -31,6 +31,7 @@ from targets.engine.models.commands import modelled_commands
 from targets.engine.models.database_transfers import Transfers
 from targets.engine.models.fast_path import FastPath
 from targets.engine.models.guesses import Guesses
+from targets.engine.models.key_listings import glob_matcher
 from targets.engine.models.keyspace import (
     FLUSHES,
     OTHER,
@@ -152,6 +153,10 @@ class RecordedCommands(EngineModel):
     def is_bounded(self, args: Sequence[Any]) -> bool:
         """Return whether the keys that an operation may write are known without executing it."""
         return all(map(self._programs.is_bounded, args[2] if args[0] == "EXEC" else (args,)))
+
+    def key_matcher(self, pattern: bytes) -> Callable[[bytes], bool]:
+        """Return a predicate that matches keys against a glob pattern, as KEYS does."""
+        return glob_matcher(pattern)
 
     def functions_in(self, code: bytes) -> Container[bytes] | None:
         """Return the lower-case names of a library's functions; None if it cannot be loaded."""

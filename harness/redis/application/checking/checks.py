@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, Final
 
@@ -32,6 +32,7 @@ from harness.history.sentences import format_count
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.blocking import narrow_blocking
 from harness.redis.application.checking.confirmation_results import without_model_defects
+from harness.redis.application.checking.diagnosis import Diagnosis
 from harness.redis.application.checking.expectations import Expectation, expectations
 from harness.redis.application.checking.failovers import FailoverExplainer
 from harness.redis.application.checking.formatting import (
@@ -43,6 +44,7 @@ from harness.redis.application.checking.formatting import (
 )
 from harness.redis.application.checking.guessing import improved_coverage
 from harness.redis.application.checking.loss_effects import LostWrite
+from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.loss_summary import (
     key_groups,
     key_lifetime_rank,
@@ -50,9 +52,9 @@ from harness.redis.application.checking.loss_summary import (
     next_primary,
 )
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import AppOperation, as_delivered, by_database
-from harness.redis.application.checking.replay import Replay
-from harness.redis.application.checking.search import Search, SearchViolations
+from harness.redis.application.checking.operations import AppOperation, by_database
+from harness.redis.application.checking.search import SearchViolations
+from harness.redis.application.checking.tolerated_losses import Losses, classify_losses
 from harness.redis.application.checking.transfers import follow_transfers
 from harness.redis.application.checking.unnamed_keys import mark_unbounded_scripts
 from harness.redis.application.checking.write_coverage import (
@@ -78,18 +80,26 @@ class Analysis(msgspec.Struct):
         coverage: Which acknowledged writes were checked.
         verified: The totals of the operations that a first, streaming pass over the recording
             already found correct.
+        policy: The data loss that the run allows.
         operations: The number of checked operations.
         observed: Whether some reply depends on an earlier operation.
         expected: The reply that the model expected, for each wrong reply that is reported in
             detail.
+        losses: The lost writes in `found`, by whether the policy tolerates them.
+        tolerated_reads: The number of reads from a stale primary that saw a tolerated lost write.
+        warnings: The options of the policy that had less effect than the user may expect.
     """
 
     found: SearchViolations
     coverage: WriteCoverage
     verified: Verified
+    policy: LossPolicy
     operations: int = 0
     observed: bool = False
     expected: dict[AppOperation, Expectation] = {}
+    losses: Losses = msgspec.field(default_factory=Losses)
+    tolerated_reads: int = 0
+    warnings: list[str] = []
 
     @property
     def written_keys(self) -> int:
@@ -143,46 +153,36 @@ class Analyzer:
         model.clustered = len({shard for _, shard, _ in changes}) > 1
         nemesis_ops = recorded.history.nemesis_pairs()
         faults = [p.invoke.time for p in nemesis_ops if p.invoke.f.startswith("start-")]
-        failovers = FailoverExplainer(model, changes, faults)
-        search = Search(model)
-        windows = risk_windows(recorded, {"read"})
+        policy = LossPolicy(recorded, model)
+        diagnosis = Diagnosis(model, FailoverExplainer(model, changes, faults), policy)
+        found, windows = diagnosis.found, risk_windows(recorded, {"read"})
         coverage = WriteCoverage(model, windows)
         streamed = verified or Verified()
-        analysis = Analysis(search.found, coverage, streamed, streamed.commands, streamed.observed)
-        for operations, unknown in _prepare_databases(recorded, model, traffic):
+        analysis = Analysis(found, coverage, streamed, policy, streamed.commands, streamed.observed)
+        databases = _prepare_databases(recorded, model, traffic)
+        analysis.warnings = [*policy.warnings(op for ops, _ in databases for op in ops)]
+        while databases:
+            operations, unknown = databases.pop(0)
             replay = TrackingReplay(model, model.keyspace(unknown))
             replay.run(operations)
-            search.found.wrong += replay.miscounts
-            if (
-                # Servers that were already running may have replicas that the run does not know
-                # about.
-                not has_existing_data
-            ):  # existing servers may have replicas that the run does not know
-                search.found.wrong += _impossible_waits(recorded, operations)
-            if replay.unexplained or replay.bound:
-                self._search_unexplained(search, operations, replay, unknown, failovers)
-            if search.found.lost:
-                if sum(e.write.is_undelivered for e in search.found.lost) == search.found.count:
-                    # The application received no acknowledgement for any of the lost writes. Such
-                    # losses are harmless only if no delivered reply depends on the writes, so check
-                    # again with only the delivered replies.
-                    delivered = list(as_delivered(operations))
-                    delivered_replay = Replay(model, model.keyspace(unknown))
-                    delivered_replay.run(delivered)
-                    self._search_unexplained(
-                        search, delivered, delivered_replay, unknown, failovers
-                    )
-                replay.ignore_scripts_after_loss(operations)
+            # Servers that were already running may have replicas that the run does not know.
+            if not has_existing_data:
+                found.wrong += _impossible_waits(recorded, operations)
+            diagnosis.add(operations, replay, unknown)
             coverage.add(operations, replay)
             self._add_expected_replies(analysis, operations, unknown)
             analysis.operations += len(operations)
             analysis.observed = analysis.observed or _any_reply_depends_on_data(operations, model)
-        if not search.found.count:
+        if not found.count:
             # Guessing the server's nondeterministic choices lets more writes be checked, but only
             # if the guesses explain every reply. That is impossible after a violation.
             prepare = partial(_prepare_databases, recorded, model, traffic)
             size = len(recorded.primary_pairs)
             analysis.coverage = improved_coverage(coverage, model, prepare, windows, size)
+        lost = _merge_duplicate_losses(found.lost)
+        analysis.losses, excused = classify_losses(recorded, policy, lost, diagnosis.observed)
+        found.stale = [read for read in found.stale if read not in excused]
+        analysis.tolerated_reads = len(excused)
         return analysis
 
     def _add_expected_replies(
@@ -198,54 +198,6 @@ class Analyzer:
                 analysis.expected |= expectations(
                     self._model, operations, unknown, wrong_in_database, lost
                 )
-
-    def _search_unexplained(
-        self,
-        search: Search,
-        operations: list[AppOperation],
-        replay: Replay,
-        unknown: Collection[bytes],
-        failovers: FailoverExplainer,
-    ) -> None:
-        """Search for an order, or for lost writes, that explains the replies that the replay could
-        not."""
-        all_operations = sorted([*operations, *replay.listing_reads], key=lambda op: op.call)
-        unexplained, previous_count = replay.unexplained, search.found.count
-        if unexplained and not self._try_explain_by_failovers(
-            search, all_operations, unexplained, unknown, failovers
-        ):
-            search.check(all_operations, unexplained, unknown)
-        if replay.bound and search.found.count == previous_count:
-            # The replay explained these replies without regard to the order within pipelines, so a
-            # full search must confirm them.
-            search.check(all_operations, replay.bound, unknown)
-
-    def _try_explain_by_failovers(
-        self,
-        search: Search,
-        operations: list[AppOperation],
-        unexplained: list[AppOperation],
-        unknown: Collection[bytes],
-        failovers: FailoverExplainer,
-    ) -> bool:
-        """Report the writes that failovers lost; return False if the general search must still
-        run."""
-        if not failovers.occurred(operations):
-            return False
-        explained = failovers.explain(operations, unknown)
-        if not explained.lost and not explained.stale:
-            return not explained.unexplained and len(explained.left) == len(operations)
-        found = search.found
-        # An explanation by failovers is not a proof. Losses are reported only if the search shows
-        # that some keys have no valid order without a loss.
-        proven = search.refutes(operations, unexplained, unknown)
-        if proven:
-            found.lost += explained.lost
-            found.stale += explained.stale
-            search.check_after_losses(explained.left, explained.unexplained, unknown)
-        elif proven is None:
-            found.undecided.append(frozenset(key for op in unexplained for key in op.keys))
-        return proven is not False
 
 
 def _prepare_databases(
@@ -307,25 +259,36 @@ class AcknowledgedWritesChecker:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         analysis = self._analyzer.of(recorded)
-        all_lost = _merge_duplicate_losses(analysis.found.lost)
-        lost = [each for each in all_lost if not each.write.is_undelivered]
-        undelivered = len(all_lost) - len(lost)
+        losses, policy = analysis.losses, analysis.policy
+        undelivered = len(losses.undelivered)
         evidence: dict[str, Any] = {
-            "written_keys": analysis.written_keys, "lost_unheard": undelivered,
+            "written_keys": analysis.written_keys, "lost_unheard": undelivered, **losses.evidence(),
         }  # fmt: skip
-        if lost:
-            return self._loss_verdict(recorded, lost, evidence)
-        if (why_unknown := _why_unknown(analysis)) is not None:
-            return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
+        if policy.waits is not None:
+            evidence["waits"] = msgspec.to_builtins(policy.waits)
+        if analysis.warnings:
+            evidence["warnings"] = analysis.warnings
+        tolerated = "".join(f"; {clause}" for clause in losses.clauses(policy))
+        if losses.violations:
+            verdict = self._loss_verdict(recorded, losses.violations, evidence)
+            if unwaited := sum(each.write.is_unwaited for each in losses.violations):
+                tolerated += (
+                    f"; no {policy.wait_command} followed {unwaited:,} of the lost writes on their "
+                    "connection, so --write-concern does not cover them"
+                )
+            return replace(verdict, why=verdict.why + tolerated)
+        if (why_unknown := _why_unknown(analysis) or losses.why_unknown(policy)) is not None:
+            return Verdict(valid=UNKNOWN, why=why_unknown + tolerated, evidence=evidence)
         keys = format_count(analysis.written_keys, "written key")
         why = f"no lost acknowledged write was found on {keys}"
+        if "tolerated" in evidence:
+            why = f"no write that had to be retained was lost on {keys}"
         if undelivered:
             why += (
                 f"; {format_count(undelivered, 'write was', 'writes were')} lost, but "
-                "the application "
-                "had received no acknowledgement"
+                "the application had received no acknowledgement"
             )
-        return Verdict(valid=True, why=why, evidence=evidence)
+        return Verdict(valid=True, why=why + tolerated, evidence=evidence)
 
     def _loss_verdict(
         self, recorded: Recorded, lost: list[LostWrite], evidence: dict[str, Any]
@@ -400,6 +363,8 @@ class LinearizableReplies:
                 )
         lost = len(_merge_duplicate_losses(analysis.found.lost))
         evidence: dict[str, Any] = {"operations": analysis.operations, "lost": lost}
+        if analysis.tolerated_reads:
+            evidence["reads_of_lost_writes"] = analysis.tolerated_reads
         if findings:
             return findings.verdict(evidence)
         if (why_unknown := _why_unknown(analysis)) is not None:
@@ -407,6 +372,9 @@ class LinearizableReplies:
         why = f"the replies to {format_count(analysis.operations, 'command')} are linearizable"
         if lost:
             why += f", apart from {format_count(lost, 'lost write')}"
+        if analysis.tolerated_reads:
+            reads = format_count(analysis.tolerated_reads, "read")
+            why += f"; {reads} from a stale primary saw writes that may be lost"
         sent = keyless_commands(recorded)
         if unchecked_commands := ", ".join(
             f"{name} ({sent[name]})" for name in KEYLESS_READS if sent[name]

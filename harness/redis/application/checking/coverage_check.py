@@ -28,7 +28,8 @@ class EnoughWritesChecked:
     """Checks that a lost write would have been noticed.
 
     Every acknowledged write that a fault put at risk, and at least half of all acknowledged writes,
-    must have been checked or overwritten. Otherwise the verdict is unknown.
+    must have been checked or overwritten. Otherwise the verdict is unknown. Unchecked writes that
+    `--may-lose` or `--write-concern` allows to be lost do not count.
     """
 
     def __init__(self, analyzer: Analyzer) -> None:
@@ -36,10 +37,17 @@ class EnoughWritesChecked:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         analysis = self._analyzer.of(recorded)
-        coverage, unchecked = analysis.coverage, analysis.coverage.unchecked(analysis.found.lost)
+        coverage, lost, policy = analysis.coverage, analysis.found.lost, analysis.policy
+        unchecked = coverage.unchecked(lost, policy.is_exempt)
+        exempt = 0  # the unchecked writes that may be lost anyway
+        if policy.allows_loss:
+            exempt = _count_writes(coverage.unchecked(lost)) - _count_writes(unchecked)
         at_risk = [each for each in unchecked if each.at_risk]
-        total, missed = coverage.writes + analysis.verified.writes, _count_writes(unchecked)
+        total = coverage.writes + analysis.verified.writes - exempt
+        missed = _count_writes(unchecked)
         not_checked = [*_unchecked_features(recorded, coverage)]
+        if exempt:
+            not_checked.append(f"{format_count(exempt, 'further write')} that may be lost")
         evidence: dict[str, Any] = {
             "acknowledged_writes": total,
             "at_risk_writes": coverage.writes_at_risk,

@@ -121,12 +121,16 @@ class FailoverExplanation(msgspec.Struct):
         stale: The stale reads that a replaced primary served.
         left: The operations that no failover undid.
         unexplained: The operations whose replies are still unexplained after the rollbacks.
+        undone: The writes that failovers undid, including those without a lasting effect.
+        saw_undone: The stale reads whose reply depends on an undone write.
     """
 
     lost: list[LostWrite] = []
     stale: list[AppOperation] = []
     left: list[AppOperation] = []
     unexplained: list[AppOperation] = []
+    undone: list[AppOperation] = []
+    saw_undone: list[AppOperation] = []
 
 
 class _UndoableReplay(Replay):
@@ -253,6 +257,8 @@ class FailoverExplainer:
             found.lost += shard.lost
             found.stale += shard.stale
             found.unexplained += shard.unexplained
+            found.undone += [op for op in shard.discarded if op.f != "read"]
+            found.saw_undone += shard.saw_undone
             discarded.update(map(id, shard.discarded))
         found.left = [op for op in operations if id(op) not in discarded]
         return found
@@ -267,6 +273,7 @@ class _ShardReplay:
         stale: The stale reads that a replaced primary served.
         unexplained: The operations whose replies no rollback explains.
         discarded: All operations that failovers undid, including reads.
+        saw_undone: The stale reads whose reply depends on an undone write.
     """
 
     def __init__(self, model: ServerModel, log: _UndoLog, faults: Sequence[int]) -> None:
@@ -274,6 +281,7 @@ class _ShardReplay:
         self.stale: list[AppOperation] = []
         self.unexplained: list[AppOperation] = []
         self.discarded: list[AppOperation] = []
+        self.saw_undone: list[AppOperation] = []
         self._model = model
         self._log = log
         self._faults = faults
@@ -373,7 +381,7 @@ class _ShardReplay:
                 reply. That is impossible if two failovers have lost writes to the same keys.
         """
         log, before, reordered = self._log, len(self.discarded), self._reordering_count
-        groups = _connected_key_groups(operations)
+        groups = connected_key_groups(operations)
         # Of each group of keys that multi-key operations link, try only the first unexplained
         # reply. The writes that are undone for it may explain the group's other replies.
         first_by_group: dict[int, AppOperation] = {}
@@ -383,7 +391,7 @@ class _ShardReplay:
         unexplained = list(first_by_group.values())
         later_terms: list[tuple[int, list[AppOperation]]] = []  # (end time, operations)
         while unexplained and self._terms:
-            groups = _connected_key_groups(
+            groups = connected_key_groups(
                 [*chain.from_iterable(members for _, members in later_terms), *operations]
             )
             (start, until), still_unexplained = self._terms.pop(), []
@@ -611,7 +619,7 @@ class _ShardReplay:
             until: The end time of the term, in ns.
         """
         done = self._log.done
-        times = [_completion_time(op) for op in done[start:]]
+        times = [op.completion_time for op in done[start:]]
         faults = [fault for fault in self._faults if min(times, default=until) < fault < until]
         positions = [
             start + sum(t < fault + FAULT_DELAY_NS for t in times) for fault in reversed(faults)
@@ -658,6 +666,9 @@ class _ShardReplay:
         late = _stale_read_candidates(
             order, [op for op in discarded if op.known and op.f == "read" and op.is_read]
         )
+        # The keyspace has only the surviving writes, so a read that does not fit saw an undone one.
+        dirty = {read for reads in late.values() for read in reads if not self._fits(read)}
+        previous_count = len(self.stale)
         uses_by_key: dict[bytes, list[_KeyAccess]] = {
             key: [] for _, losses in self._unrevealed_losses for key in losses
         }
@@ -669,11 +680,20 @@ class _ShardReplay:
             self.stale += [
                 read for read in late.get(position, ()) if not execute_and_check(log.keyspace, read)
             ]
+        self.saw_undone += [read for read in self.stale[previous_count:] if read in dirty]
         for uses in uses_by_key.values():
             uses.sort(key=_reply_index)
         unseen, self._unrevealed_losses = self._unrevealed_losses, []
         for write, losses in unseen:
             self._report_if_revealed(write, losses, uses_by_key)
+
+    def _fits(self, read: AppOperation) -> bool:
+        """Return whether a read's reply fits the current keyspace, which stays unchanged."""
+        keyspace = self._log.keyspace
+        savepoint = Savepoint(keyspace, read.keys if may_change(keyspace, read) else ())
+        fits = try_execute(keyspace, read)
+        savepoint.restore()
+        return fits
 
     def _report_if_revealed(
         self,
@@ -775,7 +795,7 @@ def _stale_read_candidates(
     return reads_by_write
 
 
-def _connected_key_groups(operations: Iterable[AppOperation]) -> Groups:
+def connected_key_groups(operations: Iterable[AppOperation]) -> Groups:
     """Map each key to its group: the keys that multi-key operations link it with, and all
     operations on those keys.
     """
@@ -805,7 +825,7 @@ def terms_of(operations: Sequence[AppOperation], changes: Changes) -> list[list[
     times: dict[str, list[int]] = {}
     for op in operations:
         if op.known:
-            times.setdefault(op.node, []).append(_completion_time(op))
+            times.setdefault(op.node, []).append(op.completion_time)
     for members in times.values():
         members.sort()
     named = {node for _, _, node in changes}
@@ -826,7 +846,7 @@ def terms_of(operations: Sequence[AppOperation], changes: Changes) -> list[list[
         begins.setdefault(node, []).append((begin, number))
     for op in operations:
         node_begins = begins.get(op.node, [(-1, 0)])
-        at = bisect_right(node_begins, (_completion_time(op), len(changes))) - 1
+        at = bisect_right(node_begins, (op.completion_time, len(changes))) - 1
         terms[node_begins[max(0, at)][1]].operations.append(op)
     return [
         [term for term, change in zip(terms, changes, strict=True)
@@ -850,7 +870,3 @@ def _term_start_time(times: Sequence[int], after: int, until: int) -> int:
     end = until + PROMOTION_DETECTION_DELAY_NS
     bounds = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]
     return max(pairwise(bounds), key=lambda pair: pair[1] - pair[0])[1]
-
-
-def _completion_time(op: AppOperation) -> int:
-    return op.pair.invoke.time if op.pair.done is None else op.pair.done.time

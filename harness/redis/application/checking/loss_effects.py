@@ -36,11 +36,14 @@ class KeyLoss(NamedTuple):
         expected_until: When the key would have expired with the writes; 0 if they deleted it.
         actual_until: When the key expires without the writes; 0 if it is absent.
         change: The kind of difference while the key exists both with and without the writes.
+        oldest: The first acknowledged write since which the key has differed, even if another lost
+            write replaced its effect.
     """
 
     expected_until: int
     actual_until: int
     change: Change
+    oldest: AppOperation | None = None
 
     def effect_at(self, time_ms: int) -> Effect | None:
         """Return how the loss appears to a read at `time_ms`; None if the key is absent by then
@@ -72,6 +75,12 @@ class LostWrite(NamedTuple):
         """
         return self.losses or self.write.keys or self.shown.keys
 
+    @property
+    def oldest(self) -> AppOperation:
+        """The earliest of this write and the lost writes whose effect it replaced."""
+        earlier = (loss.oldest for loss in self.losses.values() if loss.oldest is not None)
+        return min([self.write, *earlier], key=lambda op: op.ret)
+
 
 def visible_losses(losses: Mapping[bytes, KeyLoss], op: AppOperation) -> dict[bytes, KeyLoss]:
     """Return the losses that were still observable when `op` completed, omitting keys that would
@@ -85,10 +94,12 @@ class _KeyPart:
 
     Attributes:
         writes: The lost writes that make this part differ from its original value.
+        oldest: The first acknowledged write since the part last had its original value.
     """
 
     def __init__(self, before: Any) -> None:
         self.writes: list[AppOperation] = []
+        self.oldest: AppOperation | None = None
         # The original value. For a list element, this is instead the net change in its number of
         # occurrences.
         self._before = before
@@ -107,10 +118,16 @@ class _KeyPart:
             self._change_occurrences(op, difference)
         elif difference[1] == self._before:
             self.writes = []
-        # A write whose reply never reached the application is not reported as lost, so it must not
-        # displace the earlier writes.
+        # The loss of an unacknowledged write is not a violation, so such a write must not displace
+        # the earlier writes.
+        elif adds or not op.is_acknowledged:
+            self.writes.append(op)
         else:
-            self.writes = [*self.writes, op] if adds or op.is_undelivered else [op]
+            self.writes = [op]
+        if not self.writes:
+            self.oldest = None
+        elif self.oldest is None and op.is_acknowledged:
+            self.oldest = op
 
     def _change_occurrences(self, op: AppOperation, delta: int) -> None:
         """Record that a write added or removed occurrences of a list element.
@@ -178,7 +195,13 @@ class _KeyChanges:
     def loss(self) -> KeyLoss:
         """Return how the key differs with and without the lost writes."""
         differences = self._model.differences(self._first, self._current) or {}
-        return KeyLoss(self._expires_at, self._initial_expires_at, _classify_change(differences))
+        firsts = (part.oldest for part in self._parts.values() if part.oldest is not None)
+        return KeyLoss(
+            self._expires_at,
+            self._initial_expires_at,
+            _classify_change(differences),
+            min(firsts, key=lambda op: op.ret, default=None),
+        )
 
 
 def _classify_change(differences: Mapping[Hashable, Any]) -> Change:

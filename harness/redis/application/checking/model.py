@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Container, Hashable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
@@ -293,6 +293,10 @@ class ServerModel(Model, Protocol):
 
     def is_bounded(self, words: Sequence[Any]) -> bool:
         """Return whether the keys that an operation may write are known without executing it."""
+        ...
+
+    def key_matcher(self, pattern: bytes) -> Callable[[bytes], bool]:
+        """Return a predicate that matches keys against a glob pattern, as KEYS does."""
         ...
 
     def linked_key_groups(self, f: str, value: Any, *, known: bool) -> Sequence[tuple[bytes, ...]]:

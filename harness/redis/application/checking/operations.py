@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from harness.history.application_events import VERIFIED
 from harness.history.columns import OPEN, freeze
 from harness.history.operations import NO_REPLY, Pair
+from harness.history.wait_outcomes import UNCONFIRMED, UNWAITED
 from harness.redis.application.checking.formatting import connection_of
 from harness.redis.application.checking.model import ServerModel
 
@@ -71,6 +72,26 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
     def is_undelivered(self) -> bool:
         """Whether the server's reply was recorded, but never reached the application."""
         return self.pair.done is not None and self.pair.done.how == "unheard"
+
+    @property
+    def is_unconfirmed(self) -> bool:
+        """Whether the WAIT after this write fell short of the write concern, or got no reply."""
+        return self.pair.done is not None and self.pair.done.how == UNCONFIRMED
+
+    @property
+    def is_unwaited(self) -> bool:
+        """Whether a write concern applies, but no WAIT followed this write on its connection."""
+        return self.pair.done is not None and self.pair.done.how == UNWAITED
+
+    @property
+    def is_acknowledged(self) -> bool:
+        """Whether the application received the reply, and no WAIT left the write unconfirmed."""
+        return self.known and not self.is_undelivered and not self.is_unconfirmed
+
+    @property
+    def completion_time(self) -> int:
+        """The time of the completion in ns, or of the invocation if there is no completion."""
+        return (self.pair.done or self.pair.invoke).time
 
     @property
     def disconnected(self) -> bool:

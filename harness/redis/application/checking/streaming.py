@@ -97,7 +97,7 @@ class StreamingVerifier:
     def __init__(self, model: Any, ahead_ms: float) -> None:
         """`ahead_ms` is how far the server's wall clock is ahead of the recorder's clock."""
         self.executed_ns = 0
-        self.gave_up = self.in_final_read = self.observed = False
+        self.gave_up = self.in_final_read = self.observed = self.wrote = False
         self._model, self._ahead_ms = model, ahead_ms
         self._databases = _Databases(model)
         self._used_together = KeyRegistry()
@@ -186,6 +186,7 @@ class StreamingVerifier:
             self._enqueue(
                 session, database, exchange, self._to_app_operation(recorded[0], keys, sent)
             )
+        self.wrote = recorded[0].writes
         return recorded[0].f
 
     def _drain_scratch_collector(self) -> tuple[list[RecordedOperation], set[bytes]]:

@@ -12,7 +12,7 @@ the loss of the SADD would go unnoticed.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -200,6 +200,8 @@ class WriteCoverage:
         # Maps the invocation index of each unchecked write to an id of the client's command. One
         # command, such as FLUSHALL, may be recorded as several operations.
         self._identities: dict[int, Hashable] = {}
+        # The operations of each unchecked write, by the same id.
+        self._operations: dict[Hashable, set[AppOperation]] = {}
 
     @property
     def writes(self) -> int:
@@ -210,17 +212,24 @@ class WriteCoverage:
         """The number of acknowledged writes that a fault could have lost."""
         return sum(time is not None for time in self._visible_at.values())
 
-    def unchecked(self, lost: Iterable[LostWrite] = ()) -> list[UncheckedWrites]:
+    def unchecked(
+        self,
+        lost: Iterable[LostWrite] = (),
+        is_exempt: Callable[[AppOperation], bool] = lambda write: False,
+    ) -> list[UncheckedWrites]:
         """Return the writes whose loss would go unnoticed, grouped by command and reason.
 
         Writes that a fault could have lost come first, and then the largest groups. A write that is
-        reported in `lost` counts as checked on the keys on which it was lost.
+        reported in `lost` counts as checked on the keys on which it was lost. Writes for which
+        `is_exempt` returns True are omitted.
         """
         lost_keys: dict[Hashable, set[bytes]] = {}
         for each in lost:
             lost_keys.setdefault(self._identities.get(each.write.call), set()).update(each.keys)
         groups: dict[tuple[str, str, bool], list[set[bytes]]] = {}
         for identity, (command, reason, keys) in self._unchecked.items():
+            if all(map(is_exempt, self._operations[identity])):
+                continue
             if identity not in lost_keys or not keys <= lost_keys[identity]:
                 group = command, reason, self._visible_at[identity] is not None
                 groups.setdefault(group, []).append(keys - lost_keys.get(identity, set()))
@@ -309,6 +318,7 @@ class WriteCoverage:
         If it is marked several times, the first reason wins.
         """
         self._identities[write.call] = identity
+        self._operations.setdefault(identity, set()).add(write)
         first = command_name(write.pair), reason, set[bytes]()
         self._unchecked.setdefault(identity, first)[2].update(keys)
 
@@ -416,8 +426,9 @@ class WriteCoverage:
                 continue
             if read_at < (self._loss_visible_at(op) or 0) or (cause and _may_only_set_ttl(op)):
                 yield op, cause or NO_FINAL_READ
-            if overwrites(self._model, op, key):
-                # The earlier writes were overwritten, so their loss would not matter.
+            # The earlier writes were overwritten, so their loss would not matter. An unconfirmed
+            # write does not count, because it may be lost together with them.
+            if overwrites(self._model, op, key) and not op.is_unconfirmed:
                 return
 
 

@@ -49,6 +49,7 @@ from harness.redis.application.recording.values import (
     reference_long_args,
     to_history_arg,
 )
+from harness.redis.application.recording.waits import WAIT_COMMANDS, WaitLog
 from harness.redis.client import DEFINITE_CODES, Form, outcome_of
 from harness.redis.resp import Command, decode, error_text
 
@@ -106,6 +107,7 @@ class RecordedOperation(msgspec.Struct, gc=False):
             has run.
         needs_primary: Whether a replica would have refused the operation.
         heard: Whether the application received the complete reply.
+        wait_mark: `UNCONFIRMED` or `UNWAITED`, if a write concern applies to this write.
     """
 
     f: str
@@ -123,6 +125,7 @@ class RecordedOperation(msgspec.Struct, gc=False):
     by_replica: bool = False
     needs_primary: bool = False
     heard: bool = True
+    wait_mark: str | None = None
 
 
 class DatabaseWideOp(msgspec.Struct):
@@ -179,6 +182,7 @@ class OperationCollector:
         sweeps: The operations that affect whole databases, such as FLUSHALL.
         asked: How often each command without keys was sent, by name.
         iterations: The SCAN iterations in progress.
+        waits: The WAIT and WAITAOF commands.
     """
 
     def __init__(self, server: Server) -> None:
@@ -188,6 +192,7 @@ class OperationCollector:
         self.sweeps: list[DatabaseWideOp] = []
         self.asked: Counter[str] = Counter()
         self.iterations = ScanTracker()
+        self.waits = WaitLog()
         self._server = server
         self._replies = ReplyConverter(server)
         self._watch_numbers = count(1)
@@ -202,8 +207,11 @@ class OperationCollector:
         sent = SentCommand(session.database, exchange.words, exchange.at)
         use = self._key_usage(exchange.name, sent, exchange.traces[0] if exchange.traces else None)
         if use is None:
-            if not self._record_listing(session, exchange, sent):
+            is_recorded = self._record_listing(session, exchange, sent)
+            if not is_recorded:
                 self._record_keyless(session, exchange, sent)
+            if exchange.name in WAIT_COMMANDS and not exchange.silent:
+                self._record_wait(session, exchange, is_recorded=is_recorded)
             return
         local_use = (
             use
@@ -423,6 +431,15 @@ class OperationCollector:
         operation.reply = self._server.reply_to("read", operation.words, reply)
         self.operations.append(operation)
         return True
+
+    def _record_wait(self, session: Session, exchange: Exchange, *, is_recorded: bool) -> None:
+        """Add a WAIT or WAITAOF to `waits`. `is_recorded` means that it is the last operation."""
+        if not is_recorded:
+            # The history omits an operation without keys. It is added so that its connection
+            # records whether the application received the reply.
+            use, name = KeyUsage("read", (), False), to_history_arg(exchange.name)
+            self.operations.append(_new_operation(use, (name,), session, exchange))
+        self.waits.add(self.operations[-1], exchange.words, exchange.reply)
 
     def _record_keyless(
         self,

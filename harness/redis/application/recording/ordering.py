@@ -215,9 +215,14 @@ class Operations:
             0, self._to_history_time(recorded.returned), recorded.type, invoke.process, recorded.f,
             value, recorded.error,
             recorded.node, "replica" if self._is_replica_read(recorded) else None,
-            how=VERIFIED if recorded.at in self._verified
-            else None if recorded.heard else "unheard",
+            how=self._completion_mark(recorded),
         )  # fmt: skip
+
+    def _completion_mark(self, recorded: RecordedOperation) -> str | None:
+        """Return the `how` of an operation's completion."""
+        if recorded.at in self._verified:
+            return VERIFIED
+        return recorded.wait_mark if recorded.heard else "unheard"
 
     def _is_replica_read(self, recorded: RecordedOperation) -> bool:
         """Return whether to mark an operation as a replica read, which may be stale.

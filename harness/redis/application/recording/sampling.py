@@ -35,12 +35,14 @@ class StreamingCheck(Protocol):
         in_final_read: Whether the operations belong to the harness's final read. The caller sets
             it.
         observed: Whether a verified reply returned stored data.
+        wrote: Whether the last provisionally verified transaction may have written.
     """
 
     executed_ns: int
     gave_up: bool
     in_final_read: bool
     observed: bool
+    wrote: bool
 
     def command(self, session: Session, exchange: Exchange, /) -> str | None: ...
 
@@ -95,6 +97,7 @@ class Sampler:
         self.check = check
         self.sampled: set[int] = set()
         self._collected = collected
+        self._omitted_writes = collected.waits.omitted_writes
         # An odd stride avoids always sampling the same step of a workload that repeats an even
         # number of commands.
         self._stride = commands // SAMPLE_SIZE | 1
@@ -109,6 +112,8 @@ class Sampler:
         kind = self.check.command(session, exchange)
         if self._should_keep(kind, session, exchange):
             self._collected.command(session, exchange)
+        elif kind != "read":
+            self._omitted_writes[session.number] += 1
 
     def watch(self, session: Session, exchange: Exchange, /) -> Watch:
         self.check.reject(session.database, exchange.words[1:])
@@ -121,6 +126,8 @@ class Sampler:
         kind = self.check.transaction(session, exchange, commands, watched=bool(watches))
         if self._should_keep(kind, session, exchange):
             self._collected.transaction(session, exchange, commands, watches)
+        elif self.check.wrote:
+            self._omitted_writes[session.number] += 1
 
     def _should_keep(self, kind: str | None, session: Session, exchange: Exchange) -> bool:
         """Return whether to store an operation in the history.

@@ -20,6 +20,7 @@ from harness.history.recorded import Recorded
 from harness.redis.application.checking.checks import Analyzer
 from harness.redis.application.checking.operations import by_database
 from harness.redis.application.workload import Application
+from harness.spec import Spec
 from harness.topology import Shard
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.recorded import RecordedCommands
@@ -332,6 +333,7 @@ def test_wait_cannot_report_more_replicas_than_exist(seen: int, empty: bool, val
     record: Any = SimpleNamespace(
         asked=None, found=SimpleNamespace(shards=shards), target=SimpleNamespace(clock_error_ms=10)
     )
+    record.spec = Spec()
     with_topology = Recorded(History([*recorded.history, *ops]), record=record)
     assert (application().claims()["linearizable"].check(with_topology).valid is not False) is valid
 

@@ -1,0 +1,197 @@
+"""Determines which writes a WAIT or WAITAOF left unconfirmed, for `--write-concern`.
+
+A WAIT covers all earlier writes on its connection. A write is *unconfirmed* only if the application
+asked for a confirmation and did not receive it. In every other case the write's own reply is the
+acknowledgement, so an application cannot excuse a loss by omitting WAIT or by asking for less.
+
+With `wait=2`, for example:
+
+    SET a 1; WAIT 2 100 -> 1                     unconfirmed
+    SET a 1; WAIT 2 100 -> 1; WAIT 2 100 -> 2    confirmed
+    SET a 1; WAIT 1 100 -> 1                     weaker: acknowledged by its reply
+    SET a 1                                      unwaited: acknowledged by its reply
+
+A WAIT in a transaction or script does not block and does not cover the writes around it, so it is
+ignored.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import Final, Literal, NamedTuple, Protocol
+
+from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS
+from harness.client import WriteConcern
+from harness.history.wait_outcomes import UNCONFIRMED, UNWAITED, WaitOutcomes
+from harness.redis.resp import Command, decode
+
+WAIT_COMMANDS: Final = frozenset({b"WAIT", b"WAITAOF"})
+Outcome = Literal["confirmed", "unconfirmed", "weaker", "unwaited"]
+_WORST_TO_BEST: Final = None, "unconfirmed", "weaker", "confirmed"
+
+
+class Operation(Protocol):
+    """The fields of a `collector.RecordedOperation` that this module uses."""
+
+    connection: int
+    node: str
+    at: int
+    called: int
+    returned: int
+    writes: bool
+    heard: bool
+    wait_mark: str | None
+
+    @property
+    def type(self) -> str: ...
+
+
+class _Wait(NamedTuple):
+    """A WAIT or WAITAOF.
+
+    Attributes:
+        omitted_writes: The verified writes since the connection's previous WAIT that the history
+            does not store.
+    """
+
+    op: Operation
+    args: Command
+    reply: bytes | None
+    omitted_writes: int
+
+
+class WaitLog:
+    """The WAIT and WAITAOF commands of a recording.
+
+    Attributes:
+        omitted_writes: By connection, the writes since its last WAIT that the history omits.
+    """
+
+    def __init__(self) -> None:
+        self.omitted_writes: defaultdict[int, int] = defaultdict(int)
+        self._waits: defaultdict[int, list[_Wait]] = defaultdict(list)
+
+    def add(self, op: Operation, args: Command, reply: bytes | None) -> None:
+        """Record a WAIT or WAITAOF that was sent outside a transaction."""
+        omitted = self.omitted_writes.pop(op.connection, 0)
+        self._waits[op.connection].append(_Wait(op, args, reply, omitted))
+
+    def mark_unconfirmed(
+        self,
+        concern: WriteConcern,
+        operations: Iterable[Operation],
+        primaries: Sequence[tuple[int, str, str | None]],
+        since: Callable[[int], int],
+    ) -> WaitOutcomes:
+        """Set `wait_mark` on the unconfirmed and unwaited writes, and count writes by outcome.
+
+        Args:
+            concern: The acknowledgements that a write requires.
+            operations: The operations that the history stores.
+            primaries: The changes of primary, as (history time in ns, shard, new primary).
+            since: Converts a time of the recorder's clock to history time.
+        """
+        # A command may be stored as several operations, which share their file offset.
+        writes: defaultdict[int, dict[int, list[Operation]]] = defaultdict(dict)
+        for op in operations:
+            if op.writes and op.type == "ok":
+                writes[op.connection].setdefault(op.at, []).append(op)
+        returns = list(_returning_primaries(primaries))
+
+        def was_replaced(first: Operation, last: Operation) -> bool:
+            begin, end = since(first.called), since(last.returned) + PROMOTION_DETECTION_DELAY_NS
+            return any(node == first.node and begin < time < end for time, node in returns)
+
+        counts = Counter[str](unwaited=sum(self.omitted_writes.values()))
+        for connection in writes.keys() | self._waits.keys():
+            waits = self._waits.get(connection, [])
+            offsets = [wait.op.at for wait in waits]
+            # The writes before each WAIT, and finally the writes after the last WAIT.
+            batches: list[list[list[Operation]]] = [[] for _ in range(len(waits) + 1)]
+            for at, parts in writes[connection].items():
+                batches[bisect_left(offsets, at)].append(parts)
+            sizes = [len(batches[i]) + wait.omitted_writes for i, wait in enumerate(waits)]
+            sizes.append(len(batches[-1]))
+            outcomes = _batch_outcomes(concern, waits, sizes, was_replaced)
+            for i, outcome in [(-1, UNWAITED), *outcomes]:
+                counts[outcome] += sizes[i]
+                for parts in batches[i] if outcome in (UNCONFIRMED, UNWAITED) else ():
+                    for op in parts:
+                        op.wait_mark = outcome
+        return WaitOutcomes(**counts)
+
+
+def _batch_outcomes(
+    concern: WriteConcern,
+    waits: Sequence[_Wait],
+    sizes: Sequence[int],
+    was_replaced: Callable[[Operation, Operation], bool],
+) -> Iterator[tuple[int, Outcome]]:
+    """Yield (index of a WAIT, outcome of the writes directly before it), from last to first.
+
+    The WAITs between two writes are attempts to confirm the earlier write. The best result
+    counts. The WAIT of a later write confirms the earlier write too, unless the node was replaced
+    as primary in between, which discards its unreplicated writes.
+
+    Args:
+        sizes: The number of writes between each WAIT and the previous WAIT.
+        was_replaced: Returns whether the node was demoted and promoted again between two WAITs.
+    """
+    next_confirmation: Operation | None = None
+    attempts: Outcome | None = None  # the outcome of the WAITs before the next write
+    following: Outcome = "unwaited"  # the outcome of the next write
+    for i in reversed(range(len(waits))):
+        result = _result_of(waits[i], concern)
+        if result == "confirmed":
+            next_confirmation = waits[i].op
+        attempts = max(attempts, result, key=_WORST_TO_BEST.index)
+        if not sizes[i]:
+            continue
+        following = attempts or following
+        if next_confirmation is not None and not was_replaced(waits[i].op, next_confirmation):
+            following = "confirmed"
+        yield i, following
+        attempts = None
+
+
+def _result_of(wait: _Wait, concern: WriteConcern) -> Outcome | None:
+    """Return what a WAIT or WAITAOF reported; None if it says nothing about the concern."""
+    is_aof, numbers = wait.args[0].upper() == b"WAITAOF", wait.args[1:]
+    if len(numbers) != 2 + is_aof or not all(map(_is_count, numbers)):
+        return None
+    reached = decode(wait.reply) if wait.reply is not None and wait.op.heard else None
+    reached = reached if is_aof else [0, reached]
+    requested = [0, *map(int, numbers[:-1])][-2:]
+
+    def reaches(local: int, replicas: int) -> bool:
+        match reached:
+            case [int(files), int(copies)]:
+                return files >= local and copies >= replicas
+        return False
+
+    # A replica that has a write in its AOF also has it in memory, so WAITAOF can stand in for WAIT.
+    if (is_aof or concern.local is None) and reaches(concern.local or 0, concern.replicas):
+        return "confirmed"
+    if is_aof != (concern.local is not None):
+        return None
+    return "weaker" if reaches(*requested) else "unconfirmed"
+
+
+def _is_count(arg: bytes) -> bool:
+    return arg.isdigit() and len(arg) < 20
+
+
+def _returning_primaries(
+    primaries: Iterable[tuple[int, str, str | None]],
+) -> Iterator[tuple[int, str]]:
+    """Yield (time, node) for each promotion of a node that has been a primary before."""
+    current: dict[str, str] = {}
+    former: set[str] = set()
+    for time, shard, node in primaries:
+        if node is not None and node != current.get(shard):
+            if node in former:
+                yield time, node
+            current[shard] = node
+            former.add(node)
