@@ -23,7 +23,14 @@ from harness.history.events import (
     RolesSeen,
     operations,
 )
-from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, ResolvedSpec, Scope
+from harness.history.record import (
+    FailoverRecord,
+    FaultCoverage,
+    NodeCoverage,
+    ResolvedSpec,
+    Results,
+    Scope,
+)
 from harness.history.recorded import Recorded
 from harness.history.wording import label_faults
 from harness.report.scope import lines
@@ -297,6 +304,14 @@ def test_max_loss_is_untested_if_no_failover_put_writes_at_risk() -> None:
     assert "1 failover put no known acknowledged write at risk" in lines(
         replace(run, failovers=[change])
     )[-1]  # fmt: skip
+
+
+def test_an_invalid_run_is_never_said_to_have_no_writes_at_risk() -> None:
+    """A custom checker may find a loss in a way that the count of writes at risk does not know."""
+    run = compute_scope(sequential_history(("write", "ok", ["k", 1], ["k", 1])))
+    change = FailoverRecord(shard="s1", old="n1", new="n2", at_s=1.0, at_risk=0)
+    invalid = Results(valid=False, why="", expect="valid", claims={})
+    assert lines(replace(run, failovers=[change]), invalid)[-1] == "1 failover occurred"
 
 
 @pytest.mark.parametrize(
