@@ -10,6 +10,8 @@ from typing import Any, ClassVar, Final, Literal
 
 import msgspec
 
+from harness.history.wait_outcomes import WaitOutcomes
+
 VERIFIED: Final = "verified"
 
 
@@ -55,6 +57,9 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
         whole: The history covers all traffic.
         verified: A summary of the operations that were verified while reading the recording, of
             which the history keeps only a sample; None if the history has all operations.
+        waits: The outcomes of the WAITs after the writes; None unless --write-concern applies.
+        verified_patterns: The patterns of --may-lose and --must-keep that match a key of the
+            operations in `verified`.
     """
 
     NAME: ClassVar[str] = "traffic"
@@ -70,6 +75,8 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     before: dict[str, list[str]] | None = None
     whole: bool = True
     verified: Verified | None = None
+    waits: WaitOutcomes | None = None
+    verified_patterns: list[str] = []
 
 
 class UnrecordedTrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
@@ -141,12 +148,15 @@ class DriverCalled(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         client: How the driver program constructed the library's client, if it reported that.
         until: When the harness stopped waiting for results, in ns; None in earlier releases.
+        recovered: When the database accepted writes again after the last fault, in ns. It is
+            probed only if some callers are slow to recover; None otherwise, or if it did not.
     """
 
     NAME: ClassVar[str] = "calls"
     calls: list[DriverCall] = []
     client: str | None = None
     until: int | None = None
+    recovered: int | None = None
 
 
 Outcome = Literal["confirmed", "model-defect", "inconclusive"]

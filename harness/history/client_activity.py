@@ -52,6 +52,8 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
         repeats: The failures on connections that had failed before, or were opened after the first
             failure. The others only show that a pool discards its old connections one by one.
         worked_at: The node at which the command last succeeded before the streak, if any.
+        opened: When the connection was opened, if the streak is that of one connection. The command
+            may then have succeeded on other connections.
         ended: When the command next succeeded; None if it never did.
     """
 
@@ -62,6 +64,7 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
     count: int = 0
     repeats: int = 0
     worked_at: str | None = None
+    opened: int | None = None
     ended: int | None = None
 
 
@@ -72,15 +75,15 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
         group: The consumer group of a stream.
         command: The name of the consuming command.
         attempts: The number of attempts to consume, including those that found nothing.
-        last: When the last attempt was sent.
+        last: When the last attempt returned, or was sent if it got no reply.
         pause: The longest time between two attempts that was not caused by a failure.
-        interrupted: When the last attempt failed, or the server closed its connection; None if
-            neither happened.
-        hanging: The last attempt got no reply, and its connection stayed open until `until`.
+        interrupted: When the last attempt failed, or its connection broke before the next attempt
+            was due; None if neither happened.
+        hung_until: Until when the last attempt waited in vain for a reply; None if it got a reply.
         concurrent: Work was added between the attempts, and not only before them.
         added: The number of commands that added work after the last attempt.
         first_added: When the first of those commands succeeded.
-        until: When the application deleted the queue, or else when its traffic ended.
+        deleted: When the application deleted the queue after the last attempt, if it did.
         left: Whether the final read found work in the queue; None if that is unknown.
     """
 
@@ -91,11 +94,11 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
     last: int
     pause: int = 0
     interrupted: int | None = None
-    hanging: bool = False
+    hung_until: int | None = None
     concurrent: bool = False
     added: int = 0
     first_added: int | None = None
-    until: int
+    deleted: int | None = None
     left: bool | None = None
 
 
@@ -146,7 +149,6 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
         whole: The summary covers all traffic.
         omitted: By kind, how many queues, subscriptions or streaks exceeded the size limits.
         discovers: The application queried a Sentinel or the topology of a cluster.
-        shards: The shard of each node.
         writes: By node, the intervals in which it was sent writes that it did not refuse.
         unavailable: By node, the intervals in which it replied with errors such as LOADING.
     """
@@ -156,7 +158,6 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
     whole: bool = True
     omitted: dict[str, int] = {}
     discovers: bool = False
-    shards: dict[str, str] = {}
     writes: dict[str, list[Span]] = {}
     unavailable: dict[str, list[Span]] = {}
     outages: list[CallerOutage] = []

@@ -14,9 +14,11 @@ from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Generator
 from harness.history.application_events import Replayed
+from harness.history.attempts import Attempt
 from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.redis.application.checking.attempts import application_attempts
 from harness.redis.application.checking.checks import (
     AcknowledgedWritesChecker,
     Analyzer,
@@ -26,13 +28,19 @@ from harness.redis.application.checking.confirmation_results import WithConfirma
 from harness.redis.application.checking.connections import InterruptionChecker, RetriedWritesChecker
 from harness.redis.application.checking.coverage_check import EnoughWritesChecked
 from harness.redis.application.checking.replicas import ReplicaValuesChecker
+from harness.redis.application.checking.symptoms.resubscribed import Resubscribed
+from harness.redis.application.checking.symptoms.stale_primary import StalePrimary
+from harness.redis.application.checking.symptoms.stalled import StalledConsumer
+from harness.redis.application.checking.symptoms.stuck import StuckOnError
+from harness.redis.application.checking.symptoms.time_to_recover import TimeToRecover
 from harness.redis.application.confirmation.step import confirm
 from harness.redis.application.recording.compaction import InterningDecoder, remove_long_values
 from harness.redis.application.running.phase import apply, environment_of, record_user_programs
 from harness.redis.application.running.program import find_executable
 from harness.redis.application.running.variables import variables
+from harness.redis.checkers.callers import CallerOutages, driver_attempts
 from harness.redis.checkers.client_cache import FreshCache
-from harness.redis.checkers.driver import AtMostOnceChecker, CallerOutages
+from harness.redis.checkers.driver import AtMostOnceChecker
 from harness.redis.client import Form, RedisConnection
 from harness.redis.drivers import command_of
 from harness.redis.drivers.calls import CACHE, COMMANDS, REPEATABLE
@@ -116,7 +124,22 @@ class Application(Workload):
             "replica-values": ReplicaValuesChecker(self._model),
             "interrupted": InterruptionChecker(),
             "sent-again": RetriedWritesChecker(),
+            "stalled": StalledConsumer(),
+            "resubscribed": Resubscribed(),
+            **self.claims_of_connections(),
         }
+
+    def claims_of_connections(self) -> dict[str, Checker]:
+        """Return the client-side checks that apply whichever commands the client sends."""
+        return {
+            "stuck": StuckOnError(),
+            "stale-primary": StalePrimary(),
+            "time-to-recover": TimeToRecover(),
+        }
+
+    def write_attempts(self, recorded: Recorded, /) -> Sequence[Attempt]:
+        """Return the attempts from which the check `availability` finds outages."""
+        return application_attempts(recorded, self.keys_of)
 
     def claims_of_database(self) -> dict[str, Checker]:
         """Return the checks of the database, as opposed to the client. They share one analysis."""
@@ -164,4 +187,8 @@ class DriverWorkload(Application):
         own: dict[str, Checker] = {"driver": AtMostOnceChecker(self.analyzer, REPEATABLE)}
         if self.name == CACHE:
             own = {"fresh-cache": FreshCache()}
-        return {**self.claims_of_database(), **own, "callers": CallerOutages()}
+        own["callers"] = CallerOutages()
+        return {**self.claims_of_database(), **own, **self.claims_of_connections()}
+
+    def write_attempts(self, recorded: Recorded, /) -> Sequence[Attempt]:
+        return driver_attempts(recorded)

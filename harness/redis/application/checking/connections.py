@@ -26,11 +26,21 @@ from harness.redis.application.checking.formatting import (
     connection_of,
     describe_command,
 )
+from harness.redis.application.checking.symptoms.base import GUIDE
 from harness.violations import TYPES
 
 # A write that takes at least this long counts as an interruption.
 SLOW_WRITE_NS: Final = 500_000_000
 WRITE_RESENT: Final = TYPES["write-perhaps-resent"]
+# Writes that are harmless to repeat, and blocking pops, which consumers send in a loop anyway.
+_IDEMPOTENT_COMMANDS: Final = frozenset(
+    b"BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN DEL EXPIRE EXPIREAT FLUSHALL "
+    b"FLUSHDB GEOADD HDEL HMSET HSET LSET MSET PERSIST PEXPIRE PEXPIREAT PFADD PSETEX SADD SETBIT "
+    b"SETEX SETRANGE SREM UNLINK XACK XDEL XREADGROUP XTRIM ZREM ZREMRANGEBYLEX "
+    b"ZREMRANGEBYSCORE".decode().split()
+)
+# With these options, a second SET or ZADD changes the value again, or reports a false conflict.
+_UNREPEATABLE_OPTIONS: Final = frozenset({"GET", "INCR", "NX"})
 
 
 class Interruption(msgspec.Struct, kw_only=True):
@@ -202,22 +212,36 @@ def retries(writes: Sequence[Pair]) -> Iterator[tuple[Pair, Pair]]:
             unanswered.append(p)
 
 
+def _is_repeatable(args: Sequence[Any]) -> bool:
+    """Return whether sending a command twice has the same effect and meaning as sending it once."""
+    name = str(args[0]).upper()
+    if name == "EXEC":
+        return all(_is_repeatable(command) for command in args[2])
+    if name in ("SET", "ZADD"):
+        options = args[3:] if name == "SET" else args[2:6]
+        return _UNREPEATABLE_OPTIONS.isdisjoint(str(option).upper() for option in options)
+    return name in _IDEMPOTENT_COMMANDS
+
+
 class RetriedWritesChecker:
-    """Measures which unanswered writes were sent again on a new connection."""
+    """Warns of unanswered, non-idempotent writes that were sent again on another connection."""
 
     def check(self, recorded: Recorded, /) -> Verdict:
         writes = [p for p in recorded.pairs if p.invoke.f != "read" and p.type != "fail"]
         findings = Findings(recorded)
         for first, retry in retries(writes):
+            if _is_repeatable(first.invoke.value[1][0]):
+                continue
             rows = [(pair, describe_command(pair)) for pair in (first, retry)]
             findings.report(
                 WRITE_RESENT, rows, first=first, wrong=retry,
                 command=describe_command(first), connection=connection_label(first),
                 other_connection=connection_label(retry),
             )  # fmt: skip
+        why = "no unanswered, non-idempotent write was sent again on another connection"
+        evidence: dict[str, Any] = {}
         if findings:
-            verdict = findings.verdict({})
-            verdict.judged, verdict.valid = False, UNKNOWN
-            return verdict
-        why = "no unanswered write was sent again on a new connection"
-        return Verdict(valid=True, judged=False, why=why)
+            found = findings.verdict({"guide": f"{GUIDE}#possible-duplicate"})
+            why = f"possible: {found.why}"
+            evidence = {**found.evidence, "possible": [why]}
+        return Verdict(valid=True, judged=False, of_application=True, why=why, evidence=evidence)

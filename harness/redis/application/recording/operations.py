@@ -9,14 +9,23 @@ they are read and are not collected (`sampling`).
 from __future__ import annotations
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
+from harness.client import WriteConcern
 from harness.errors import HistoryError
 from harness.history.application_events import TrafficSeen
+from harness.history.client_activity import ClientActivity
 from harness.history.events import NodeRole
 from harness.redis.application.recording import frames
+from harness.redis.application.recording.activity.tracker import (
+    ActivityTracker,
+    ConnectionActivity,
+    FinalReadActivity,
+)
 from harness.redis.application.recording.collector import ANY, OperationCollector, RecordedOperation
 from harness.redis.application.recording.final_read import FUNCTIONS
 from harness.redis.application.recording.frames import DELIVERED, HEAD_BYTES, REPLY, REQUEST, Batch
@@ -67,6 +76,7 @@ class Recording(NamedTuple):
         keys: The (database, key) pairs that were used; None if scripts may have used any key.
         cut: The history time in ns at which the memory limit truncated the recording, if it did.
         verified_keys: The written keys for which the history has only a sample of the operations.
+        activity: The summary for the client-side checks.
     """
 
     operations: Operations
@@ -76,6 +86,7 @@ class Recording(NamedTuple):
     keys: Sequence[tuple[int, bytes]] | None
     cut: int | None = None
     verified_keys: Sequence[tuple[int, bytes]] = ()
+    activity: ClientActivity = ClientActivity()
 
 
 class _Connection:
@@ -84,10 +95,16 @@ class _Connection:
     Attributes:
         conversation: Matches the connection's replies with its commands.
         monitored: The connection's lines in the MONITOR output, if its node was monitored.
+        activity: Summarizes the connection for the client-side checks, if they concern it.
     """
 
-    def __init__(self, session: Session, reader: _RecordingReader) -> None:
+    def __init__(
+        self, session: Session, reader: _RecordingReader, activity: ConnectionActivity | None
+    ) -> None:
         self.conversation = ReplyMatcher(self._on_exchange)
+        self.activity = activity
+        if activity is not None:
+            self.conversation.on_subscription = activity.subscription
         self.monitored: MonitoredConnection | None = None
         self.time = 0  # timestamp of the connection's latest frame
         self._session, self._reader = session, reader
@@ -105,6 +122,8 @@ class _Connection:
     def end(self) -> None:
         """Finish the pending commands, and mark the replies that the application never received."""
         self.conversation.on_close()
+        if self.activity is not None:
+            self.activity.closed(self.time)
         for _, recorded in self._undelivered:
             recorded.heard = False
         self._undelivered.clear()
@@ -128,6 +147,13 @@ class _Connection:
         # Such runs never verify while reading.
         elif reply is not None and reply[0] not in b"-!":
             self._reader.executed[self._session.node, exchange.name] += 1
+        activity = self.activity
+        if activity is not None and (
+            reply is None
+            or exchange.returned >= activity.skip_until.get(exchange.name, 0)
+            or reply[0] in b"-!"
+        ):
+            activity.exchange(exchange, self._session.database)
         recorded = self._operations
         previous_count = len(recorded)
         self._session.process_exchange(exchange)
@@ -161,6 +187,8 @@ class _RecordingReader:
         until: The time from which the recording is incomplete, because a connection could not be
             tracked or the memory limit was reached; None if it is complete.
         truncated_at: The time at which the memory limit was reached; None if it was not.
+        activity: Summarizes the clients' activity; None if an earlier pass has done that.
+        in_final_read: Whether new connections belong to the harness's final read.
     """
 
     def __init__(
@@ -175,6 +203,8 @@ class _RecordingReader:
         self.unanswered: Calls = Counter()
         self.until: int | None = None
         self.truncated_at: int | None = None
+        self.activity: ActivityTracker | None = None
+        self.in_final_read = False
         self._monitor = monitor
         self._open: dict[int, _Connection] = {}
         self._at = 0  # file offset of the next frame
@@ -233,8 +263,12 @@ class _RecordingReader:
         if connection is None:  # the connection is either new or no longer tracked
             if kind == frames.OPENED:
                 self._open_connection(batch, data.decode())
+            elif kind == frames.REFUSED and self.activity is not None:
+                self.activity.refused(data.decode(), batch.time)
             return
         connection.time = batch.time
+        if connection.activity is not None:
+            connection.activity.event(kind, data, batch.time)
         if kind == DELIVERED:
             connection.mark_delivered(int.from_bytes(data, "little"))
             self._advance_check(batch.time)
@@ -260,7 +294,12 @@ class _RecordingReader:
     def _open_connection(self, batch: Batch, node: str) -> None:
         self.opened[batch.connection] = batch.time, node
         session = Session(batch.connection, node, self.sampler or self.collected)
-        self._open[batch.connection] = _Connection(session, self)
+        activity = None
+        if self.activity is not None and self.in_final_read:
+            activity = FinalReadActivity(self.activity)
+        elif self.activity is not None:
+            activity = self.activity.opened(batch.connection, node, batch.time)
+        self._open[batch.connection] = _Connection(session, self, activity)
 
     def _stop_tracking_connection(self, batch: Batch, reason: str) -> None:
         connection = self._open.pop(batch.connection)
@@ -296,6 +335,8 @@ def operations(
     monitor: Callable[[], Monitor | None] = lambda: None,
     check: StreamingCheck | None = None,
     commands: int = 0,
+    concern: WriteConcern | None = None,
+    shards: Mapping[str, str] | None = None,
 ) -> Recording:
     """Read a recording file and return its operations.
 
@@ -313,38 +354,53 @@ def operations(
         monitor: Returns the nodes' MONITOR output from its beginning.
         check: Verifies operations while they are read, so that only a sample is stored.
         commands: The approximate number of commands in the recording; used with `check`.
+        concern: The write concern whose unconfirmed writes are marked; see `waits`.
+        shards: The shard of each node; see `ActivityTracker`.
 
     Raises `HistoryError` if the file cannot be read or written.
     """
 
-    def read(check: StreamingCheck | None) -> _RecordingReader:
+    def read(check: StreamingCheck | None, *, summarize: bool = False) -> _RecordingReader:
         reader = _RecordingReader(server, monitor(), check, commands)
+        reader.activity = ActivityTracker(server, shards or {}) if summarize else None
         reader.read(path, most_bytes)
-        return read(None) if reader.must_restart else reader
+        return read(None, summarize=summarize) if reader.must_restart else reader
 
-    reader = read(check)
+    reader = read(check, summarize=True)
     # If the recording is incomplete, later operations are not checked, so reading back the written
     # keys would be useless.
     if reader.until is None:
         _append_final_read(path, reader, last)
     reader.end()
+    assert reader.activity is not None
+    activity = reader.activity.summary(since, whole=reader.until is None)
     if reader.sampler is not None:
         check = reader.sampler.check
         if check.finish() or reader.must_restart:
             reader = read(None if reader.must_restart else check)
             reader.end()
+    recording = _assemble(path, reader, since, ahead_ms, primaries, said, concern, whole=whole)
+    return recording._replace(activity=activity)
+
+
+def _assemble(
+    path: Path, reader: _RecordingReader, since: Callable[[int], int], ahead_ms: float,
+    primaries: Primaries, said: Sequence[NodeRole], concern: WriteConcern | None, *, whole: bool,
+) -> Recording:  # fmt: skip
+    """Return the recording that `reader` has read. For the arguments, see `operations`."""
     collected, sampler = reader.collected, reader.sampler
     recorded = group_by_keys(collected)
     if reader.until is not None:
         recorded = _truncate_operations(recorded, reader.until)
     mark_replica_reads(recorded, reader.opened, primaries, said, since, collected.needs_primary)
+    waits = concern and collected.waits.mark_unconfirmed(concern, recorded, primaries, since)
     full_groups = groups_needing_full_values(collected.keys, recorded)
     values = LongValueResolver(path, full_groups, whole=whole)
     sampled = sampler.sampled if sampler else ()
     scripts_wrote_anywhere = not _written_keys(collected).isdisjoint(collected.pseudo_key_numbers())
     return Recording(
         Operations(recorded, collected.keys, values, since, ahead_ms, sampled),
-        _traffic_summary(reader, collected),
+        replace(_traffic_summary(reader, collected), waits=waits),
         reader.executed,
         reader.unanswered,
         None if scripts_wrote_anywhere else collected.keys.names,
@@ -364,6 +420,7 @@ def _append_final_read(path: Path, reader: _RecordingReader, final_read: FinalRe
         collected.keys.names[key]
         for key in sorted(_written_keys(collected) - collected.pseudo_key_numbers())
     ]
+    reader.in_final_read = True
     if reader.sampler is not None:
         reader.sampler.check.in_final_read = True
         names = list(dict.fromkeys([*names, *reader.sampler.check.written()]))

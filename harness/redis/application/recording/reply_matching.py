@@ -83,12 +83,15 @@ class ReplyMatcher:
     Attributes:
         lost: The reason why later replies cannot be matched with commands; None while they can.
         replicates: Whether the client is a replica (it sent SYNC or PSYNC), and so writes nothing.
+        on_subscription: Called for each confirmed change of a subscription, with the command's
+            name, the channel, the time, and whether the client requested the change.
     """
 
     def __init__(self, done: Callable[[Exchange], None]) -> None:
         """`done` is called with each completed command and its reply, in the order of sending."""
         self.lost: str | None = None
         self.replicates = False
+        self.on_subscription: Callable[[bytes, bytes, int, bool], None] | None = None
         self._on_exchange = done
         self._pending_commands: deque[Exchange] = deque()
         self._reply_count = 0  # number of replies and pushes received so far
@@ -194,6 +197,8 @@ class ReplyMatcher:
                 self._finish_without_reply()
         self._resp3 = data[0] == _PUSH
         remaining = self._change_subscriptions(name, channel)
+        if self.on_subscription is not None and type(channel) is bytes:
+            self.on_subscription(name, channel, time, bool(pending) and pending[0].name == name)
         if not pending or pending[0].name != name or self._in_multi:
             return
         oldest, channels = pending[0], pending[0].words[1:]

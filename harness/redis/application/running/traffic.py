@@ -24,6 +24,7 @@ from harness.errors import EnvironmentFailed
 from harness.history import events
 from harness.history.events import Doubt
 from harness.history.operations import Op
+from harness.redis.application.checking.loss_policy import matching_patterns
 from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording.operations import (
     FinalRead,
@@ -31,7 +32,6 @@ from harness.redis.application.recording.operations import (
     no_final_read,
     operations,
 )
-from harness.redis.application.running.endpoint import poll_primaries
 from harness.redis.application.running.existing_servers import (
     ForeignActivityTracker,
     track_foreign_activity,
@@ -41,6 +41,7 @@ from harness.redis.application.running.monitor_observer import MonitorObserver, 
 from harness.redis.client import RedisConnection, replies
 from harness.running.assembly import TRAFFIC
 from harness.running.context import RunContext
+from harness.running.endpoint import poll_primaries
 from harness.running.healing import heal
 from harness.running.record import start_history_clock
 from harness.running.resolving import model_of_commands
@@ -161,16 +162,20 @@ async def write(
             file, since=lambda at: at + offset, ahead_ms=ahead_ms, server=model,
             primaries=run.primaries.changes, said=run.primaries.roles, whole=run.spec.keep_values,
             last=last, monitor=lambda: observer.monitor() if observer else None, commands=commands,
-            check=check,
+            check=check, concern=run.concern if run.workload.options.exposes else None,
+            shards={node: s.name for s in run.target.topology().shards for node in s.nodes},
         )  # fmt: skip
     del check  # frees the model's keyspace
     for _, key in recording.verified_keys:
         run.keys.setdefault(key.decode("latin-1"))
     before = None if found is None else found.before(recording)
     empty = found is None or found.began_empty
-    seen = structs.replace(recording.seen, empty=empty, before=before)
-    # The summary contains script sources, so it may need several history lines.
-    summary_ops = events.operations(seen, None, 0, run.now())
+    patterns = matching_patterns(run.spec, model, [key for _, key in recording.verified_keys])
+    seen = structs.replace(recording.seen, empty=empty, before=before, verified_patterns=patterns)
+    activity = structs.replace(recording.activity, whole=recording.activity.whole and not lost)
+    # The summaries may exceed the size limit of the harness's own history lines.
+    now = run.now()
+    summary_ops = [op for each in (seen, activity) for op in events.operations(each, None, 0, now)]
     run.recorder.release(
         chain(_register_keys(run, widen_by_clock_jump(recording.operations, moved_ms)), summary_ops)
     )

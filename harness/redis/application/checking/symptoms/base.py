@@ -1,0 +1,106 @@
+"""The part that all client-side checks share: turning symptoms into a verdict."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.client_activity import ClientActivity
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.symptoms.recovery import Recovery
+
+GUIDE: Final = "docs/client-failures.md"
+MAX_STORED_SYMPTOMS: Final = 20
+MAX_WARNINGS: Final = 3
+
+
+class Symptom(msgspec.Struct, frozen=True, kw_only=True):
+    """One finding of a client-side check.
+
+    Attributes:
+        sentence: The description, which begins with the symptom.
+        proven: Whether the finding fails the application. Otherwise it is a warning.
+        since_s: When the symptom began.
+        lasted_s: How long it lasted while the database was working.
+    """
+
+    sentence: str
+    proven: bool
+    since_s: float
+    lasted_s: float
+
+
+def symptom(sentence: str, since_ns: float, lasted_ns: float, *, proven: bool) -> Symptom:
+    return Symptom(
+        sentence=sentence, proven=proven, since_s=since_ns / 1e9, lasted_s=lasted_ns / 1e9
+    )
+
+
+def secs(ns: float) -> str:
+    """Format a time or duration to a tenth of a second, the resolution of the summary."""
+    return f"{ns / 1e9:.1f} s"
+
+
+def activity_of(recorded: Recorded) -> ClientActivity | None:
+    return next((event.what for event in recorded.events.of(ClientActivity)), None)
+
+
+class ClientCheck(ABC):
+    """A check of the application's result that reads the summary of its clients' activity.
+
+    Attributes:
+        section: The anchor of the symptom's section in the guide.
+        limited_by: The key in `ClientActivity.omitted` of the items that the check reads.
+    """
+
+    section: ClassVar[str]
+    limited_by: ClassVar[str] = ""
+
+    def applies_to(self, recorded: Recorded) -> bool:
+        """Return whether the history has the summary, which runs of earlier releases lack."""
+        return activity_of(recorded) is not None
+
+    @abstractmethod
+    def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterable[Symptom]:
+        """Return the findings, in any order."""
+
+    @abstractmethod
+    def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
+        """Return the reason for a verdict without findings."""
+
+    def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
+        """Return further evidence for the verdict."""
+        return {}
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        activity = activity_of(recorded)
+        verdict = Verdict(valid=UNKNOWN, why="", judged=False, of_application=True)
+        if activity is None:
+            verdict.why = "the history has no summary of the clients' activity"
+            return verdict
+        if not activity.whole:  # the client may have recovered in the part that is missing
+            verdict.why = "some of the application's traffic was not recorded or not understood"
+            return verdict
+        recovery = Recovery(recorded, activity)
+        found = sorted(self.symptoms(activity, recovery), key=lambda s: (not s.proven, -s.lasted_s))
+        proven = list(dict.fromkeys(each.sentence for each in found if each.proven))
+        possible = list(dict.fromkeys(f"possible: {s.sentence}" for s in found if not s.proven))
+        verdict.valid = not proven
+        verdict.evidence = {
+            "guide": f"{GUIDE}#{self.section}",
+            "symptoms": msgspec.to_builtins(found[:MAX_STORED_SYMPTOMS]),
+            **self.measurements(activity, recovery),
+        }
+        if proven:
+            verdict.why = proven[0] + (f" (and {len(proven) - 1} more)" if proven[1:] else "")
+        elif possible:
+            verdict.why, verdict.evidence["possible"] = possible[0], possible[:MAX_WARNINGS]
+        else:
+            verdict.why = self.without_symptoms(activity, recovery)
+        if omitted := activity.omitted.get(self.limited_by):
+            verdict.why += f"; {omitted:,} {self.limited_by} over the size limit were not checked"
+        return verdict

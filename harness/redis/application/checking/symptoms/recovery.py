@@ -1,0 +1,152 @@
+"""Determines when the database was working, so that a client is blamed only for that time."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from harness.history.application_events import ApplicationEnded
+from harness.history.client_activity import ClientActivity
+from harness.history.events import Primaries, RolesSeen
+from harness.history.faults import has_tag
+from harness.history.recorded import Recorded
+
+SECOND_NS: Final = 1_000_000_000
+# How long a client may need to recover while the database works. A client that backs off
+# exponentially waits about as long as the outage lasted, so it gets that long, up to the maximum.
+MIN_GRACE_NS: Final = 3 * SECOND_NS
+MAX_GRACE_NS: Final = 5 * SECOND_NS
+# How long after the end of a fault a connection may still break because of that fault.
+AFTERMATH_NS: Final = SECOND_NS
+# The harness polls the primaries and roles, so it may see a change this much later than a client.
+POLL_DELAY_NS: Final = SECOND_NS // 2
+# Faults after whose injection new connections work at once, even if they are healed much later.
+_MOMENTARY: Final = frozenset(
+    {"endpoint-move", "failover", "half-open", "reset", "restart", "server-failover", "takeover"}
+)
+Interval = tuple[float, float]
+
+
+class Promotion(NamedTuple):
+    """A change of a shard's primary."""
+
+    time: int
+    old: str
+    new: str
+
+
+class Fault(NamedTuple):
+    """An injected fault. The database may not have served clients from `since` to `down_until`."""
+
+    name: str
+    since: int
+    down_until: float
+    healed: float
+
+
+class Recovery:
+    """The faults of a run, and the intervals between them in which the database worked.
+
+    Attributes:
+        until: The last time at which the application is known to have been running.
+        working: The intervals before `until` in which every shard had a primary that clients could
+            reach, in order.
+    """
+
+    def __init__(self, recorded: Recorded, activity: ClientActivity) -> None:
+        events = recorded.events
+        self.until = max([activity.until, *(event.time for event in events.of(ApplicationEnded))])
+        self._changes = [change for event in events.of(Primaries) for change in event.what.changes]
+        self._roles = [role for event in events.of(RolesSeen) for role in event.what.changes]
+        self.promotions = list(self._promotions())
+        self.faults = list(self._faults(recorded))
+        down = [(fault.since, fault.down_until) for fault in self.faults]
+        self.working = _complement([*down, *self._without_primary(activity)], self.until)
+
+    def _terms(self) -> Iterator[tuple[int, float, str, str | None]]:
+        """Yield (start, end, shard, primary), with the terms of each shard in order."""
+        for shard in dict.fromkeys(shard for _, shard, _ in self._changes):
+            changes = [(time, node) for time, name, node in self._changes if name == shard]
+            ends = [*(time for time, _ in changes[1:]), math.inf]
+            for (since, node), until in zip(changes, ends, strict=True):
+                yield since, until, shard, node
+
+    def _promotions(self) -> Iterator[Promotion]:
+        terms = [(shard, node, since) for since, _, shard, node in self._terms() if node]
+        for (old_shard, old, _), (shard, new, since) in pairwise(terms):
+            if old_shard == shard and old != new:
+                yield Promotion(since, old, new)
+
+    def _faults(self, recorded: Recorded) -> Iterator[Fault]:
+        for began, ended in recorded.events.faults():
+            if began.what.skipped is not None:
+                continue
+            name, injected = began.what.fault, began.ended or began.time
+            healed = math.inf if ended is None else ended.ended or ended.time
+            if name in _MOMENTARY or began.error is not None:
+                yield Fault(name, began.time, injected, injected)
+                continue
+            down_until = healed
+            if _is_ended_by_promotion(name):
+                times = [each.time for each in self.promotions if began.time <= each.time < healed]
+                down_until = max(injected, *times) if times else healed
+            yield Fault(name, began.time, down_until, healed)
+
+    def _without_primary(self, activity: ClientActivity) -> Iterator[Interval]:
+        """Yield the intervals in which a shard's primary was missing, silent or refusing work."""
+        for since, until, _, node in self._terms():
+            if node is None:
+                yield since, until
+                continue
+            spans = [*self.reported(node, None), *self.reported(node, "replica")]
+            for start, end in (*spans, *activity.unavailable.get(node, ())):
+                if start < until and end >= since:
+                    yield max(start, since), min(end, until)
+
+    def reported(self, node: str, role: str | None) -> list[Interval]:
+        """Return the intervals in which a node reported a role, or did not reply if it is None."""
+        reports = [each for each in self._roles if each.node == node]
+        ends = [*(each.since for each in reports[1:]), math.inf]
+        return [(r.since, end) for r, end in zip(reports, ends, strict=False) if r.role == role]
+
+    def was_primary(self, node: str, time: int) -> bool:
+        """Return whether clients were routed to a node at `time`, or shortly before."""
+        return any(
+            primary == node and since <= time + POLL_DELAY_NS and time < until
+            for since, until, _, primary in self._terms()
+        )
+
+    def working_ns(self, since: float, until: float) -> int:
+        """Return for how long the database worked between two times."""
+        return int(sum(max(0, min(end, until) - max(start, since)) for start, end in self.working))
+
+    def fault_between(self, since: float, until: float) -> Fault | None:
+        """Return the first fault that can have broken a connection between two times."""
+        for fault in self.faults:
+            if fault.since <= until and since <= fault.healed + AFTERMATH_NS:
+                return fault
+        return None
+
+    def grace_ns(self, since: int) -> int:
+        """Return how long a client that was interrupted at `since` may need to recover."""
+        starts = [start for start, end in self.working if end - max(start, since) >= SECOND_NS]
+        return int(min(MAX_GRACE_NS, max(MIN_GRACE_NS, min(starts, default=since) - since)))
+
+
+def _is_ended_by_promotion(fault: str) -> bool:
+    """Return whether a fault only disables nodes, so that a new primary can serve all clients."""
+    is_partition = fault.startswith("partition") and fault != "partition-client"
+    return is_partition or has_tag(fault, "down") or has_tag(fault, "paused")
+
+
+def _complement(intervals: Sequence[Interval], until: int) -> list[Interval]:
+    """Return the parts of the time from 0 to `until` that no interval covers."""
+    free: list[Interval] = []
+    start = 0.0
+    for since, end in sorted([*intervals, (until, math.inf)]):
+        if start < min(since, until):
+            free.append((start, min(since, until)))
+        start = max(start, end)
+    return free

@@ -1,0 +1,71 @@
+"""The check `resubscribed`: a subscription that a fault ended is never renewed.
+
+Pub/sub delivers a message at most once, so messages that are published during a reconnection are
+lost by design. They are counted, but only a subscription that stays away is a finding.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, Final
+
+from harness.history.client_activity import ClientActivity, SubscriptionGap
+from harness.history.sentences import format_count
+from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, Recovery
+
+_NOUNS: Final = {"SUBSCRIBE": "channel", "PSUBSCRIBE": "pattern", "SSUBSCRIBE": "sharded channel"}
+MIN_MISSED: Final = 2
+
+
+class Resubscribed(ClientCheck):
+    """Checks that the application renews its subscriptions after a fault."""
+
+    section = "subscription-not-renewed"
+    limited_by = "subscriptions"
+
+    def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
+        return (found for gap in activity.gaps if (found := _symptom_of(gap, recovery)))
+
+    def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
+        why = "no subscription stayed lost after a fault"
+        if missed := _missed(activity, recovery):
+            why += f"; subscribers missed {format_count(missed, 'message')} while they reconnected"
+        return why
+
+    def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
+        return {"missed": _missed(activity, recovery)}
+
+
+def _missed(activity: ClientActivity, recovery: Recovery) -> int:
+    return sum(gap.missed for gap in activity.gaps if recovery.fault_between(gap.since, gap.since))
+
+
+def _symptom_of(gap: SubscriptionGap, recovery: Recovery) -> Symptom | None:
+    # A silent connection is noticed only at the next message, which may follow long after a fault.
+    fault = recovery.fault_between(0 if gap.cause == "silent" else gap.since, gap.since)
+    grace = MAX_GRACE_NS if gap.cause == "silent" else recovery.grace_ns(gap.since)
+    lasted = recovery.working_ns(gap.since, gap.renewed or recovery.until)
+    if fault is None or lasted < grace:
+        return None
+    subject = f"the subscription to the {_NOUNS[gap.command]} {gap.channel}"
+    how = {
+        "dropped": f"it was dropped at {secs(gap.since)}",
+        "closed": f"the client closed its connection at {secs(gap.since)}, perhaps on purpose",
+        "silent": f"its connection received nothing after {secs(gap.since)}",
+    }[gap.cause]
+    missed = f", and missed {format_count(gap.missed, 'message')}" if gap.missed else ""
+    if gap.renewed is not None:
+        sentence = f"{subject} was renewed only {secs(lasted)} after the database was back{missed}"
+        return symptom(f"{sentence}: {how}", gap.since, lasted, proven=False)
+    # Without messages, the application may simply have finished with the channel.
+    proven = (
+        gap.cause != "closed"
+        and gap.missed >= MIN_MISSED
+        and recovery.working_ns(gap.since, gap.last_missed or 0) >= grace
+    )
+    sentence = (
+        f"{subject} was not renewed{missed}: {how}, and the application ran for {secs(lasted)} "
+        "after the database was back"
+    )
+    return symptom(sentence, gap.since, lasted, proven=proven)

@@ -1,0 +1,60 @@
+"""The check `stale-primary`: a client keeps writing to a primary that has been replaced.
+
+The old primary accepts the writes and later discards them. That is the client's fault only if it
+could have learned of the promotion, from Sentinel or from the cluster. A client that has only one
+address cannot tell that the node behind its connection has been replaced.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+
+from harness.history.client_activity import ClientActivity
+from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.recovery import (
+    MIN_GRACE_NS,
+    Promotion,
+    Recovery,
+)
+
+
+class StalePrimary(ClientCheck):
+    """Checks that clients stop writing to the old primary soon after a promotion."""
+
+    section = "stale-primary"
+
+    def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
+        for promotion in recovery.promotions:
+            lasted = _stale_ns(promotion, activity, recovery)
+            if lasted < MIN_GRACE_NS:
+                continue
+            sentence = (
+                f"the client kept writing to {promotion.old} for {secs(lasted)} after "
+                f"{promotion.new} was promoted at {secs(promotion.time)}"
+            )
+            if not activity.discovers:
+                sentence += ", but it uses no topology discovery that would have told it"
+            yield symptom(sentence, promotion.time, lasted, proven=activity.discovers)
+
+    def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
+        if not recovery.promotions:
+            return "no primary was replaced"
+        longest = max(_stale_ns(each, activity, recovery) for each in recovery.promotions)
+        if longest:
+            return f"writes to an old primary ended within {secs(longest)} of each promotion"
+        return "no old primary accepted a write after a promotion"
+
+
+def _stale_ns(promotion: Promotion, activity: ClientActivity, recovery: Recovery) -> int:
+    """Return the time from a promotion to the last write that the old primary did not refuse."""
+    # Once the node is a replica, it serves only scripts that do not write. Once it is promoted
+    # again, the writes are in the right place.
+    demoted = (since for since, _ in recovery.reported(promotion.old, "replica"))
+    returned = (each.time for each in recovery.promotions if each.new == promotion.old)
+    until = min((time for time in (*demoted, *returned) if time > promotion.time), default=math.inf)
+    if any(a <= promotion.time < b for a, b in recovery.reported(promotion.old, "replica")):
+        return 0
+    writes = activity.writes.get(promotion.old, ())
+    last = max((min(end, until) for start, end in writes if start < until), default=0)
+    return max(0, int(last) - promotion.time)

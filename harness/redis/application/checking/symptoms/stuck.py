@@ -1,0 +1,109 @@
+"""The check `stuck`: a client keeps failing in the same way after the database has recovered."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from harness.history.client_activity import NO_REPLY, REFUSED, ClientActivity, ErrorStreak
+from harness.history.sentences import format_count
+from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.recovery import (
+    MAX_GRACE_NS,
+    MIN_GRACE_NS,
+    SECOND_NS,
+    Recovery,
+)
+
+MIN_REPEATS: Final = 2
+# Failures that mean that the client uses the wrong node.
+_WRONG_NODE: Final = frozenset({"ASK", "MOVED", "READONLY", "REDIRECT", REFUSED})
+
+
+class StuckOnError(ClientCheck):
+    """Checks that errors which only the client can end stop when the database has recovered."""
+
+    section = "stuck-on-an-error"
+    limited_by = "streaks"
+
+    def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
+        if not recovery.faults:
+            return
+        first_fault = recovery.faults[0].since
+        # An error that precedes all faults is part of the application's normal operation.
+        habitual = {
+            (each.code, each.node, each.command)
+            for each in activity.streaks
+            if each.times[0] < first_fault and each.code != NO_REPLY
+        }
+        worst: dict[tuple[str, str], Symptom] = {}
+        for streak in activity.streaks:
+            if (streak.code, streak.node, streak.command) in habitual:
+                continue
+            found = (_hang if streak.code == NO_REPLY else _repeated_error)(streak, recovery)
+            if found is not None:
+                other = worst.get((streak.code, streak.node), found)
+                worst[streak.code, streak.node] = max(
+                    found, other, key=lambda each: (each.proven, each.lasted_s)
+                )
+        yield from worst.values()
+
+    def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
+        return "no client kept failing after the database had recovered"
+
+
+def _failing_ns(streak: ErrorStreak, recovery: Recovery) -> int:
+    """Return for how long the failures went on while the database worked.
+
+    Each working interval counts from its first failure to its last, so that a client which fails
+    once after every fault accumulates nothing.
+    """
+    total = 0
+    for start, end in recovery.working:
+        if times := [time for time in streak.times if start <= time <= end]:
+            total += times[-1] - times[0]
+    return total
+
+
+def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
+    lasted, since = _failing_ns(streak, recovery), streak.times[0]
+    if lasted < MIN_GRACE_NS:
+        return None
+    if streak.code not in _WRONG_NODE:
+        used_to_work = streak.worked_at is not None
+    elif streak.opened is not None:
+        # A connection that was opened to a replica may be meant for a replica.
+        if not recovery.was_primary(streak.node, streak.opened):
+            return None
+        used_to_work = streak.worked_at is not None
+    else:
+        used_to_work = streak.worked_at == streak.node
+    if streak.code == REFUSED:
+        what = "refused connections"
+        detail = f"{streak.node} refused {format_count(streak.count, 'attempt')}"
+    else:
+        what = streak.code
+        where = f"{'one connection to ' if streak.opened is not None else ''}{streak.node}"
+        detail = f"{streak.command} failed {format_count(streak.count, 'time')} on {where}"
+    end = "" if streak.ended is None else f", and succeeded again at {secs(streak.ended)}"
+    sentence = (
+        f"the client was stuck on {what} for {secs(lasted)} after the database had recovered: "
+        f"{detail} from {secs(since)} to {secs(streak.times[-1])}{end}"
+    )
+    return symptom(sentence, since, lasted, proven=used_to_work and streak.repeats >= MIN_REPEATS)
+
+
+def _hang(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
+    """Return the finding for a command that waited for its reply while the database worked."""
+    since, until = streak.times
+    lasted = recovery.working_ns(since, until)
+    fault = recovery.fault_between(since, until)
+    if lasted < MAX_GRACE_NS or fault is None:
+        return None
+    sentence = (
+        f"the client was stuck waiting for a reply for {secs(lasted)} after the database had "
+        f"recovered: {streak.command}, sent to {streak.node} at {secs(since)}, never got one"
+    )
+    # If the command succeeded elsewhere, its caller may have given up and left the connection open.
+    proven = streak.ended is None and until >= recovery.until - SECOND_NS
+    return symptom(sentence, since, lasted, proven=proven)

@@ -1,0 +1,111 @@
+"""Finds the intervals in which callers tried to use a shard and failed."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from functools import partial
+from typing import Final, NamedTuple
+
+from harness.history.client_activity import CallerOutage, Span
+from harness.redis.application.recording.activity.spans import Clock, Spans
+
+RESOLUTION_NS: Final = 50_000_000
+MAX_SPANS: Final = 10_000  # of successes, and of each kind of failure, in one shard
+MAX_OUTAGES: Final = 500  # the longest are stored
+# Callers that make no attempt for longer than this are idle, and not waiting to retry.
+MAX_RETRY_PAUSE_NS: Final = 5_000_000_000
+
+
+class _Failure(NamedTuple):
+    """Failed attempts between two successes. `recovered` is the time of the second success."""
+
+    since: int
+    until: int
+    recovered: float
+    cause: str
+
+
+class OutageTracker:
+    """Collects the times of successful and failed attempts, in any order."""
+
+    def __init__(self) -> None:
+        spans = partial(Spans, RESOLUTION_NS, MAX_SPANS)
+        # By (shard, only writes), and by (shard, only writes, cause).
+        self._successes: defaultdict[tuple[str, bool], Spans] = defaultdict(spans)
+        self._failures: defaultdict[tuple[str, bool, str], Spans] = defaultdict(spans)
+
+    def succeeded(self, shard: str, time: int, *, write: bool) -> None:
+        self._successes[shard, False].add(time, time)
+        if write:
+            self._successes[shard, True].add(time, time)
+
+    def failed(self, shard: str, since: int, until: int, cause: str, *, write: bool) -> None:
+        self._failures[shard, write, cause].add(since, until)
+
+    def summary(self, clock: Clock) -> list[CallerOutage]:
+        """Return the outages in order of their start."""
+        by_shard: defaultdict[str, list[_Failure]] = defaultdict(list)
+        for (shard, write, cause), failures in self._failures.items():
+            successes = self._successes[shard, write].sorted()
+            by_shard[shard] += _between_successes(failures.sorted(), successes, cause)
+        outages = [
+            _outage(shard, group, clock)
+            for shard, failures in by_shard.items()
+            for group in _groups(sorted(failures))
+        ]
+        outages.sort(key=lambda each: each.since - each.until)
+        return sorted(outages[:MAX_OUTAGES], key=lambda each: each.since)
+
+
+def _between_successes(
+    failures: Sequence[Span], successes: Sequence[Span], cause: str
+) -> Iterator[_Failure]:
+    """Yield the parts of the failures during which nothing succeeded."""
+    for since, until in failures:
+        index = bisect_right(successes, since, key=lambda span: span[0])
+        start = max(since, successes[index - 1][1]) if index else since
+        while start <= until:
+            if index == len(successes):
+                if start < until or start == since:
+                    yield _Failure(start, until, math.inf, cause)
+                break
+            recovered, next_start = successes[index]
+            if start < until or start == since:
+                yield _Failure(start, min(until, recovered), recovered, cause)
+            start, index = next_start, index + 1
+
+
+def _groups(failures: Sequence[_Failure]) -> Iterator[list[_Failure]]:
+    """Split sorted failures wherever a success or an idle period separates them."""
+    group: list[_Failure] = []
+    until, recovered = 0, 0.0
+    for failure in failures:
+        if group and (failure.since >= recovered or failure.since > until + MAX_RETRY_PAUSE_NS):
+            yield group
+            group = []
+        until = max(until, failure.until) if group else failure.until
+        recovered = max(recovered, failure.recovered) if group else failure.recovered
+        group.append(failure)
+    if group:
+        yield group
+
+
+def _outage(shard: str, failures: Sequence[_Failure], clock: Clock) -> CallerOutage:
+    until, idle = failures[0].until, 0
+    weights: Counter[str] = Counter()
+    for failure in failures:
+        idle = max(idle, failure.since - until)
+        until = max(until, failure.until)
+        weights[failure.cause] += failure.until - failure.since + RESOLUTION_NS
+    recovered = max(failure.recovered for failure in failures)
+    return CallerOutage(
+        shard=shard,
+        since=clock(failures[0].since),
+        until=clock(until),
+        recovered=None if recovered == math.inf else clock(int(recovered)),
+        idle=idle,
+        cause=weights.most_common(1)[0][0],
+    )

@@ -1,0 +1,179 @@
+"""Tracks subscriptions across connections, and counts the published messages that nobody got."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.history.client_activity import GapCause, SubscriptionGap
+from harness.redis.application.recording.activity.queues import name_text
+from harness.redis.application.recording.activity.spans import Clock
+
+PUBLISH_COMMANDS: Final = frozenset({b"PUBLISH", b"SPUBLISH"})
+MAX_SUBSCRIPTIONS: Final = 10_000
+MAX_GAPS: Final = 200  # those with the most missed messages are kept
+# A subscriber that receives a message within this time was merely slow.
+MIN_SILENCE_NS: Final = 1_000_000_000
+_GLOB_TOKEN: Final = re.compile(rb"\\.|\[(?:\\.|[^\]])*\]?|.", re.DOTALL)
+_CLASS_ITEM: Final = re.compile(rb"\\(.)|(.)-(.)|(.)", re.DOTALL)
+
+
+def glob_regex(pattern: bytes) -> re.Pattern[bytes]:
+    """Return a regular expression whose `fullmatch` matches like a Redis glob pattern."""
+    segments = [b""]  # the parts between asterisks, each of which matches a fixed length
+    for token in _GLOB_TOKEN.findall(pattern):
+        if token == b"*":
+            segments.append(b"")
+        elif token[:1] == b"[":
+            segments[-1] += _class_regex(token[1:].removesuffix(b"]"))
+        else:
+            segments[-1] += b"." if token == b"?" else re.escape(token[-1:])
+    # Atomic groups prevent exponential backtracking in patterns with many asterisks.
+    middle = b"".join(b"(?>.*?%s)" % segment for segment in segments[1:-1])
+    last = b".*" + segments[-1] if len(segments) > 1 else b""
+    return re.compile(segments[0] + middle + last, re.DOTALL)
+
+
+def _class_regex(body: bytes) -> bytes:
+    members: set[int] = set()
+    for escaped, low, high, single in _CLASS_ITEM.findall(body.removeprefix(b"^")):
+        members.update(range(min(low + high), max(low + high) + 1) if low else escaped + single)
+    if body.startswith(b"^"):
+        members = set(range(256)) - members
+    return b"[%s]" % b"".join(b"\\x%02x" % each for each in sorted(members)) if members else b"(?!)"
+
+
+class Subscriber:
+    """A connection that may subscribe.
+
+    Attributes:
+        received: When the client last received anything on the connection.
+        held: The (command, channel) of each of its subscriptions.
+    """
+
+    __slots__ = ("held", "received")
+
+    def __init__(self) -> None:
+        self.received = 0
+        self.held: set[tuple[bytes, bytes]] = set()
+
+
+class _Subscription:
+    """A channel or pattern that the application wants, and its current gap, if any."""
+
+    def __init__(self) -> None:
+        self.holders: set[Subscriber] = set()
+        self.cause: GapCause = "silent"
+        self.since = self.missed = self.last_missed = 0
+
+
+class SubscriptionTracker:
+    """Collects the gaps in the application's subscriptions.
+
+    Attributes:
+        omitted: The number of subscriptions and gaps that exceeded the size limits.
+    """
+
+    def __init__(self) -> None:
+        self.omitted = 0
+        self._wanted: dict[tuple[bytes, bytes], _Subscription] = {}
+        self._patterns: dict[bytes, re.Pattern[bytes]] = {}
+        self._gaps: list[SubscriptionGap] = []  # on the recorder's clock
+
+    def subscribed(self, subscriber: Subscriber, key: tuple[bytes, bytes], time: int) -> None:
+        """Record a confirmed subscription. `key` is (command, channel)."""
+        wanted = self._wanted.get(key)
+        if wanted is None:
+            if len(self._wanted) >= MAX_SUBSCRIPTIONS:
+                self.omitted += 1
+                return
+            wanted = self._wanted[key] = _Subscription()
+            if key[0] == b"PSUBSCRIBE":
+                self._patterns[key[1]] = glob_regex(key[1])
+        else:
+            self._end_gap(key, wanted, time)
+        wanted.holders.add(subscriber)
+        subscriber.held.add(key)
+
+    def unsubscribed(
+        self, subscriber: Subscriber, key: tuple[bytes, bytes], time: int, cause: GapCause | None
+    ) -> None:
+        """Record the end of a subscription. `cause` is None if the client unsubscribed."""
+        subscriber.held.discard(key)
+        wanted = self._wanted.get(key)
+        if wanted is None:
+            return
+        was_held = subscriber in wanted.holders
+        wanted.holders.discard(subscriber)
+        if wanted.holders:
+            return
+        is_silent = was_held and wanted.missed > 0 and subscriber.received < wanted.since
+        if cause is None:
+            del self._wanted[key]
+            if key[0] == b"PSUBSCRIBE":
+                del self._patterns[key[1]]
+        elif is_silent and wanted.last_missed - wanted.since >= MIN_SILENCE_NS:
+            wanted.cause = "silent"
+        elif was_held:
+            wanted.cause, wanted.since, wanted.missed = cause, time, 0
+
+    def published(self, command: bytes, channel: bytes, called: int) -> None:
+        """Record a successful PUBLISH or SPUBLISH, which was sent at `called`."""
+        if not self._wanted:
+            return
+        keys = [(b"SSUBSCRIBE" if command == b"SPUBLISH" else b"SUBSCRIBE", channel)]
+        if command == b"PUBLISH":
+            patterns = self._patterns.items()
+            keys += [(b"PSUBSCRIBE", text) for text, regex in patterns if regex.fullmatch(channel)]
+        for key in keys:
+            if (wanted := self._wanted.get(key)) is None:
+                continue
+            if wanted.holders and (not wanted.missed or self._has_received(wanted)):
+                # The message counts as missed until a subscriber receives something.
+                wanted.since, wanted.missed = called, 0
+            wanted.missed += 1
+            wanted.last_missed = called
+
+    @staticmethod
+    def _has_received(wanted: _Subscription) -> bool:
+        return any(holder.received >= wanted.since for holder in wanted.holders)
+
+    def _end_gap(self, key: tuple[bytes, bytes], wanted: _Subscription, time: int | None) -> None:
+        if wanted.holders:
+            is_gap = wanted.missed > 0 and not self._has_received(wanted)
+            is_gap = is_gap and wanted.last_missed - wanted.since >= MIN_SILENCE_NS
+        else:
+            is_gap = wanted.missed > 0 or (time is None and wanted.cause == "dropped")
+        if is_gap:
+            self._gaps.append(
+                SubscriptionGap(
+                    command=key[0].decode(), channel=name_text(key[1]), cause=wanted.cause,
+                    since=wanted.since, renewed=time, missed=wanted.missed,
+                    last_missed=wanted.last_missed if wanted.missed else None,
+                )
+            )  # fmt: skip
+            if len(self._gaps) > 2 * MAX_GAPS:
+                self._keep_largest()
+        wanted.cause, wanted.missed = "silent", 0
+
+    def _keep_largest(self) -> None:
+        self._gaps.sort(key=lambda gap: (gap.renewed is not None, -gap.missed))
+        self.omitted += len(self._gaps[MAX_GAPS:])
+        del self._gaps[MAX_GAPS:]
+
+    def summary(self, clock: Clock) -> list[SubscriptionGap]:
+        """Return the gaps, those never renewed first. Call this once, at the end."""
+        for key, wanted in self._wanted.items():
+            self._end_gap(key, wanted, None)
+        self._keep_largest()
+        return [
+            replace(
+                gap,
+                since=clock(gap.since),
+                renewed=None if gap.renewed is None else clock(gap.renewed),
+                last_missed=None if gap.last_missed is None else clock(gap.last_missed),
+            )
+            for gap in self._gaps
+        ]
