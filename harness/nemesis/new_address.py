@@ -38,7 +38,7 @@ class NewAddress(Definition):
     """
 
     name = "new-address"
-    traits = replace(KILL_TRAITS, in_all=False)
+    traits = replace(KILL_TRAITS, in_all=False, moves_addresses=True)
     tags = frozenset({"kills", "restarts", "down"})
     requires = (
         environment_can(CanChangeAddress, "restart a node at a new address"),

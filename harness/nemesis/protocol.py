@@ -50,6 +50,7 @@ class Traits:
         ends_processes: Processes lose the contents of their memory.
         graceful: Processes get time to save their data before they exit.
         moves_slots: Keys migrate to other shards while the fault is active.
+        moves_addresses: A process gets a new address.
         widens: The fault keeps work in flight for longer, so the fuzzer, `harness hunt`, often adds
             it to other faults.
         preloads: Real processes must preload a library, so `all` omits the fault on real servers.
@@ -66,6 +67,7 @@ class Traits:
     ends_processes: bool = False
     graceful: bool = False
     moves_slots: bool = False
+    moves_addresses: bool = False
     widens: bool = False
     preloads: bool = False
     partitions: bool = False

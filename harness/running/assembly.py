@@ -118,6 +118,7 @@ def assemble(
             )
         check_operations(plan.operations, spec, where)
         full_plan = msgspec.structs.replace(full_plan, operations=plan.operations)
+    _check_addresses_are_fixed(spec, [resolved.faults[kind] for kind in full_plan.kinds])
     if isinstance(env, Preloads) and any(
         resolved.faults[k].traits.preloads for k in full_plan.kinds
     ):
@@ -193,6 +194,16 @@ def _check_client_processes(spec: Spec, env: Environment, workload: Workload) ->
             "share state; use --workload register, set, counter, bank, lock, list-append or "
             "rw-register"
         )
+
+
+def _check_addresses_are_fixed(spec: Spec, faults: Sequence[Fault]) -> None:
+    """Raise `UsageError` if a fault changes an address that forked client processes have copied."""
+    for fault in faults:
+        if spec.client_processes is not None and fault.traits.moves_addresses:
+            raise UsageError(
+                f"--client-processes cannot be used with the fault {fault.name}, because the "
+                "client processes would keep the old addresses; omit the option"
+            )
 
 
 def _given_addresses(spec: Spec) -> Sequence[Address]:

@@ -12,6 +12,7 @@ Sentinel would forget its peers and its votes.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -47,6 +48,7 @@ from targets.replicated.discovery import (
     pairs_to_dict,
 )
 from targets.replicated.replication_state import PrimaryClaim
+from targets.replicated.sentinel_rejoin import Rejoin
 from targets.replicated.vanilla import Vanilla
 
 PRIMARY_NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
@@ -315,6 +317,31 @@ class Sentinel(Vanilla):
             assert isinstance(self.env, CanRevive), "what can be killed can be started again"
             await self.env.revive(node)
         await self.control.wait(node, self._is_monitoring, "is not monitoring the primary", 10.0)
+
+    def why_addresses_are_fixed(self) -> str | None:
+        if self._balancer is not None:
+            return "the load balancer has a fixed list of addresses; remove --option balancer"
+        if len(self.env.nodes) < 2:
+            return "Sentinels discover a new address only through another node; increase --nodes"
+        return None
+
+    async def restart_at_new_address(self, node: str) -> None:
+        async def primary() -> str | None:
+            await self._sentinel_poll.now()
+            return self.primary_of(node)
+
+        await Rejoin(self, node, primary, self._query_replica_addresses).run()
+
+    async def _query_replica_addresses(self) -> list[set[Address]]:
+        """Return the addresses of the replicas that each responsive Sentinel lists."""
+        lists = []
+        for sentinel in self.sentinels:
+            with contextlib.suppress(EnvironmentFailed):
+                reply = await self._send_to_sentinel(
+                    sentinel, "SENTINEL", "REPLICAS", self._primary_name
+                )
+                lists.append({(r["ip"], int(r["port"])) for r in map(pairs_to_dict, reply)})
+        return lists
 
     async def settle(self, timeout_s: float) -> None:
         for sentinel in self.sentinels if self._sentinels_started else ():

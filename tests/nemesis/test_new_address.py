@@ -15,6 +15,7 @@ from redis.cluster import RedisCluster
 from redis.sentinel import Sentinel
 
 from harness.environments.fault_proxy.applications import ApplicationPorts
+from harness.errors import UsageError
 from harness.nemesis import catalogue
 from harness.running.assembly import assemble
 from harness.spec import Spec
@@ -38,6 +39,11 @@ def test_availability(fields: dict[str, Any], reason: str | None, tmp_path: Path
     parts = assemble(Spec(**fields), tmp_path)
     found = catalogue.fault("new-address").available(parts.target, parts.env)
     assert found is None if reason is None else reason in str(found)
+
+
+def test_client_processes_are_refused(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="would keep the old addresses"):
+        assemble(Spec(target="redis", nemesis="new-address", client_processes=2), tmp_path)
 
 
 @pytest.mark.parametrize("seed", range(5))
