@@ -277,7 +277,7 @@ class Traffic:
     def __init__(self, seed: int) -> None: ...
     def flow(self) -> int:
         """Create a flow (one direction of the traffic between two processes), and return its id."""
-    def accept(self, fd: int, there: int, back: int, node: str) -> int:
+    def accept(self, fd: int, there: int, back: int, node: str, tcp_fd: int = -1) -> int:
         """Take ownership of a client's socket, and return the id of the new connection.
 
         Args:
@@ -285,6 +285,7 @@ class Traffic:
             there: The flow from the client.
             back: The flow to the client.
             node: The destination if the client is an external application, otherwise "".
+            tcp_fd: If `fd` is a TLS relay, a copy of the client's TCP socket, also to be owned.
         """
     def waits(self, connection: int) -> bool:
         """Return whether the client is still connected."""
@@ -295,6 +296,25 @@ class Traffic:
         """Reset all connections whose clients send on the flow `there`, and return their count."""
     def silence(self, there: int, silent: bool) -> None:
         """Block or unblock the existing connections whose clients send on the flow `there`."""
+    def silence_applications(self, there: int, permanently: bool) -> tuple[int, int]:
+        """Block the existing connections of applications that send on the flow `there`.
+
+        Return how many there were, and how many of them still answer keepalive probes.
+        """
+    def add_rule(
+        self,
+        action: str,
+        node: str,
+        commands: list[str],
+        key: str,
+        error: str,
+        delay_ms: int,
+        count: int,
+        probability: float,
+    ) -> int:
+        """Start a `command` fault, and return its id. See `CommandRule` for the arguments."""
+    def remove_rule(self, rule: int) -> tuple[int, int]:
+        """End a `command` fault. Return how many commands it matched, and how many it acted on."""
     def cut(self, flows: list[int]) -> None:
         """Block exactly these flows, and heal all others."""
     def shape(self, flow: int, delay_s: float, jitter_s: float, bytes_per_s: float) -> None: ...
@@ -308,6 +328,10 @@ class Traffic:
         """Stop the thread, and close all connections."""
     def record(self, fd: int, most_bytes: int, most_commands: int) -> None:
         """Record to the open file `fd`, taking ownership of it. Stop at either limit."""
+    def record_refused(self, node: str, attempts: int) -> None:
+        """Record failed connection attempts to a node."""
+    def record_unobserved(self, node: str) -> None:
+        """Record that a node begins to refuse connections, and that attempts may go unnoticed."""
     def heard(self) -> tuple[int, int, int]:
         """Return the numbers of recorded connections, commands, and commands that may write."""
     def end_recording(self) -> int:

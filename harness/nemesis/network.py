@@ -6,6 +6,7 @@ from dataclasses import replace
 from typing import Any, ClassVar, Literal, get_args
 
 from harness.db import Database
+from harness.environments.application_faults import ProxiesApplications, silence_applications
 from harness.environments.protocol import (
     CanBlackholeConnections,
     CanCutClients,
@@ -48,6 +49,9 @@ WAY = Parameter(
     Way,
     "the affected traffic: `in` (to the victim), `out` (from the victim) or `both`",
     optional=True,
+)
+KEEPALIVE_ANSWERED = (
+    "TCP keepalive could not detect this, because this system cannot drop the application's packets"
 )
 
 
@@ -101,7 +105,7 @@ class LinkFault(Definition):
             await self.apply(system, links, 0)
             return Effect(count > 0, dict(zip(self.measures, (node, count), strict=True)))
 
-        did = {name: fields[name] for name in self.records if fields[name] is not None}
+        did = {name: fields[name] for name in self.records if fields.get(name) is not None}
         injection = Injection(did, heal)
         async with rolled_back_on_failure(injection):
             await self.apply(system, links, 1 if self.level is None else arguments[self.level])
@@ -264,7 +268,8 @@ def _check_can_block_connections(target: Database, env: Environment) -> str | No
 
 class HalfOpen(LinkFault):
     """Silently drop all traffic on a process's existing connections; new connections still work.
-    Neither end notices when the other end closes, as when a firewall loses its connection state."""
+    Neither end notices when the other end closes, as when a firewall loses its connection state.
+    An application's connections stay dead after healing, and its keepalive probes go unanswered."""
 
     name = "half-open"
     requires = (
@@ -273,12 +278,39 @@ class HalfOpen(LinkFault):
             "an environment that can block individual connections", _check_can_block_connections
         ),
     )
-    parameters = {"victim": ANY_PROCESS}
+    parameters = {
+        "victim": ANY_PROCESS,
+        "after": Parameter(
+            Literal["dead", "resume"],
+            "whether an application's connections stay `dead` after healing (default) or `resume`",
+            optional=True,
+        ),
+    }
     counter = "held_total"
-    records = ("node", "only")
+    records = ("node", "only", "applications", "after", "keepalive")
     measures = ("node", "bytes_held")
-    effective_if = "traffic was blocked on at least one existing connection"
-    sentence = "the connections of {node} became half-open"
+    effective_if = "traffic or an application's connection was blocked"
+    sentence, detail = "the connections of {node} became half-open", "{keepalive}"
+
+    async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injection:
+        blocked = await super().inject(system, arguments)
+        if not isinstance(system.env, ProxiesApplications) or not system.env.admits:
+            return blocked
+        # Only applications are under test here. The harness's clients and the nodes get their
+        # connections back, so that the database recovers within the time that a run allows.
+        after, links = arguments.get("after", "dead"), links_of(system, blocked.did["node"])
+        async with rolled_back_on_failure(blocked):
+            found = await silence_applications(system.env.proxy, links, permanently=after == "dead")
+        did = {**blocked.did, "applications": found.connections, "after": after}
+        if found.answering:
+            did["keepalive"] = KEEPALIVE_ANSWERED
+
+        async def heal() -> Effect:
+            effect = await blocked.heal()
+            # The kernel drops an application's packets, so the proxy counts no bytes for them.
+            return Effect(effect.effective or found.connections > 0, effect.measured)
+
+        return Injection(did, heal)
 
     def limitation(self, system: System[Any, Any], node: str) -> str | None:
         """Return a note for the history if only client links can be blocked, else None."""

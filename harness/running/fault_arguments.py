@@ -6,7 +6,7 @@ import contextlib
 import random
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any, get_type_hints
+from typing import Any, NotRequired, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -38,6 +38,15 @@ def plan_arguments(
     return complete_arguments(where, fault, given, context.rng, system, context.together)
 
 
+def parameter_types(fault: Fault) -> dict[str, Any]:
+    """Return the annotated type of each parameter of a fault, whether it is optional or not."""
+    hints = get_type_hints(fault.takes, include_extras=True)
+    return {
+        name: get_args(hint)[0] if get_origin(hint) is NotRequired else hint
+        for name, hint in hints.items()
+    }
+
+
 def parse_arguments(where: str, fault: Fault, given: Mapping[str, Any]) -> Arguments:
     """Convert arguments that were passed as text to the types of the fault's parameters.
 
@@ -45,7 +54,7 @@ def parse_arguments(where: str, fault: Fault, given: Mapping[str, Any]) -> Argum
     `UsageError` for a malformed duration.
     """
     hints = get_type_hints(fault.takes)
-    annotated = get_type_hints(fault.takes, include_extras=True)
+    annotated = parameter_types(fault)
     parsed = dict(given)
     for name, text in given.items():
         if name not in hints or not isinstance(text, str):
@@ -96,7 +105,7 @@ def complete_arguments(
         if isinstance(fault, Definition):
             fault.validate_arguments(given)
         msgspec.convert(arguments, fault.takes)
-        for name, hint in get_type_hints(fault.takes, include_extras=True).items():
+        for name, hint in parameter_types(fault).items():
             for meta in getattr(hint, "__metadata__", ()):
                 if isinstance(meta, msgspec.Meta) and meta.extra and name in arguments:
                     meta.extra["check"](arguments[name], system)

@@ -99,6 +99,12 @@ class Routing(msgspec.Struct, kw_only=True):
     addresses: dict[str, Address]
 
 
+def _report_abandoned_step(step: asyncio.Task[Any]) -> None:
+    """Print the error of a step whose request was cancelled. A failed heal can be repeated."""
+    if not step.cancelled() and (error := step.exception()) is not None:
+        echo(f"a fault could not be injected or healed: {error}", err=True)
+
+
 class FaultController:
     """Carries out the requests to a running database. Its methods raise `HarnessError`."""
 
@@ -201,7 +207,11 @@ class FaultController:
         task = asyncio.create_task(locked())
         self._steps.add(task)
         task.add_done_callback(self._steps.discard)
-        return await asyncio.shield(task)
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError:
+            task.add_done_callback(_report_abandoned_step)
+            raise
 
     async def _inject(
         self, text: str, given: Mapping[str, Any], for_s: float | None

@@ -16,7 +16,12 @@ from harness.nemesis import catalogue, grudges, victims
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary
 from harness.nemesis.system import System
 from harness.registry import names
-from harness.running.fault_arguments import UNNUMBERED_VICTIM, complete_arguments, parse_arguments
+from harness.running.fault_arguments import (
+    UNNUMBERED_VICTIM,
+    complete_arguments,
+    parameter_types,
+    parse_arguments,
+)
 
 
 def parse_fault(
@@ -58,7 +63,7 @@ def _victim_parameter(fault: Fault) -> str:
 
     Raises `UsageError` if there is none.
     """
-    for argument, hint in get_type_hints(fault.takes, include_extras=True).items():
+    for argument, hint in parameter_types(fault).items():
         if hint == victims.Name:
             return argument
     takes = ", ".join(get_type_hints(fault.takes)) or "no arguments"

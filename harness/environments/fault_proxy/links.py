@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from harness.environments.fault_proxy.refusals import RefusalRecorder
 from harness.environments.fault_proxy.tls import TlsTerminator
 from harness.environments.ports import LOOPBACK
 from harness.host import Address
@@ -39,11 +40,15 @@ class Port:
     """A local port that accepts or refuses connections, and passes each one to `accepted`.
 
     A closed port stays bound. Otherwise another run could take it and receive this run's clients.
+
+    Args:
+        refusals: Records the connection attempts while the port is closed.
     """
 
-    def __init__(self, accepted: AcceptHandler) -> None:
+    def __init__(self, accepted: AcceptHandler, refusals: RefusalRecorder | None = None) -> None:
         self.number = 0
         self._accepted = accepted
+        self._refusals = refusals
         self._listening: asyncio.Task[None] | None = None
         self._socket: socket.socket | None = None
         self._accept_tasks: set[asyncio.Future[None]] = set()
@@ -66,6 +71,20 @@ class Port:
             listener.listen(BACKLOG)
             listener.setblocking(False)
             self._listening = asyncio.create_task(self._listen(listener))
+            if self._refusals is not None:
+                self._refusals.stop()
+
+    def successor(self) -> Port:
+        """Return a closed port with a new number that serves the same purpose."""
+        port = Port(self._accepted, self._refusals and self._refusals.copy())
+        port._refuse()
+        return port
+
+    def _refuse(self) -> None:
+        """Bind without listening, so that the kernel refuses connections."""
+        self._bound_socket()
+        if self._refusals is not None:
+            self._refusals.start(self.number)
 
     async def _listen(self, listener: socket.socket) -> None:
         loop = asyncio.get_running_loop()
@@ -86,8 +105,7 @@ class Port:
             await asyncio.gather(self._listening, return_exceptions=True)
             self._bound_socket().close()
             self._listening = self._socket = None
-            # bind again without listening, so that connections are refused
-            self._bound_socket()
+            self._refuse()
 
 
 class Link:
@@ -116,14 +134,19 @@ class Link:
             recorded_as: The destination's process name, if the connection is to be recorded.
             secured: Terminates TLS, if the client must use it.
         """
+        tcp_fd = -1
         if secured is not None:
+            if self.there.cut or self.back.cut:  # the recording would otherwise lack this attempt
+                self._traffic.record_refused(recorded_as, 1)
             await self._wait_for_healing()
             try:
-                sock = await secured.from_program(sock)
+                with sock.dup() as tcp_socket:
+                    sock = await secured.from_program(sock)
+                    tcp_fd = tcp_socket.detach()
             except OSError:  # the client rejected the certificate, or does not use TLS
                 return
         flows = self.there.number, self.back.number
-        connection = self._traffic.accept(sock.detach(), *flows, recorded_as)
+        connection = self._traffic.accept(sock.detach(), *flows, recorded_as, tcp_fd)
         if await self._wait_for_healing() and not self._traffic.waits(connection):
             self._traffic.reset(connection)  # the client has given up
             return

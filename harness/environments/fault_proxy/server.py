@@ -36,6 +36,7 @@ from typing import Any
 from harness.environments.fault_proxy.applications import ApplicationPorts
 from harness.environments.fault_proxy.callers import identify_caller
 from harness.environments.fault_proxy.links import AcceptHandler, Flow, Link, Pair, Port
+from harness.environments.fault_proxy.refusals import RefusalRecorder
 from harness.environments.nodes import CLIENT, link_end_name, link_end_names
 from harness.environments.process_tree import ProcessTree
 from harness.native._core import Traffic
@@ -52,10 +53,11 @@ class Proxy:
         self.flows: dict[Pair, Flow] = {}
         self.links: dict[Pair, Link] = {}
         self.ports: dict[str, list[Port]] = {}  # by destination process
+        self.retired: list[Port] = []  # former ports, which refuse connections permanently
         self.port_names: dict[str, None] = {CLIENT: None}
         self.guarded: dict[int, str] = {}  # process names by process group id
         self.trees: dict[int, ProcessTree] = {}  # the servers' process trees, by group id
-        self.programs = ApplicationPorts(self.traffic, self.links, self._open_port)
+        self.programs = ApplicationPorts(self.traffic, self.links, self._open_application_port)
         self.starting = 0  # the number of processes that are starting and not yet registered
 
     def flow(self, source: str, sink: str) -> Flow:
@@ -70,8 +72,13 @@ class Proxy:
         link = self.links[source, sink] = Link(self.traffic, *flows, to)
         return link
 
-    async def _open_port(self, sink: str, accepted: AcceptHandler) -> int:
-        port = Port(accepted)
+    async def _open_application_port(self, sink: str, accepted: AcceptHandler) -> int:
+        return await self._open_port(sink, accepted, RefusalRecorder(self.traffic, sink))
+
+    async def _open_port(
+        self, sink: str, accepted: AcceptHandler, refusals: RefusalRecorder | None = None
+    ) -> int:
+        port = Port(accepted, refusals)
         await port.open()
         self.ports.setdefault(sink, []).append(port)
         return port.number
@@ -98,8 +105,9 @@ class Proxy:
         """
         for source in sources:
             self._add_link((source, sink), port_name, (host, port))
+        refusals = RefusalRecorder(self.traffic, sink, shared=True) if outside else None
         return await self._open_port(
-            sink, partial(self._accept_on_shared_port, sink, port_name, outside)
+            sink, partial(self._accept_on_shared_port, sink, port_name, outside), refusals
         )
 
     async def _accept_on_shared_port(
@@ -164,6 +172,20 @@ class Proxy:
         for port in self.ports.get(sink, ()):
             await (port.close() if refuse else port.open())
 
+    async def do_move(self, sink: str, numbers: Sequence[int]) -> list[int]:
+        """Replace ports of a dead process with new ports, and return the new numbers in order.
+
+        The old ports refuse connections permanently, and the new ports until the process starts.
+        """
+        ports, moved = self.ports[sink], []
+        for number in numbers:
+            old = next(port for port in ports if port.number == number)
+            await old.close()
+            new = ports[ports.index(old)] = old.successor()
+            self.retired.append(old)
+            moved.append(new.number)
+        return moved
+
     async def do_reset(self, source: str, sink: str) -> int:
         found = (self.links.get(pair) for pair in self._flows_on_all_ports((source, sink)))
         return sum(self.traffic.reset_all(link.there.number) for link in found if link is not None)
@@ -173,6 +195,21 @@ class Proxy:
             for pair in self._flows_on_all_ports((source, sink)):
                 if pair in self.links:
                     self.traffic.silence(self.links[pair].there.number, silent)
+
+    async def do_silence_applications(self, pairs: list[Pair], permanently: bool) -> list[int]:
+        """Block applications' connections; return their count, and how many answer keepalives."""
+        links = [self.links[source, sink] for source, sink in pairs if (source, sink) in self.links]
+        found = [
+            self.traffic.silence_applications(each.there.number, permanently) for each in links
+        ]
+        return [sum(count for count, _ in found), sum(answering for _, answering in found)]
+
+    async def do_add_rule(self, **rule: Any) -> int:
+        """Start a `command` fault with the fields of `CommandRule`, and return its id."""
+        return self.traffic.add_rule(**rule)
+
+    async def do_remove_rule(self, rule: int) -> tuple[int, int]:
+        return self.traffic.remove_rule(rule)
 
     async def do_drop(self, source: str) -> None:
         """Discard the bytes that a killed process sent and a partition is holding back."""

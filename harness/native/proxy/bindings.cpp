@@ -23,6 +23,25 @@ auto without_gil(Result (Traffic::*method)(Args...)) {
   };
 }
 
+// Starts a `command` fault. A `count` of 0 means no limit.
+uint64_t add_rule(Traffic& self, const std::string& action, const std::string& node,
+                  const std::vector<std::string>& commands, const std::string& key,
+                  const std::string& error, int64_t delay_ms, uint64_t count, double probability) {
+  auto found = std::find(std::begin(ACTION_NAMES), std::end(ACTION_NAMES), action);
+  if (found == std::end(ACTION_NAMES)) throw std::invalid_argument("unknown action: " + action);
+  CommandRule rule;
+  rule.action = static_cast<CommandAction>(found - std::begin(ACTION_NAMES));
+  rule.node = node;
+  for (const std::string& name : commands) rule.commands.push_back(to_lower(name));
+  rule.key_pattern = key;
+  rule.error = error;
+  rule.delay_ns = delay_ms * 1'000'000;
+  if (count > 0) rule.max_affected = count;
+  rule.probability = probability;
+  nb::gil_scoped_release released;
+  return self.add_rule(std::move(rule));
+}
+
 }  // namespace
 
 void bind_proxy(nb::module_& m) {
@@ -30,12 +49,18 @@ void bind_proxy(nb::module_& m) {
       .def(nb::init<uint64_t>(), nb::arg("seed"))
       .def("flow", without_gil(&Traffic::create_flow))
       .def("accept", without_gil(&Traffic::accept), nb::arg("fd"), nb::arg("there"),
-           nb::arg("back"), nb::arg("node"))
+           nb::arg("back"), nb::arg("node"), nb::arg("tcp_fd") = -1)
       .def("waits", without_gil(&Traffic::is_client_connected), nb::arg("connection"))
       .def("connect", without_gil(&Traffic::connect), nb::arg("connection"), nb::arg("fd"))
       .def("reset", without_gil(&Traffic::reset), nb::arg("connection"))
       .def("reset_all", without_gil(&Traffic::reset_all), nb::arg("there"))
       .def("silence", without_gil(&Traffic::silence), nb::arg("there"), nb::arg("silent"))
+      .def("silence_applications", without_gil(&Traffic::silence_applications), nb::arg("there"),
+           nb::arg("permanently"))
+      .def("add_rule", &add_rule, nb::arg("action"), nb::arg("node"), nb::arg("commands"),
+           nb::arg("key"), nb::arg("error"), nb::arg("delay_ms"), nb::arg("count"),
+           nb::arg("probability"))
+      .def("remove_rule", without_gil(&Traffic::remove_rule), nb::arg("rule"))
       .def("cut", without_gil(&Traffic::cut), nb::arg("flows"))
       .def("shape", without_gil(&Traffic::shape), nb::arg("flow"), nb::arg("delay_s"),
            nb::arg("jitter_s"), nb::arg("bytes_per_s"))
@@ -66,6 +91,9 @@ void bind_proxy(nb::module_& m) {
       .def("end", without_gil(&Traffic::end))
       .def("record", without_gil(&Traffic::record), nb::arg("fd"), nb::arg("most_bytes"),
            nb::arg("most_commands"))
+      .def("record_refused", without_gil(&Traffic::record_refused), nb::arg("node"),
+           nb::arg("attempts"))
+      .def("record_unobserved", without_gil(&Traffic::record_unobserved), nb::arg("node"))
       .def("heard", without_gil(&Traffic::recording_totals))
       .def("end_recording", without_gil(&Traffic::end_recording));
 }

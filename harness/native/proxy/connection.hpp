@@ -13,6 +13,7 @@
 #include <cerrno>
 #include <deque>
 #include <memory>
+#include <optional>
 #include <random>
 #include <set>
 #include <string>
@@ -21,8 +22,10 @@
 #include <vector>
 
 #include "proxy/flow.hpp"
+#include "proxy/packet_filter.hpp"
 #include "proxy/poller.hpp"
 #include "resp/address_rewriter.hpp"
+#include "resp/interceptor.hpp"
 #include "resp/recorder.hpp"
 
 #ifndef MSG_NOSIGNAL
@@ -39,6 +42,7 @@ struct ProxyContext {
   std::mt19937_64 rng;
   std::set<std::pair<int64_t, Pipe*>> timers;  // (due time, pipe) for delayed bytes
   std::vector<Connection*> finished;           // connections that can be deleted
+  CommandRules rules;
 };
 
 // One of a connection's two sockets.
@@ -112,6 +116,17 @@ class Pipe {
     deliver_due();
   }
 
+  // Holds everything that is fed from now on for `delay_ns`, or until `resume(owner)`. `owner` must
+  // not be 0.
+  void pause(uint64_t owner, int64_t delay_ns) {
+    queue_.push_back({monotonic_ns() + delay_ns, {}, Termination::NONE, owner});
+  }
+
+  void resume(uint64_t owner) {
+    for (QueuedItem& item : queue_)
+      if (item.paused_by == owner) item.due = 0;
+  }
+
   // Queues the sender's close or reset behind the bytes that are still queued.
   void end(Termination how) {
     if (ended) return;
@@ -126,7 +141,8 @@ class Pipe {
     while (!queue_.empty() && sink.state == Endpoint::OPEN && !flow_.cut && !silent &&
            !sink_full_) {
       QueuedItem& item = queue_.front();
-      if (!flow_.is_fault_free() && item.due > monotonic_ns() + TIMER_SLACK_NS) {
+      bool waits = item.paused_by != 0 || !flow_.is_fault_free();
+      if (waits && item.due > monotonic_ns() + TIMER_SLACK_NS) {
         timer_ = item.due;
         context_.timers.emplace(timer_, this);
         break;
@@ -171,6 +187,7 @@ class Pipe {
     int64_t due;
     std::string data;
     Termination termination;
+    uint64_t paused_by = 0;  // if set, the item waits until it is due even without a network fault
   };
   // Items due this soon are sent without a timer.
   static constexpr int64_t TIMER_SLACK_NS = 500'000;
@@ -205,24 +222,39 @@ class Pipe {
   inline void deliver_termination(Termination how);
 };
 
-// A client's connection through the proxy to a server, optionally with recording and address
-// rewriting.
-class Connection {
+// What a connection has if its client is an application under test.
+struct ApplicationSide {
+  std::string node;  // the destination; empty if the client is not an application
+  std::unique_ptr<ConnectionRecorder> recorder;
+  std::unique_ptr<AddressRewriter> rewriter;
+  // With TLS, the client's socket is a local relay. This is then an owned copy of the TCP socket.
+  int tcp_fd = -1;
+};
+
+// A client's connection through the proxy to a server. An application's traffic passes through
+// these stages, each of which is optional:
+//
+//   client <-> recorder <-> command interceptor <-> address rewriter <-> server
+class Connection final : private InterceptedConnection {
  public:
   const uint64_t number;
 
   // `accepted` is the client's socket. The server's socket is passed to `connect` later.
   Connection(uint64_t id, int accepted, Flow& upstream, Flow& downstream, ProxyContext& context,
-             std::unique_ptr<ConnectionRecorder> recorder,
-             std::unique_ptr<AddressRewriter> rewriter)
+             ApplicationSide application)
       : number(id),
         context_(context),
-        recorder_(std::move(recorder)),
-        rewriter_(std::move(rewriter)),
+        node_(std::move(application.node)),
+        recorder_(std::move(application.recorder)),
+        rewriter_(std::move(application.rewriter)),
+        tcp_fd_(application.tcp_fd),
         client_{*this},
         server_{*this},
         upstream_(upstream, client_, server_, context),
         downstream_(downstream, server_, client_, context) {
+    // Without a recorder, only the interceptor can keep track of the message boundaries.
+    if (is_application() && !recorder_)
+      interceptor_.emplace(static_cast<InterceptedConnection&>(*this), context.rules, node_);
     open(client_, accepted);
   }
   Connection(const Connection&) = delete;
@@ -235,11 +267,20 @@ class Connection {
   // Returns whether the client is still connected.
   bool is_client_connected() const { return !finished_ && !upstream_.ended; }
   bool is_recorded() const { return recorder_ != nullptr; }
+  bool is_application() const { return !node_.empty(); }
+  bool is_dead() const { return dead_; }
+  // Returns whether the client's packets, including keepalive probes, go unanswered.
+  bool drops_packets() const { return drops_packets_; }
   const Flow& upstream() const { return upstream_.flow(); }
 
   // Takes ownership of the socket to the server, and forwards the bytes that the client has already
   // sent.
   void connect(int server_fd) {
+    if (server_.state != Endpoint::PENDING) {  // a fault has broken the connection meanwhile
+      close(server_fd);
+      return;
+    }
+    reached_server_ = true;
     if (recorder_) recorder_->on_connected(server_fd);
     open(server_, server_fd);
     upstream_.deliver_due();
@@ -261,9 +302,32 @@ class Connection {
   }
 
   // Blocks or unblocks both directions of this connection only, independently of other faults
-  // between the two processes.
+  // between the two processes. An application's packets are dropped too, if the system can do so.
   void silence(bool silent) {
+    if (dead_ || finished_) return;
     upstream_.silent = downstream_.silent = silent;
+    if (is_application() && client_.state == Endpoint::OPEN && silent != drops_packets_) {
+      int fd = tcp_fd_ >= 0 ? tcp_fd_ : client_.fd;
+      if (!silent) accept_incoming_packets(fd);
+      drops_packets_ = silent && drop_incoming_packets(fd);
+      if (drops_packets_ && recorder_) recorder_->note(FrameKind::HALF_OPEN);
+    }
+    deliver_due();
+  }
+
+  // Blocks this connection permanently. The client never receives anything again, not even a reset.
+  void silence_permanently() {
+    silence(true);
+    dead_ = true;
+    update_interest();
+  }
+
+  // Ends the delays and drops that a `command` fault has caused.
+  void on_rule_removed(uint64_t id) {
+    if (finished_) return;
+    if (interceptor_) interceptor_->on_rule_removed(id);
+    upstream_.resume(id);
+    downstream_.resume(id);
     deliver_due();
   }
 
@@ -291,6 +355,12 @@ class Connection {
   // Closes one socket with a TCP reset.
   void abort(Endpoint& end) { close_socket(end, true); }
 
+  // Resets only the server's socket. The client is not notified.
+  void reset_server_side() {
+    abort(server_);
+    update_interest();
+  }
+
   // Resets both sockets, and discards the held bytes.
   void reset() {
     record_close(server_);
@@ -301,11 +371,17 @@ class Connection {
   static constexpr size_t READ_BYTES = 1 << 16;
 
   ProxyContext& context_;
+  std::string node_;
   std::unique_ptr<ConnectionRecorder> recorder_;
   std::unique_ptr<AddressRewriter> rewriter_;
+  std::optional<CommandInterceptor> interceptor_;
+  int tcp_fd_;
   Endpoint client_, server_;
   Pipe upstream_, downstream_;
-  bool finished_ = false;
+  bool finished_ = false, reached_server_ = false, drops_packets_ = false;
+  // - `dead_`: the connection is silent permanently.
+  // - `severed_`: a `command` fault has closed the server's socket.
+  bool dead_ = false, severed_ = false;
 
   // `pipe_from` returns the pipe that reads from a socket, and `pipe_to` the pipe that writes to
   // it.
@@ -320,8 +396,7 @@ class Connection {
     update_interest();
   }
 
-  // Reads one chunk from a socket, passes it through the address rewriter and the traffic recorder,
-  // and forwards it towards the other socket.
+  // Reads one chunk from a socket, and forwards it through the stages towards the other socket.
   void read(Endpoint& end) {
     static thread_local char buffer[READ_BYTES];
     ssize_t got = recv(end.fd, buffer, sizeof buffer, 0);
@@ -333,19 +408,45 @@ class Connection {
       return;
     }
     std::string_view data(buffer, static_cast<size_t>(got));
-    if (rewriter_) {
-      if (&end == &client_)
-        rewriter_->on_request(data);
-      else
-        data = rewriter_->on_reply(data);
+    if (recorder_) update_interceptor();
+    if (&end == &client_) {
+      if (recorder_) recorder_->on_request_bytes(data);
+      return interceptor_ ? interceptor_->on_request(data) : forward_requests(data);
     }
-    if (recorder_) {
-      if (&end == &client_)
-        recorder_->on_request_bytes(data);
-      else
-        recorder_->on_reply_bytes(data);
-    }
-    pipe_from(end).feed(data);
+    if (rewriter_) data = rewriter_->on_reply(data);
+    return interceptor_ ? interceptor_->on_reply(data) : forward_replies(data, false);
+  }
+
+  // Gives a recorded connection an interceptor only while it needs one. In between, the recorder
+  // keeps track of the message boundaries.
+  void update_interceptor() {
+    if (interceptor_ && interceptor_->is_idle()) interceptor_.reset();
+    if (!interceptor_ && !context_.rules.active.empty() && recorder_->is_in_sync())
+      interceptor_.emplace(static_cast<InterceptedConnection&>(*this), context_.rules, node_,
+                           recorder_->request_position(), recorder_->reply_position());
+  }
+
+  void forward_requests(std::string_view bytes) override {
+    if (rewriter_) rewriter_->on_request(bytes);
+    upstream_.feed(bytes);
+  }
+
+  void delay_requests(const CommandRule& rule) override { upstream_.pause(rule.id, rule.delay_ns); }
+
+  void forward_replies(std::string_view bytes, bool lost) override {
+    if (recorder_) recorder_->on_reply_bytes(bytes);
+    if (!lost) downstream_.feed(bytes);
+  }
+
+  void on_injected(CommandAction action) override {
+    if (recorder_) recorder_->note(FrameKind::INJECTED, ACTION_NAMES[static_cast<size_t>(action)]);
+  }
+
+  void sever(const CommandRule& rule) override {
+    severed_ = true;
+    abort(server_);
+    downstream_.pause(rule.id, rule.delay_ns);
+    downstream_.end(Termination::RESET);
   }
 
   // Reports to the recorder which side closed: 'a' for the application, or 's' for the server.
@@ -358,6 +459,9 @@ class Connection {
   void update_interest() {
     if (finished_) return;
     if (upstream_.is_done() && downstream_.is_done()) return finish(false);
+    // Nobody is left to wait for the bytes that these faults hold back.
+    bool server_left = downstream_.ended || server_.state == Endpoint::GONE;
+    if ((dead_ || severed_) && upstream_.ended && server_left) return finish(true);
     for (Endpoint* end : {&client_, &server_}) {
       if (end->state != Endpoint::OPEN) continue;
       update_interest(*end, pipe_from(*end).wants_read(), pipe_to(*end).wants_write());
@@ -379,6 +483,7 @@ class Connection {
       if (with_reset)
         setsockopt(end.fd, SOL_SOCKET, SO_LINGER, &reset_on_close, sizeof reset_on_close);
       close(end.fd);
+      if (&end == &client_ && tcp_fd_ >= 0) close(tcp_fd_);
     }
     end.state = Endpoint::GONE;
   }
@@ -390,6 +495,7 @@ class Connection {
     finished_ = true;
     close_socket(client_, with_reset);
     close_socket(server_, with_reset);
+    if (recorder_ && !reached_server_) recorder_->note(FrameKind::UNREACHED);
     if (recorder_) recorder_->end();
     context_.finished.push_back(this);
   }

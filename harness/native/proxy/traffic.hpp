@@ -32,6 +32,7 @@ class Traffic {
  public:
   explicit Traffic(uint64_t seed) {
     context_.rng.seed(seed);
+    context_.rules.rng.seed(seed);
     if (pipe(wake_) != 0) throw std::system_error(errno, std::generic_category(), "pipe");
     for (int fd : wake_) {
       fcntl(fd, F_SETFL, O_NONBLOCK);
@@ -66,19 +67,20 @@ class Traffic {
   // Takes ownership of a client's socket, and returns the id of the new connection.
   //
   // `node` names the destination if the client is an external application, and is empty otherwise.
-  // Only such connections are recorded and have their addresses rewritten.
-  uint64_t accept(int fd, size_t upstream, size_t downstream, const std::string& node) {
+  // Only such connections are recorded, intercepted and have their addresses rewritten. For
+  // `tcp_fd`, see `ApplicationSide`.
+  uint64_t accept(int fd, size_t upstream, size_t downstream, const std::string& node,
+                  int tcp_fd = -1) {
     return run_on_thread([&] {
-      std::unique_ptr<ConnectionRecorder> recorder;
-      std::unique_ptr<AddressRewriter> rewriter;
+      ApplicationSide application{node, nullptr, nullptr, tcp_fd};
       if (recorder_ && !node.empty())
-        recorder = std::make_unique<ConnectionRecorder>(*recorder_, node);
+        application.recorder = std::make_unique<ConnectionRecorder>(*recorder_, node);
       if (rewrite_addresses_ && !node.empty())
-        rewriter = std::make_unique<AddressRewriter>(rewrite_addresses_, node);
+        application.rewriter = std::make_unique<AddressRewriter>(rewrite_addresses_, node);
       uint64_t number = ++accepted_;
-      connections_.emplace(number, std::make_unique<Connection>(
-                                       number, fd, *flows_.at(upstream), *flows_.at(downstream),
-                                       context_, std::move(recorder), std::move(rewriter)));
+      connections_.emplace(number, std::make_unique<Connection>(number, fd, *flows_.at(upstream),
+                                                                *flows_.at(downstream), context_,
+                                                                std::move(application)));
       if (recorder_ && recorder_->has_ended() && !node.empty()) connections_.at(number)->reset();
       return number;
     });
@@ -109,12 +111,16 @@ class Traffic {
   }
 
   // Resets all connections from one process to another, given the id of their client-to-server
-  // traffic. Returns how many there were.
+  // traffic. Returns how many there were. The reset cannot reach the client of a dead connection.
   int64_t reset_all(size_t upstream) {
     return run_on_thread([&] {
       int64_t count = 0;
       for (auto& [number, each] : connections_)
         if (&each->upstream() == flows_.at(upstream).get()) {
+          if (each->is_dead()) {
+            each->reset_server_side();
+            continue;
+          }
           each->reset();
           count++;
         }
@@ -128,6 +134,43 @@ class Traffic {
     run_on_thread([&] {
       for (auto& [number, each] : connections_)
         if (&each->upstream() == flows_.at(upstream).get()) each->silence(silent);
+    });
+  }
+
+  // Blocks the existing connections of applications on a flow, permanently or until `silence` ends
+  // it. Returns how many there were, and how many of them still answer keepalive probes.
+  std::tuple<int64_t, int64_t> silence_applications(size_t upstream, bool permanently) {
+    return run_on_thread([&] {
+      int64_t count = 0, answering = 0;
+      for (auto& [number, each] : connections_) {
+        if (&each->upstream() != flows_.at(upstream).get() || !each->is_application()) continue;
+        if (each->is_dead() || !each->is_client_connected()) continue;
+        permanently ? each->silence_permanently() : each->silence(true);
+        count++;
+        answering += !each->drops_packets();
+      }
+      return std::tuple(count, answering);
+    });
+  }
+
+  // Starts a `command` fault, and returns its id.
+  uint64_t add_rule(CommandRule rule) {
+    return run_on_thread([&] {
+      rule.id = ++rules_added_;
+      context_.rules.active.push_back(rule);
+      return rule.id;
+    });
+  }
+
+  // Ends a `command` fault. Returns how many commands it matched, and how many it acted on.
+  std::tuple<uint64_t, uint64_t> remove_rule(uint64_t id) {
+    return run_on_thread([&] {
+      std::tuple<uint64_t, uint64_t> counts;
+      for (const CommandRule& rule : context_.rules.active)
+        if (rule.id == id) counts = {rule.matched, rule.affected};
+      std::erase_if(context_.rules.active, [&](const CommandRule& rule) { return rule.id == id; });
+      for (auto& [number, each] : connections_) each->on_rule_removed(id);
+      return counts;
     });
   }
 
@@ -182,6 +225,21 @@ class Traffic {
     run_on_thread([&] { recorder_ = std::make_unique<Recorder>(fd, max_bytes, max_commands); });
   }
 
+  // Records connection attempts to a node that failed before they became connections.
+  void record_refused(const std::string& node, size_t attempts) {
+    run_on_thread([&] {
+      for (size_t i = 0; recorder_ && i < attempts; i++)
+        recorder_->write(FrameKind::REFUSED, 0, monotonic_ns(), node);
+    });
+  }
+
+  // Records that a node begins to refuse connections, and that the attempts may go unnoticed.
+  void record_unobserved(const std::string& node) {
+    run_on_thread([&] {
+      if (recorder_) recorder_->write(FrameKind::UNOBSERVED, 0, monotonic_ns(), node);
+    });
+  }
+
   // Returns the numbers of recorded connections, commands, and commands that may write.
   std::tuple<uint64_t, uint64_t, uint64_t> recording_totals() {
     return run_on_thread([&] {
@@ -206,7 +264,7 @@ class Traffic {
   AddressRewriteCallback rewrite_addresses_;
   std::vector<std::unique_ptr<Flow>> flows_;
   std::unordered_map<uint64_t, std::unique_ptr<Connection>> connections_;
-  uint64_t accepted_ = 0;
+  uint64_t accepted_ = 0, rules_added_ = 0;
   bool stopping_ = false;
   // A pipe that wakes the proxy thread when a task is queued.
   int wake_[2] = {-1, -1};

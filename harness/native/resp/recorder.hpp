@@ -50,7 +50,20 @@ inline int64_t monotonic_ns() {
 }
 
 // The kinds of frames in a recording. The values must match frames.py.
-enum class FrameKind : uint8_t { OPENED = 1, REQUEST, REPLY, DELIVERED, CLOSED, LOST, PORT };
+enum class FrameKind : uint8_t {
+  OPENED = 1,
+  REQUEST,
+  REPLY,
+  DELIVERED,
+  CLOSED,
+  LOST,
+  PORT,
+  REFUSED,
+  UNOBSERVED,
+  UNREACHED,
+  INJECTED,
+  HALF_OPEN
+};
 
 // Running totals of a recording. `writes` counts the commands that may write.
 struct RecordingTotals {
@@ -192,6 +205,17 @@ class ConnectionRecorder {
   void on_closed(char by) {
     if (closed_by_ == 0) closed_by_ = by;
   }
+
+  // Records an event that is not part of the traffic.
+  void note(FrameKind kind, std::string_view bytes = {}) {
+    now_ = monotonic_ns();
+    write(kind, bytes);
+  }
+
+  // Returns whether requests and replies are still recorded. Only then are the positions valid.
+  bool is_in_sync() const { return !recording_stopped_; }
+  const MessageSplitter& request_position() const { return requests_.splitter; }
+  const MessageSplitter& reply_position() const { return replies_.splitter; }
 
   // Records that both sides have closed.
   void end() {

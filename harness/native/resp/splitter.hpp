@@ -57,6 +57,11 @@ class MessageSplitter {
     return Result::INCOMPLETE;
   }
 
+  // Returns whether the next byte begins a message.
+  bool is_between_messages() const {
+    return kind_ == 0 && string_bytes_left_ == 0 && elements_left_.empty();
+  }
+
  private:
   static constexpr size_t MAX_DEPTH = 1 << 10;
   static constexpr int MAX_DIGITS = 18;

@@ -27,6 +27,15 @@ DELIVERED: Final = 4  # the number of complete replies delivered to the applicat
 CLOSED: Final = 5  # which side closed the connection: `BY_APPLICATION` or `BY_SERVER`
 LOST: Final = 6  # the reason why the rest of the connection cannot be recorded
 PORT: Final = 7  # the connection's source port as the server sees it, in decimal digits
+# The next two kinds belong to no connection, and have the connection number `NO_CONNECTION`.
+REFUSED: Final = 8  # the name of the node to which a connection attempt was refused or blocked
+UNOBSERVED: Final = 9  # the name of a node that refuses connections, whose attempts may be missing
+UNREACHED: Final = 10  # no data; the connection ends without having reached the server
+# The action of a `command` fault. `INJECTED_ERROR` precedes the reply that the proxy made up.
+INJECTED: Final = 11
+HALF_OPEN: Final = 12  # no data; the application's packets are dropped, and so are not recorded
+NO_CONNECTION: Final = 0
+INJECTED_ERROR: Final = b"error"
 BY_APPLICATION: Final = b"a"
 BY_SERVER: Final = b"s"
 
@@ -42,7 +51,7 @@ class Frame(msgspec.Struct, frozen=True, gc=False):
     """One event on a recorded connection.
 
     Attributes:
-        kind: One of the constants `OPENED` to `PORT`.
+        kind: One of the constants `OPENED` to `HALF_OPEN`.
         connection: The connection number, starting at 1.
         time: A reading of `time.monotonic_ns()`.
         data: The payload, whose meaning depends on `kind`.
@@ -117,7 +126,7 @@ def _parse_batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
         last_header_offset = chunk_size - HEAD_BYTES
         while offset <= last_header_offset:
             kind, connection, time, size = _HEADER.unpack_from(chunk, offset)
-            if not OPENED <= kind <= PORT:
+            if not OPENED <= kind <= HALF_OPEN:
                 raise HistoryError(
                     f"{path} is damaged or is not a traffic recording: invalid frame at byte "
                     f"{chunk_offset + offset} (kind {kind})"

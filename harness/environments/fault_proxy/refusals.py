@@ -1,0 +1,152 @@
+"""Records the connection attempts that a closed port of the fault proxy refuses.
+
+The kernel refuses them without involving the proxy. Accepting and resetting them would be easy to
+record, but clients treat ECONNRESET differently from ECONNREFUSED. So the proxy observes the kernel
+instead, on Linux, with a socket filter that selects only the closed port:
+
+- With CAP_NET_RAW, a raw socket receives the RST packet that answers each attempt.
+- Otherwise sock_diag(7) reports each destroyed socket that never connected to the port. This misses
+  a blocking `connect`, after which the kernel forgets the destination.
+
+Unless every attempt is observed, the recording says so.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import socket
+import struct
+import sys
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from harness.environments.fault_proxy.callers import HEADER_BYTES, SOCK_DIAG
+from harness.environments.ports import LOOPBACK
+from harness.native._core import Traffic
+
+SO_ATTACH_FILTER: Final = 26
+# Instructions of classic BPF, from <linux/filter.h>. X holds the size of the IP header.
+LOAD_X, LOAD_HALF, JUMP_IF_EQUAL, RETURN = 0xB1, 0x28, 0x15, 0x06
+LOAD_WORD_AFTER_X, LOAD_HALF_AFTER_X, LOAD_BYTE_AFTER_X = 0x40, 0x48, 0x50
+RST_AND_ACK: Final = 0x14
+# From <linux/sock_diag.h>, <linux/inet_diag.h> and <linux/tcp.h>.
+DESTROYED_TCP_SOCKETS: Final = 1
+DESTINATION_PORT_OFFSET: Final = HEADER_BYTES + 6
+DESTINATION_OFFSET: Final = HEADER_BYTES + 24
+ATTRIBUTES_OFFSET: Final = HEADER_BYTES + 72
+TCP_INFO_ATTRIBUTE, BYTES_ACKED_OFFSET = 2, 120
+MAX_MESSAGE_BYTES: Final = 4096
+MAX_MESSAGES_PER_READ: Final = 1024  # a client in a tight loop must not starve the event loop
+Condition = tuple[int, int, int]  # a load instruction, its offset, and the required value
+
+
+class RefusalRecorder:
+    """Records the refused connection attempts on one port for applications.
+
+    Args:
+        node: The process that the port leads to.
+        shared: Whether nodes use the port too. Their attempts cannot be told apart from those of
+            applications, so none is recorded.
+    """
+
+    def __init__(self, traffic: Traffic, node: str, *, shared: bool = False) -> None:
+        self._traffic, self._node, self._shared = traffic, node, shared
+        self._observer: socket.socket | None = None
+        self._is_attempt: Callable[[bytes], bool] = bool
+
+    def copy(self) -> RefusalRecorder:
+        """Return a recorder for another port of the same node."""
+        return RefusalRecorder(self._traffic, self._node, shared=self._shared)
+
+    def start(self, port: int) -> None:
+        """Begin to record, because the port has been closed."""
+        observable = sys.platform == "linux" and not self._shared
+        if observable:
+            self._observer, self._is_attempt = _observe_resets(port), bool
+        if self._observer is None:
+            self._traffic.record_unobserved(self._node)
+            if observable:
+                self._observer, self._is_attempt = _observe_sockets(port), _never_connected
+        if self._observer is not None:
+            asyncio.get_running_loop().add_reader(self._observer, self._record)
+
+    def stop(self) -> None:
+        if self._observer is not None:
+            self._record()
+            asyncio.get_running_loop().remove_reader(self._observer)
+            self._observer.close()
+            self._observer = None
+
+    def _record(self) -> None:
+        assert self._observer is not None
+        attempts = 0
+        with contextlib.suppress(OSError):  # no further message, or the buffer has overflowed
+            for _ in range(MAX_MESSAGES_PER_READ):
+                attempts += self._is_attempt(self._observer.recv(MAX_MESSAGE_BYTES))
+        if attempts:
+            self._traffic.record_refused(self._node, attempts)
+
+
+def _observe_resets(port: int) -> socket.socket | None:
+    """Return a socket that receives the port's refusals, or None without the privilege."""
+    # Only the RST that answers a SYN has the sequence number 0.
+    refusal = [
+        (LOAD_HALF_AFTER_X, 0, port),
+        (LOAD_WORD_AFTER_X, 4, 0),
+        (LOAD_BYTE_AFTER_X, 13, RST_AND_ACK),
+    ]
+    return _filtered_socket(
+        (socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_TCP), refusal, (LOOPBACK, 0)
+    )
+
+
+def _observe_sockets(port: int) -> socket.socket | None:
+    """Return a socket that reports the destroyed clients of the port, or None if unsupported."""
+    return _filtered_socket(
+        (socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG),
+        [(LOAD_HALF, DESTINATION_PORT_OFFSET, port)],
+        (0, DESTROYED_TCP_SOCKETS),
+    )
+
+
+def _never_connected(message: bytes) -> bool:
+    """Return whether a sock_diag message is about a local client whose SYN was not acknowledged."""
+    if not message.startswith(socket.inet_aton(LOOPBACK), DESTINATION_OFFSET):
+        return False
+    at = ATTRIBUTES_OFFSET
+    while at + 4 <= len(message):
+        size, kind = struct.unpack_from("=HH", message, at)
+        if kind == TCP_INFO_ATTRIBUTE:
+            return message.startswith(bytes(8), at + 4 + BYTES_ACKED_OFFSET, at + size)
+        at += max(4, (size + 3) & ~3)
+    return False
+
+
+def _filtered_socket(
+    kind: tuple[int, int, int], conditions: Sequence[Condition], address: tuple[str | int, int]
+) -> socket.socket | None:
+    """Return a bound socket that receives only messages that meet all conditions, or None."""
+    program = [(LOAD_X, 0, 0, 0)]
+    for index, (load, offset, value) in enumerate(conditions):
+        to_rejection = 2 * (len(conditions) - index) - 1
+        program += [(load, 0, 0, offset), (JUMP_IF_EQUAL, 0, to_rejection, value)]
+    program += [(RETURN, 0, 0, MAX_MESSAGE_BYTES), (RETURN, 0, 0, 0)]
+    code = ctypes.create_string_buffer(b"".join(struct.pack("HBBI", *each) for each in program))
+    try:
+        sock = socket.socket(*kind)
+    except OSError:
+        return None
+    try:
+        header = struct.pack("HP", len(program), ctypes.addressof(code))
+        sock.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, header)
+        sock.bind(address)
+    except OSError:
+        sock.close()
+        return None
+    sock.setblocking(False)
+    with contextlib.suppress(OSError):  # discard what arrived before the filter was attached
+        for _ in range(MAX_MESSAGES_PER_READ):
+            sock.recv(1)
+    return sock
