@@ -40,7 +40,7 @@ class LossPolicy:
     def __init__(self, recorded: Recorded, model: ServerModel) -> None:
         self.spec = spec = Spec() if recorded.record is None else recorded.record.spec
         self._traffic = [event.what for event in recorded.events.of(TrafficSeen)]
-        self.waits = next((getattr(each, "waits", None) for each in self._traffic), None)
+        self.waits = next((each.waits for each in self._traffic if each.waits is not None), None)
         self._model, self._is_durable = model, recorded.fenced
         self._may_lose = self._matcher(spec.may_lose)
         self._must_keep = self._matcher(spec.must_keep)
@@ -97,7 +97,7 @@ class LossPolicy:
         writes = [op for op in operations if op.f != "read"] if has_patterns else []
         written = {key for op in writes for key in op.keys}
         matched = {
-            pattern for each in self._traffic for pattern in getattr(each, "verified_patterns", ())
+            pattern for each in self._traffic for pattern in each.verified_patterns
         }
         matched.update(matching_patterns(spec, self._model, written))
         for flag, patterns in (("--may-lose", spec.may_lose), ("--must-keep", spec.must_keep)):

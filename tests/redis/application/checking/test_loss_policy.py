@@ -1,0 +1,325 @@
+"""Tests `--write-concern`, `--may-lose`, `--must-keep` and `--max-loss` on recorded failovers."""
+
+from __future__ import annotations
+
+import random
+from dataclasses import dataclass
+
+import pytest
+
+from harness.checkers.verdict import UNKNOWN
+from tests.redis.application.checking.failover_recording import NEW, OLD, OTHER_OLD, Failover
+from tests.redis.application.recording.recording_builder import bulk
+from tests.support.exploration import seeds
+
+WAIT = {"write_concern": "wait=2"}
+CACHE = {"may_lose": ("cache:*",)}
+
+
+@pytest.fixture
+def run(tmp_path):
+    failover = Failover(tmp_path / "traffic.bin")
+    failover.start()
+    return failover
+
+
+def validity(verdicts):
+    return [verdicts[name].valid for name in ("kept-writes", "linearizable", "judged-keys")]
+
+
+# --- write concern
+
+
+@pytest.mark.parametrize(
+    ("options", "valid"), [(WAIT, True), ({}, False), ({**WAIT, "fenced": True}, False)]
+)
+def test_only_a_write_concern_excuses_a_write_whose_wait_fell_short(run, options, valid):
+    run.send("SET order:1 paid")
+    run.wait(1)
+    run.send("GET order:1", OTHER_OLD)
+    run.promote()
+    verdicts = run.check(**options)
+    assert validity(verdicts) == [valid, True, True]
+    evidence = verdicts["kept-writes"].evidence
+    assert evidence.get("lost_unconfirmed", 0) == valid
+    assert ("has no effect" in str(evidence.get("warnings"))) == ("fenced" in options)
+
+
+def test_a_write_without_a_wait_is_not_excused_and_is_reported(run):
+    run.send("SET order:1 paid")
+    run.wait(0, connection=OTHER_OLD)
+    run.promote()
+    verdict = run.check(**WAIT)["kept-writes"]
+    assert verdict.valid is False
+    assert "no WAIT followed 1 of the lost writes" in verdict.why
+    assert "no WAIT followed 1 write on the same connection" in verdict.evidence["warnings"][0]
+
+
+def test_writes_that_may_be_lost_need_no_wait(run):
+    run.send("SET cache:1 page")
+    run.promote()
+    assert "warnings" not in run.check(**WAIT, **CACHE)["kept-writes"].evidence
+
+
+def test_an_unconfirmed_write_does_not_hide_the_confirmed_write_that_it_replaced(run):
+    run.send("SET order:1 paid")
+    run.wait(2)
+    run.send("SET order:1 shipped")
+    run.wait(0)
+    run.promote()
+    verdict = run.check(**WAIT)["kept-writes"]
+    assert verdict.valid is False
+    assert "SET order:1 paid was acknowledged" in verdict.why
+    assert verdict.evidence["lost_unconfirmed"] == 1
+
+
+def test_a_run_in_which_every_wait_fell_short_is_unknown(tmp_path):
+    run = Failover(tmp_path / "traffic.bin")
+    run.send("SET order:1 paid")
+    run.wait(1)
+    run.promote()
+    verdict = run.check(**WAIT)["kept-writes"]
+    assert verdict.valid == UNKNOWN
+    assert "no WAIT met --write-concern wait=2" in verdict.why
+
+
+@pytest.mark.parametrize("options", [WAIT, {"may_lose": ("order:1",)}])
+@pytest.mark.parametrize("delivered", [True, False])
+def test_a_read_may_see_a_write_that_may_be_lost_even_without_its_reply(run, options, delivered):
+    run.tape.request("SET order:1 paid", OTHER_OLD)
+    reply = run.execute("SET order:1 paid")
+    run.send("GET order:1")
+    if delivered:
+        run.tape.reply(reply, OTHER_OLD)
+        run.tape.request("WAIT 2 100", OTHER_OLD)
+    else:
+        run.tape.reply(reply, OTHER_OLD, delivered=False)
+    run.tape.close(OTHER_OLD)
+    run.promote()
+    assert validity(run.check(**options)) == [True, True, True]
+
+
+@pytest.mark.parametrize(
+    ("reached", "field", "valid"), [(0, "written", True), (2, "written", False), (0, "old", False)]
+)
+def test_a_stale_read_is_excused_only_if_it_saw_an_unconfirmed_write(run, reached, field, valid):
+    run.promote()
+    run.send("HSET cart old new", NEW)
+    run.send("HSET cart written 1")
+    run.wait(reached)
+    run.send(f"HGET cart {field}")
+    run.send("HGETALL cart", NEW)
+    assert run.check(**WAIT)["linearizable"].valid is valid
+
+
+def test_the_number_of_keys_after_a_tolerated_loss_is_reported_as_unchecked(run):
+    run.send("SET cache:1 page")
+    run.promote()
+    run.send("DBSIZE", NEW)
+    verdicts = run.check(**CACHE)
+    assert validity(verdicts) == [True, True, True]
+    assert "DBSIZE" in verdicts["judged-keys"].why
+
+
+# --- key patterns
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda run: run.transaction("SET cache:1 page", "SET order:1 paid"),
+        lambda run: run.transaction("SET cache:1 page", "GET order:1"),
+        lambda run: (run.send("MSET cache:1 page order:1 paid"), run.execute("SET cache:1 page")),
+    ],
+)
+def test_a_write_that_uses_both_kinds_of_key_must_be_retained(run, write):
+    write(run)
+    run.promote()
+    run.send("SET order:1 again", NEW)  # only the cache key shows the loss
+    assert run.check(**CACHE)["kept-writes"].valid is False
+
+
+def test_an_unobserved_script_may_have_written_any_key(run):
+    run.execute("SET cache:1 page")
+    script = "return redis.call('SET', KEYS[1], 'page')"
+    run.tape.exchange(["EVAL", script, "1", "cache:1"])
+    run.promote()
+    assert run.check(**CACHE)["kept-writes"].valid is False
+
+
+def test_a_lost_flush_is_not_excused_by_a_pattern(run):
+    run.send("FLUSHALL")
+    run.promote()
+    assert run.check(may_lose=("*",))["kept-writes"].valid is False
+
+
+def test_a_tolerated_loss_does_not_hide_a_wrong_reply(run):
+    run.send("SET cache:1 page")
+    run.promote()
+    run.tape.exchange("GET order:0", bulk(b"invented"), NEW)
+    assert run.check(**CACHE)["linearizable"].valid is False
+
+
+def test_a_tolerated_loss_does_not_hide_a_read_of_a_lost_undelivered_write(run):
+    run.send("SET cache:1 page")
+    run.send("SET order:1 paid", OTHER_OLD, delivered=False)
+    run.tape.close(OTHER_OLD)
+    run.send("GET order:1")
+    run.promote()
+    assert False in validity(run.check(**CACHE))
+
+
+@pytest.mark.parametrize(("key", "valid"), [("cache:1", True), ("order:1", UNKNOWN)])
+def test_unchecked_writes_matter_only_on_keys_that_must_be_retained(run, key, valid):
+    for _ in range(3):
+        run.tape.exchange(f"JSON.SET {key} $ 1")
+    run.promote()
+    verdict = run.check(**CACHE)["judged-keys"]
+    assert verdict.valid == valid
+    assert ("3 further writes that may be lost" in verdict.why) == (valid is True)
+
+
+@pytest.mark.parametrize("streamed", [False, True])
+def test_a_pattern_that_matches_no_written_key_gets_a_warning(tmp_path, streamed):
+    run = Failover(tmp_path / "traffic.bin")
+    for key in "a", "b", "rare:1", "c":
+        run.send(f"SET {key} 1")
+    run.promote()
+    verdicts = run.check(streamed=streamed, may_lose=("rare", "r[a-c]r?:*"), must_keep=("x*",))
+    assert streamed != any(
+        "rare:1" in str(op.value) for op in run.recorded.history if op.f == "write"
+    )
+    assert [each.split(" matches")[0] for each in verdicts["kept-writes"].evidence["warnings"]] == [
+        "--may-lose rare", "--must-keep 'x*'",
+    ]  # fmt: skip
+
+
+# --- loss windows
+
+
+@pytest.mark.parametrize(("limit_s", "valid"), [(3.5, True), (2.5, False), (0, False)])
+@pytest.mark.parametrize("second_key", ["order:1", "order:2"])
+def test_the_loss_window_runs_from_the_oldest_lost_write_to_the_takeover(
+    run, second_key, limit_s, valid
+):
+    run.send("SET order:1 paid")
+    run.sleep(2)
+    run.send(f"SET {second_key} shipped")
+    run.sleep(1)
+    run.promote()
+    run.sleep(60)  # idle time is not part of the window
+    run.send("SET order:3 paid", NEW)
+    verdict = run.check(max_loss_s=limit_s)["kept-writes"]
+    assert verdict.valid is valid
+    assert verdict.evidence["loss_window_s"] == pytest.approx(3, abs=0.05)
+
+
+def test_the_loss_window_includes_the_writes_of_a_stale_primary(run):
+    run.send("SET order:1 paid")
+    run.promote()
+    run.send("SET order:2 paid", NEW)
+    run.sleep(5)
+    run.send("SET order:3 paid")
+    verdict = run.check(max_loss_s=4)["kept-writes"]
+    assert verdict.valid is False
+    assert "the longest loss window is 5.0" in verdict.why
+
+
+def test_the_loss_window_of_a_restart_excludes_the_downtime(run):
+    run.send("SET order:1 paid")
+    run.sleep(1)
+    run.send("SET order:2 paid")
+    run.restart()
+    verdict = run.check(max_loss_s=2)["kept-writes"]
+    assert (verdict.valid, verdict.evidence["tolerated"]) == (True, 2)
+    assert verdict.evidence["loss_window_s"] == pytest.approx(1, abs=0.05)
+
+
+def test_a_loss_without_a_known_failover_cannot_be_compared_with_the_limit(run):
+    run.send("SET order:1 paid")
+    run.restart()
+    run.roles.clear()
+    assert run.check(max_loss_s=60)["kept-writes"].valid == UNKNOWN
+
+
+# --- all options together
+
+
+@dataclass
+class Write:
+    """A write of the random application, and what the oracle knows about it."""
+
+    keys: list[str]
+    connection: int
+    time: int
+    is_lost: bool
+    wait: str | None = None  # the result of the first WAIT after it
+    is_confirmed: bool = False
+
+
+def random_application(run, rng):
+    """Send random writes and WAITs, with a partition at a random point; return the writes."""
+    writes, steps = [], rng.randint(3, 25)
+    partition_at = rng.randint(max(0, steps - 5), steps - 1)
+    for step in range(steps):
+        if step == partition_at:
+            run.partition()
+        run.sleep(rng.choice([0, 0.7]))
+        connection = rng.choice([OLD, OTHER_OLD])
+        names = [f"{kind}:{i}" for kind in ("cache", "order", "cart") for i in (1, 2)]
+        keys = rng.sample(names, rng.choice([1, 1, 1, 2]))
+        lines = [f"SET {key} {step}" for key in keys]
+        if keys[1:]:
+            run.transaction(*lines, *["WAIT 2 0"] * rng.randrange(2), connection=connection)
+        else:
+            run.send(lines[0], connection)
+        writes.append(Write(keys, connection, run.tape.time, step >= partition_at))
+        run.send(f"GET {keys[0]}", rng.choice([OLD, OTHER_OLD]))
+        if rng.random() < 0.8:
+            requested, reached = rng.choice([(2, 0)] * 6 + [(2, 1), (2, 2), (1, 1), (1, 0)])
+            run.wait(reached, requested, connection)
+            for each in writes:
+                if each.connection == connection:
+                    each.wait = each.wait or ("short" if reached < requested else "satisfied")
+                    each.is_confirmed |= reached == 2
+    return writes
+
+
+def oracle(writes, promoted_at, options):
+    """Return whether the options allow the loss of every lost write."""
+    required = []
+    for each in writes:
+        kinds = {key.partition(":")[0] for key in each.keys}
+        is_unconfirmed = each.wait == "short" and not each.is_confirmed
+        if not each.is_lost or ("write_concern" in options and is_unconfirmed):
+            continue
+        if "must_keep" in options and "order" in kinds:
+            return False
+        if not any(kinds <= {"cache"} or p == "*" for p in options.get("may_lose", ())):
+            required.append(each)
+    return not required or promoted_at - required[0].time <= options.get("max_loss_s", 0) * 1e9
+
+
+@pytest.mark.parametrize("streamed", [False, True])
+def test_the_policy_excuses_exactly_the_writes_that_an_oracle_excuses(tmp_path, streamed):
+    results = []
+    for seed in seeds(150):
+        rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin")
+        choices = [
+            WAIT, rng.choice([CACHE, CACHE, {"may_lose": ("*",)}]), {"must_keep": ("order:*",)},
+            {"max_loss_s": 1.0},
+        ]  # fmt: skip
+        options = {k: v for each in choices if rng.random() < 0.6 for k, v in each.items()}
+        run.send("SET first 1")
+        run.wait(2)
+        writes = random_application(run, rng)
+        run.promote()
+        verdicts = run.check(streamed=streamed, **options)
+        results.append(oracle(writes, run.changes[-1][0], options))
+        assert validity(verdicts) == [results[-1], True, True], (seed, options, verdicts)
+        evidence = verdicts["kept-writes"].evidence
+        if results[-1]:
+            assert evidence.get("tolerated") or evidence.get("lost_unconfirmed"), seed
+        if "write_concern" in options:
+            assert sum(evidence["waits"].values()) == len(writes) + 1, seed
+    assert 0.2 < sum(results) / len(results) < 0.8
