@@ -2,7 +2,9 @@ name: harness
 description: Test the consistency of a Redis-compatible database under injected faults
 inputs:
   run:
-    description: Options for `harness run`, written as on a command line
+    description: >-
+      Options for `harness run`, written as on a command line. With --application, add
+      --application-must-pass to fail the step if your program fails.
     required: true
   package:
     description: The package to install with pip; defaults to this action's source

@@ -121,7 +121,7 @@ def command(
     omit are chosen at random. FILE is a test file, as for `harness run`.
 
     The exit code is 0 if no violation was found, 1 if one was found, and 2 if every run was
-    inconclusive.
+    inconclusive. With --application-must-pass, a failed application counts as a violation.
     """
     budget: dict[str, Any] = {} if runs is for_s is None else {"runs": runs, "for_s": for_s}
     if resume is not None:

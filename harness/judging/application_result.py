@@ -136,5 +136,8 @@ def with_guide(text: str, check: Verdict) -> str:
 
 def format_result_counts(runs_by_label: Mapping[str, int]) -> str:
     """Return a suffix for the totals of several runs, such as `; application failed in 2`."""
-    counts = [f"{label} in {count:,}" for label, count in sorted(runs_by_label.items())]
-    return f"; {', '.join(counts)}" if counts else ""
+    by_subject: dict[str, list[str]] = {}
+    for label, count in sorted(runs_by_label.items()):
+        subject, _, result = label.rpartition(" ")
+        by_subject.setdefault(subject, []).append(f"{result} in {count:,}")
+    return "".join(f"; {subject} {', '.join(counts)}" for subject, counts in by_subject.items())

@@ -124,17 +124,7 @@ def judge(
     if spec.beyond_tolerance and valid is False:
         why = f"the faults may have exceeded the target's fault tolerance: {why}"
     bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
-    caveats = [*barely_tested(scope, record), *unaffected_clocks(recorded)]
-    low_availability = low_availability_warning(checked["availability"], faults=bool(record.faults))
-    # A workload that is a fixed script blocks its few clients on purpose, so low availability does
-    # not weaken its result.
-    caveats += (
-        [] if low_availability is None or isinstance(workload, Scripted) else [low_availability]
-    )
-    caveats += workload.notes()
-    caveats += (
-        checked["kept-writes"].evidence.get("warnings", []) if "kept-writes" in checked else []
-    )
+    caveats = _scope_caveats(checked, scope, recorded, record, workload)
     caveats += _guarantee_notes(guarantees, valid)
     notes = [*warnings, *caveats, *_verdict_caveats(recorded, record, bug_hits)]
     results = Results(
@@ -144,6 +134,26 @@ def judge(
     results = with_headlines(results, recorded)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     return with_application_result(results, spec)
+
+
+def _scope_caveats(
+    checked: Mapping[str, Verdict],
+    scope: Scope,
+    recorded: Recorded,
+    record: RunRecord,
+    workload: Workload,
+) -> list[str]:
+    """Return the warnings about what a run tested weakly or not at all."""
+    caveats = [*barely_tested(scope, record), *unaffected_clocks(recorded)]
+    low_availability = low_availability_warning(checked["availability"], faults=bool(record.faults))
+    # A workload that is a fixed script blocks its few clients on purpose, so low availability does
+    # not weaken its result.
+    if low_availability is not None and not isinstance(workload, Scripted):
+        caveats.append(low_availability)
+    caveats += workload.notes()
+    if "kept-writes" in checked:
+        caveats += checked["kept-writes"].evidence.get("warnings", [])
+    return caveats
 
 
 def _true_time_checker(

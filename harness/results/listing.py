@@ -235,7 +235,10 @@ def _with_results(summary: Entry, results: _ResultFields) -> Entry:
         for name in ("performance", "availability", "loss")
     )
     faults = label_faults(summary.nemesis, results.tested)
+    why = results.headline or results.why
     if (found := results.application) is not None:
+        # A list has room for only one reason.
+        why = found.headline if results.valid is True and found.valid is not True else why
         summary = msgspec.structs.replace(
             summary, application=found.result, subject=found.subject,
             application_checks=found.checks, application_required=found.required,
@@ -249,7 +252,7 @@ def _with_results(summary: Entry, results: _ResultFields) -> Entry:
         summary,
         faults=faults if faults != summary.nemesis else "",
         verdict=VERDICT_NAMES[results.valid],
-        why=results.headline or results.why,
+        why=why,
         failed=[n for n, claim in claims.items() if claim.judged and claim.valid is False],
         undecided=[n for n, claim in claims.items() if claim.judged and claim.valid == UNKNOWN],
         ops_per_s=performance.ops_per_s,

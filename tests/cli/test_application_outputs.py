@@ -129,7 +129,7 @@ def test_series_stops_at_a_failed_application_only_if_it_must_pass(run, option, 
     found, out, stored = run(f"--until-invalid --runs 3 --quiet {option}", PASSED, FAILED, PASSED)
     assert (found, len(stored)) == (code, runs)
     assert out.splitlines()[-1] == (
-        f"{runs} runs: {runs} valid; application failed in 1, application passed in {runs - 1}"
+        f"{runs} runs: {runs} valid; application failed in 1, passed in {runs - 1}"
     )
 
 
@@ -160,6 +160,7 @@ def test_hunt_finds_a_failing_program_and_check_repeats_its_result(redis_server,
     application = shlex.join([sys.executable, "-c", program])
     assert run_command(["hunt", "--application", application, MUST_PASS, *options]) == 1
     assert "1 valid; application failed in 1" in capsys.readouterr().out
+    assert 'class="tag invalid">failed<' in next(tmp_path.glob("hunt/2*/index.html")).read_text()
     found = Run(next(tmp_path.glob("hunt/2*/application/found")))
     assert run_command(["check", str(found.path)]) == 1
     out = capsys.readouterr().out

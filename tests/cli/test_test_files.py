@@ -139,8 +139,9 @@ def test_every_flag_of_run_is_a_key():
             text = getattr(option.type, "choices", ["2"])[0]
             value, arguments = json.dumps(text), [flag, text]
         Path("t.toml").write_text(f"{flag[2:]} = {value}")
-        # Without these flags, the file's `for` and custom fault would not apply.
+        # These keys of the file apply only to an application, or to a selected fault.
         needed = {"--for": ["--application", "true"], "--fault-command": ["--nemesis", "f"]}
+        needed["--application-must-pass"] = needed["--for"]
         others = needed.get(flag, [])
         arguments += others
         from_file = run.make_context("run", ["t.toml", *others], parent=group).params

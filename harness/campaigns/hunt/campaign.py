@@ -101,6 +101,12 @@ class HuntState(msgspec.Struct, kw_only=True):
             return False
         return True if self.conclusive_runs and not interrupted else UNKNOWN
 
+    def label(self, *, interrupted: bool = False) -> str:
+        """Return the name of the verdict, or `failed` if only an application failed."""
+        if self.groups and self.applications and not self.verdicts[VERDICT_NAMES[False]]:
+            return "failed"
+        return VERDICT_NAMES[self.verdict(interrupted=interrupted)]
+
     @property
     def exit_code(self) -> int:
         return CODES[self.verdict()]

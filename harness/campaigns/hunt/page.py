@@ -56,18 +56,25 @@ class Failure(NamedTuple):
 def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> None:
     """Write the page into the folder of the hunt. Raises `HistoryError`."""
     runs = read_entries(folder / LOG, RunEntry)
+    # These runs belong to a group although they are not invalid.
+    only_application = sum(
+        bool(r.outcome.violations) for r in runs if r.outcome.verdict is not False
+    )
     page = rendered(
         Path(__file__).with_name("hunt.html.j2"),
         state=state,
         spec=state.asked.spec,
         verdict=VERDICT_NAMES[state.verdict(interrupted=interrupted)],
+        label=state.label(interrupted=interrupted),
         interrupted=interrupted,
         command=command(state.asked),
         resume=command_line(
             ["harness", "hunt", "--resume", str(folder), "--for", _resume_budget(state)]
         ),
         failures=[_failure_with_links(group, folder) for group in state.groups],
-        excused=sum(run.outcome.verdict is False and not run.outcome.violations for run in runs),
+        excused=state.verdicts["invalid"]
+        - sum(group.times for group in state.groups)
+        + only_application,
         workloads=_verdicts_by_workload(runs),
         crashes={
             report.parent.name: _relative_url(report, folder)

@@ -19,7 +19,6 @@ from harness.history.sentences import format_count, join_with_and
 from harness.judging.application_result import format_result_counts
 from harness.printing import Styled, display_path, echo
 from harness.results import Run
-from harness.verdicts import VERDICT_NAMES
 from harness.violations.titles import title
 
 
@@ -111,7 +110,7 @@ def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interru
         screen.show(paragraph("crashed", crashes, display_path(folder / CRASHED)))
     if state.error:
         screen.show(paragraph("error", f"most recent: {state.error}"))
-    verdict = VERDICT_NAMES[state.verdict(interrupted=interrupted)]
+    verdict = state.label(interrupted=interrupted)
     if state.groups:
         kinds = format_count(len(state.groups), "distinct failure")
         reason = f"Found {kinds}. The first: {state.groups[0].headline}"
