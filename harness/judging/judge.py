@@ -36,7 +36,7 @@ from harness.checkers.scope import (
     unaffected_clocks,
     untested,
 )
-from harness.checkers.verdict import UNKNOWN, Checker, Valid, worst
+from harness.checkers.verdict import UNKNOWN, Checker, Valid, Verdict, worst
 from harness.environments.nodes import node_names
 from harness.history.application_events import UnrecordedTrafficSeen
 from harness.history.attempts import ReportsAttempts
