@@ -23,6 +23,7 @@ from harness.errors import HarnessError, UsageError
 from harness.hunting import bugs_of
 from harness.inputs.deployment_options import DECLARED_OPTIONS, example_deployment
 from harness.nemesis import catalogue
+from harness.nemesis.availability import needs_application
 from harness.nemesis.protocol import Fault
 from harness.printing import Styled, echo
 from harness.registry import load, usable_names
@@ -91,6 +92,8 @@ def _print_fault(fault: Fault, width: int) -> None:
     if pairs:
         target, environment = next((each for each in everywhere if each in pairs), pairs[0])
         options = ["--target", target, *(["--env", environment] if environment != "local" else [])]
+    if needs_application(fault):
+        options += ["--application", "python app.py"]
     for line in describe_fault(fault, format_deployments(supported) or UNAVAILABLE, options, width):
         plain = click.unstyle(line)
         echo(plain if plain == line else Styled(plain, bold=True))

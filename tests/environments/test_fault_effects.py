@@ -19,6 +19,7 @@ from harness.environments.dependencies import server_files
 from harness.environments.docker import image
 from harness.environments.preload.control import library_path
 from harness.nemesis import catalogue
+from harness.nemesis.availability import needs_application
 from harness.redis.binaries import find_server
 from tests.conftest import MACHINE
 from tests.environments.conftest import harness
@@ -123,14 +124,16 @@ def deployment_for(name: str, request: pytest.FixtureRequest) -> Deployment:
 
 
 def available_faults(deployment: Deployment) -> dict[str, str]:
-    """Map each fault that is available in the environment to a target that supports it."""
+    """Map each fault that a workload can use in the environment to a target that supports it."""
     found, _ = find_deployments()
     target_by_fault = {}
     for name in reversed(deployment.targets):
         for target, env in found[name]:
             faults = catalogue.all_faults() if env.name == deployment.name else ()
             target_by_fault |= {
-                fault.name: name for fault in faults if fault.available(target, env) is None
+                fault.name: name
+                for fault in faults
+                if fault.available(target, env) is None and not needs_application(fault)
             }
     return target_by_fault
 

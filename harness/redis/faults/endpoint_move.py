@@ -14,7 +14,13 @@ from typing import Any
 from harness.db import Database
 from harness.environments.protocol import CanMoveEndpoint, Environment
 from harness.history.sentences import FaultSentence
-from harness.nemesis.availability import Requirement, environment_can, min_nodes, target_is
+from harness.nemesis.availability import (
+    APPLICATIONS,
+    Requirement,
+    environment_can,
+    is_only_listed,
+    min_nodes,
+)
 from harness.nemesis.definition import Definition, Injection, Parameter
 from harness.nemesis.protocol import Arguments, Effect, NoPrimary, Skipped
 from harness.nemesis.role import NEW_PRIMARY, PromoteReplica
@@ -28,13 +34,13 @@ def _failover(target: Database, *, planned: bool = True) -> Definition:
     return ServerFailover() if planned and not target.features.hands_over else PromoteReplica()
 
 
-def _check_has_applications(target: Database, env: Environment) -> str | None:
-    # `harness list` creates its environments without an application.
-    if isinstance(env, CanMoveEndpoint) and (env.admits or env.given.only_listed):
+def _check_has_endpoint(target: Database, env: Environment) -> str | None:
+    # `harness list` creates clusters with several shards, but a user can choose one shard.
+    if has_endpoint(target) or (is_only_listed(env) and not target.features.sentinels):
         return None
     return (
-        "only applications connect through the endpoint; pass --application or --driver, or use "
-        "the server-failover fault"
+        f"target {target.name} has no single endpoint, because its clients discover the primaries; "
+        "use the failover fault, or a target with one shard and no Sentinels"
     )
 
 
@@ -50,17 +56,12 @@ class EndpointMove(Definition):
     tags = frozenset({"hands-over"})
     requires = (
         environment_can(CanMoveEndpoint, "give applications an endpoint"),
-        target_is(
-            "one shard without Sentinels",
-            has_endpoint,
-            "target {name} has no single endpoint, because its clients discover the primaries; "
-            "use the failover fault, or a target with one shard and no Sentinels",
-        ),
+        Requirement("one shard without Sentinels", _check_has_endpoint),
         min_nodes(2),
         Requirement(
             "a planned failover", lambda target, env: _failover(target).available(target, env)
         ),
-        Requirement("an application or a driver", _check_has_applications),
+        APPLICATIONS,
     )
     parameters = {
         "to": NEW_PRIMARY,
