@@ -317,6 +317,8 @@ class _RecordingReader:
 
     def end(self) -> None:
         for connection in self._open.values():
+            if connection.activity is not None:
+                connection.activity.left_open()
             connection.end()
         self._open.clear()
 

@@ -6,7 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from harness.history.operations import History
-from harness.redis.application.checking.connections import retries
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.connections import RetriedWritesChecker, retries
 from tests.redis.application.recording.recording_builder import Tape
 
 
@@ -45,3 +46,24 @@ def test_retries_are_matched_to_writes_without_a_reply(tmp_path, command, sent, 
     pairs = History([replace(op, index=i) for i, op in enumerate(operations)]).pairs()
     found = retries([p for p in pairs if p.type != "fail"])
     assert [(a.invoke.process % 1000, b.invoke.process % 1000) for a, b in found] == expected
+
+
+@pytest.mark.parametrize(
+    ("commands", "warns"),
+    [
+        (["INCR a"], True), (["SET a 1 NX"], True), (["ZADD a INCR 1 x"], True),
+        (["MULTI", "SET a 1", "INCR b", "EXEC"], True), (["EVAL x 1 a"], True),
+        (["SET a NX"], False), (["HSET a b 1"], False), (["BRPOP a 1"], False),
+        (["MULTI", "SET a 1", "DEL b", "EXEC"], False),
+    ],
+)  # fmt: skip
+def test_only_a_non_idempotent_retry_is_a_possible_duplicate(tmp_path, commands, warns):
+    tape = Tape(tmp_path / "traffic.bin")
+    for connection in (1, 2):
+        tape.open(connection)
+        for command in commands:
+            tape.request(command, connection)
+    history = History([replace(op, index=i) for i, op in enumerate(tape.recording().operations)])
+    verdict = RetriedWritesChecker().check(Recorded(history))
+    assert verdict.valid is True
+    assert [each[:10] for each in verdict.evidence.get("possible", [])] == ["possible: "] * warns

@@ -62,8 +62,10 @@ class Recovery:
         self._roles = [role for event in events.of(RolesSeen) for role in event.what.changes]
         self.promotions = list(self._promotions())
         self.faults = list(self._faults(recorded))
-        down = [(fault.since, fault.down_until) for fault in self.faults]
-        self.working = _complement([*down, *self._without_primary(activity)], self.until)
+        down: list[Interval] = [(fault.since, fault.down_until) for fault in self.faults]
+        down += self._without_primary(activity)
+        self.working = _complement(down, self.until)
+        self._calm = _complement([*down, *((f.since, f.healed) for f in self.faults)], self.until)
 
     def _terms(self) -> Iterator[tuple[int, float, str, str | None]]:
         """Yield (start, end, shard, primary), with the terms of each shard in order."""
@@ -120,7 +122,15 @@ class Recovery:
 
     def working_ns(self, since: float, until: float) -> int:
         """Return for how long the database worked between two times."""
-        return int(sum(max(0, min(end, until) - max(start, since)) for start, end in self.working))
+        return _overlap_ns(self.working, since, until)
+
+    def calm_ns(self, since: float, until: float) -> int:
+        """Return for how long the database worked between two times, with no fault active.
+
+        Only then is silence evidence: a partition also holds back the client's closing of a
+        connection, and the messages for a node that is isolated.
+        """
+        return _overlap_ns(self._calm, since, until)
 
     def fault_between(self, since: float, until: float) -> Fault | None:
         """Return the first fault that can have broken a connection between two times."""
@@ -139,6 +149,10 @@ def _is_ended_by_promotion(fault: str) -> bool:
     """Return whether a fault only disables nodes, so that a new primary can serve all clients."""
     is_partition = fault.startswith("partition") and fault != "partition-client"
     return is_partition or has_tag(fault, "down") or has_tag(fault, "paused")
+
+
+def _overlap_ns(intervals: Sequence[Interval], since: float, until: float) -> int:
+    return int(sum(max(0, min(end, until) - max(start, since)) for start, end in intervals))
 
 
 def _complement(intervals: Sequence[Interval], until: int) -> list[Interval]:

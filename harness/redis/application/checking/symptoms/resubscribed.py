@@ -43,9 +43,11 @@ def _missed(activity: ClientActivity, recovery: Recovery) -> int:
 
 def _symptom_of(gap: SubscriptionGap, recovery: Recovery) -> Symptom | None:
     # A silent connection is noticed only at the next message, which may follow long after a fault.
-    fault = recovery.fault_between(0 if gap.cause == "silent" else gap.since, gap.since)
+    window = (0, gap.last_missed or gap.since) if gap.cause == "silent" else (gap.since, gap.since)
+    fault = recovery.fault_between(*window)
     grace = MAX_GRACE_NS if gap.cause == "silent" else recovery.grace_ns(gap.since)
-    lasted = recovery.working_ns(gap.since, gap.renewed or recovery.until)
+    duration_ns = recovery.calm_ns if gap.cause == "silent" else recovery.working_ns
+    lasted = duration_ns(gap.since, gap.renewed or recovery.until)
     if fault is None or lasted < grace:
         return None
     subject = f"the subscription to the {_NOUNS[gap.command]} {gap.channel}"
@@ -62,7 +64,7 @@ def _symptom_of(gap: SubscriptionGap, recovery: Recovery) -> Symptom | None:
     proven = (
         gap.cause != "closed"
         and gap.missed >= MIN_MISSED
-        and recovery.working_ns(gap.since, gap.last_missed or 0) >= grace
+        and duration_ns(gap.since, gap.last_missed or 0) >= grace
     )
     sentence = (
         f"{subject} was not renewed{missed}: {how}, and the application ran for {secs(lasted)} "

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from typing import Final
 
 from harness.history.client_activity import ClientActivity
 from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
@@ -17,6 +18,9 @@ from harness.redis.application.checking.symptoms.recovery import (
     Promotion,
     Recovery,
 )
+
+# A client may learn of a promotion this much earlier than the harness, which polls.
+EARLY_CLIENT_NS: Final = 2_000_000_000
 
 
 class StalePrimary(ClientCheck):
@@ -51,7 +55,11 @@ def _stale_ns(promotion: Promotion, activity: ClientActivity, recovery: Recovery
     # Once the node is a replica, it serves only scripts that do not write. Once it is promoted
     # again, the writes are in the right place.
     demoted = (since for since, _ in recovery.reported(promotion.old, "replica"))
-    returned = (each.time for each in recovery.promotions if each.new == promotion.old)
+    returned = (
+        max(each.time - EARLY_CLIENT_NS, promotion.time + 1)
+        for each in recovery.promotions
+        if each.new == promotion.old and each.time > promotion.time
+    )
     until = min((time for time in (*demoted, *returned) if time > promotion.time), default=math.inf)
     if any(a <= promotion.time < b for a, b in recovery.reported(promotion.old, "replica")):
         return 0

@@ -61,8 +61,8 @@ def _stall(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
     )
     # A list or sorted set that exists has work, but a stream also keeps its consumed entries.
     has_work = queue.added >= MIN_ADDED or (bool(queue.left) and queue.command[0] != "X")
-    if has_work and recovery.working_ns(since, min(until, queue.hung_until or 0)) >= MAX_GRACE_NS:
-        sentence = f"{stall}; {queue.command}, sent at {secs(queue.last)}, never got a reply{added}"
+    if has_work and recovery.calm_ns(since, min(until, queue.hung_until or 0)) >= MAX_GRACE_NS:
+        sentence = f"{stall}; {queue.command} has hung since {secs(queue.last)}{added}"
         return symptom(sentence, since, waited, proven=True)
     if waited < 2 * queue.pause:
         return None

@@ -96,14 +96,13 @@ def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
 def _hang(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
     """Return the finding for a command that waited for its reply while the database worked."""
     since, until = streak.times
-    lasted = recovery.working_ns(since, until)
+    lasted = recovery.calm_ns(since, until)
     fault = recovery.fault_between(since, until)
-    if lasted < MAX_GRACE_NS or fault is None:
+    # If the command succeeded elsewhere, its caller may have given up and left the connection open.
+    if lasted < MAX_GRACE_NS or fault is None or streak.ended is not None:
         return None
     sentence = (
         f"the client was stuck waiting for a reply for {secs(lasted)} after the database had "
         f"recovered: {streak.command}, sent to {streak.node} at {secs(since)}, never got one"
     )
-    # If the command succeeded elsewhere, its caller may have given up and left the connection open.
-    proven = streak.ended is None and until >= recovery.until - SECOND_NS
-    return symptom(sentence, since, lasted, proven=proven)
+    return symptom(sentence, since, lasted, proven=until >= recovery.until - SECOND_NS)

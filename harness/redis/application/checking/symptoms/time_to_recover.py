@@ -7,7 +7,6 @@ from typing import Any, Final
 import msgspec
 
 from harness.history.client_activity import NO_REPLY, REFUSED, CallerOutage, ClientActivity
-from harness.history.sentences import format_count
 from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs
 from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SECOND_NS, Recovery
 
@@ -53,9 +52,7 @@ class TimeToRecover(ClientCheck):
             f"came after the database was back ({_CAUSES.get(worst.cause, worst.cause)} from "
             f"{worst.since_s:.1f} s)"
         )
-        return why + (
-            f"; the longest of {format_count(len(outages), 'outage')}" * (len(outages) > 1)
-        )
+        return f"{why}; the longest of {len(outages):,} outages" if outages[1:] else why
 
     def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
         outages = _outages(activity, recovery)
@@ -79,8 +76,8 @@ def _outages(activity: ClientActivity, recovery: Recovery) -> list[Measured]:
 
 def _measure(outage: CallerOutage, recovery: Recovery) -> Measured:
     until = outage.until
-    # A caller that backs off pauses about as long as it has been failing. A longer pause is idle.
-    backoff = min(MAX_GRACE_NS, max(SECOND_NS, 2 * outage.idle, until - outage.since))
+    # A caller that backs off may pause twice as long as it has failed. A longer pause is idle.
+    backoff = min(MAX_GRACE_NS, max(SECOND_NS, 2 * (until - outage.since)))
     if outage.recovered is not None and outage.recovered - until <= backoff:
         until = outage.recovered
     return Measured(

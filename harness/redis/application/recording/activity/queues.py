@@ -107,7 +107,7 @@ class _Queue:
         if self.added:
             # An unanswered attempt is only reported when its connection ends, after later work.
             seen = bisect_left(self.added_times, time)
-            self.concurrent = self.concurrent or seen > 0
+            self.concurrent = self.concurrent or (seen > 0 and self.attempts > 1)
             self.added = 0 if time == attempt.returned else self.added - seen
             self.added_times = self.added_times[seen:] if self.added else []
         return True
@@ -131,6 +131,8 @@ class QueueTracker:
         # By (database, key), then by consumer group.
         self._queues: dict[tuple[int, bytes], dict[bytes | None, _Queue]] = {}
         self._count = 0
+        # The work added to other keys. A first attempt that hangs is reported only much later.
+        self._unconsumed: dict[tuple[int, bytes], _Queue] = {}
         self._consuming: set[int] = set()  # the open connections that have consumed
 
     def executed(self, name: bytes, words: Command, attempt: Attempt, *, empty: bool) -> None:
@@ -141,15 +143,22 @@ class QueueTracker:
         index = _PRODUCERS.get(name)
         if index is not None:
             if index < len(words) and not empty:
-                groups = self._queues.get((attempt.database, words[index]))
-                for queue in groups.values() if groups else ():
-                    queue.add(attempt.returned)
+                self._add((attempt.database, words[index]), attempt.returned)
         elif name == b"ZREM":
             if len(words) > 1:
                 self._queue(attempt.database, words[1], None)
         elif name in _DELETIONS and self._queues:
             for queue in self._deleted(name, words, attempt.database):
                 queue.deleted = queue.deleted or attempt.returned
+
+    def _add(self, key: tuple[int, bytes], time: int) -> None:
+        if groups := self._queues.get(key):
+            for queue in groups.values():
+                queue.add(time)
+        elif key in self._unconsumed:
+            self._unconsumed[key].add(time)
+        elif len(self._unconsumed) < MAX_QUEUES:
+            self._unconsumed.setdefault(key, _Queue()).add(time)
 
     def unobserved_script(self, words: Command, attempt: Attempt) -> None:
         """Record a script whose commands are unknown, and which may have added to its keys."""
@@ -213,7 +222,8 @@ class QueueTracker:
         if self._count >= 2 * MAX_QUEUES:
             self._keep_busiest()
         self._count += 1
-        return self._queues.setdefault((database, key), {}).setdefault(group, _Queue())
+        queue = self._unconsumed.pop((database, key), None) or _Queue()
+        return self._queues.setdefault((database, key), {}).setdefault(group, queue)
 
     def _keep_busiest(self) -> None:
         queues = [(key, *each) for key, groups in self._queues.items() for each in groups.items()]
@@ -232,8 +242,8 @@ class QueueTracker:
             for key in words[1:]:
                 yield from self._queues.get((database, key), {}).values()
         elif len(words) == 4 and words[1].upper() == b"DESTROY":
-            if (queue := self._queues.get((database, words[2]), {}).get(words[3])) is not None:
-                yield queue
+            groups = self._queues.get((database, words[2]), {})
+            yield from (queue for group, queue in groups.items() if group == words[3])
 
     def summary(self, clock: Clock) -> list[QueueActivity]:
         """Return the queues that a client tried to consume from."""

@@ -222,6 +222,7 @@ class ConnectionActivity:
         self._subscriber = Subscriber()
         self._queued: list[Exchange] = []  # the commands of the open transaction
         self._delivered = 0
+        self._open_until = 0  # the end of the recording, if the connection outlasted it
         self._is_broken = self._is_unreached = self._has_hung = self._is_injected = False
 
     # --- commands
@@ -343,7 +344,8 @@ class ConnectionActivity:
 
     def _unanswered(self, exchange: Exchange) -> None:
         tracker, source, name = self._tracker, self._source, exchange.name
-        called, ended = exchange.called, exchange.returned
+        called, ended = exchange.called, max(exchange.returned, self._open_until)
+        self._attempt.returned = ended
         has_waited = ended - called >= SLOW_NS and name not in _BLOCKING
         has_failed = self._is_broken or has_waited
         tracker.queues.unanswered(name, exchange.words, self._attempt, broken=has_failed)
@@ -394,9 +396,13 @@ class ConnectionActivity:
             for key in list(self._subscriber.held):
                 tracker.subscriptions.unsubscribed(self._subscriber, key, time, cause)
 
+    def left_open(self) -> None:
+        """Record that the recording ends before the connection does."""
+        self._open_until = self._tracker.until
+
     def closed(self, time: int) -> None:
         """Record the end of the connection, after its unanswered commands."""
-        tracker = self._tracker
+        tracker, time = self._tracker, max(time, self._open_until)
         if not self._is_broken:
             tracker.until = max(tracker.until, time)
         tracker.queues.closed(self._source.number, time, self._delivered)

@@ -1,0 +1,1 @@
+"""Tests of the client-side checks, on synthetic recordings."""

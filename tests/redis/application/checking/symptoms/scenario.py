@@ -1,0 +1,131 @@
+"""Builds the recording and the events of a run from actions at given times, in seconds."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from harness.history import events
+from harness.history.application_events import ApplicationEnded
+from harness.history.operations import History
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.symptoms.resubscribed import Resubscribed
+from harness.redis.application.checking.symptoms.stale_primary import StalePrimary
+from harness.redis.application.checking.symptoms.stalled import StalledConsumer
+from harness.redis.application.checking.symptoms.stuck import StuckOnError
+from harness.redis.application.checking.symptoms.time_to_recover import TimeToRecover
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.operations import operations
+from harness.redis.resp import pack
+from targets.engine.models.recorded import RecordedCommands
+
+OK, ONE, NULL, JOB = b"+OK\r\n", b":1\r\n", b"$-1\r\n", b"$3\r\njob\r\n"
+READONLY = b"-READONLY You can't write against a read only replica.\r\n"
+NOSCRIPT = b"-NOSCRIPT No matching script.\r\n"
+SHARDS = {"n1": "s1", "n2": "s1", "n3": "s1", "n4": "s2"}
+CHECKS = {
+    "stalled": StalledConsumer(), "stuck": StuckOnError(), "stale-primary": StalePrimary(),
+    "resubscribed": Resubscribed(), "time-to-recover": TimeToRecover(),
+}  # fmt: skip
+SERVER = RecordedCommands()
+
+
+def ns(seconds):
+    return round(seconds * 1e9)
+
+
+def every(step, since, until):
+    """Return the times from `since` to just before `until`."""
+    return [since + step * i for i in range(max(0, round((until - since) / step)))]
+
+
+class Scenario:
+    """A run in which n1 is the initial primary. Actions may be added in any order."""
+
+    def __init__(self, folder):
+        self.path = folder / "traffic.bin"
+        self._frames, self._events, self._connections = [], [], 0
+        self._primaries = [(0, "s1", "n1"), (0, "s2", "n4")]
+        self.monitor = None
+
+    def frame(self, time, kind, connection, data=b""):
+        self._frames.append(frames.Frame(kind, connection, ns(time), data))
+
+    def connect(self, time, node="n1"):
+        self._connections += 1
+        self.frame(time, frames.OPENED, self._connections, node.encode())
+        return self._connections
+
+    def call(self, time, connection, command, reply=OK, *, takes=0.001):
+        """Send a command, which gets no reply if `reply` is None."""
+        self.frame(time, frames.REQUEST, connection, pack(command.encode().split()))
+        if reply is not None:
+            self.push(time + takes, connection, reply)
+
+    def calls(self, times, connection, command, reply=OK):
+        for time in times:
+            self.call(time, connection, command, reply)
+
+    def push(self, time, connection, reply):
+        self.frame(time, frames.REPLY, connection, reply)
+        self.frame(time, frames.DELIVERED, connection)
+
+    def close(self, time, *connections, by=frames.BY_APPLICATION):
+        for connection in connections:
+            self.frame(time, frames.CLOSED, connection, by)
+
+    def refuse(self, times, node="n1"):
+        for time in times:
+            self.frame(time, frames.REFUSED, frames.NO_CONNECTION, node.encode())
+
+    def fault(self, name, since, until=None, *, drops=()):
+        """Add a fault that makes the server close the connections `drops`."""
+        number = len(self._events)
+        self._events.append((since, events.FaultBegan(fault=name, number=number)))
+        if until is not None:
+            self._events.append((until, events.FaultEnded(fault=name, number=number)))
+        self.close(since + 0.005, *drops, by=frames.BY_SERVER)
+
+    def promote(self, time, node):
+        self._primaries.append((ns(time), "s1", node))
+
+    def role(self, time, node, role):
+        report = events.NodeRole(since=ns(time), node=node, role=role)
+        self._events.append((time, events.RolesSeen(changes=[report])))
+
+    def activity(self, **options):
+        replies = Counter()
+        with self.path.open("wb") as file:
+            for frame in sorted(self._frames, key=lambda frame: frame.time):
+                replies[frame.connection] += frame.kind == frames.REPLY
+                if frame.kind == frames.DELIVERED:
+                    count = replies[frame.connection]
+                    frames.write(file, frames.delivery_frame(frame.connection, frame.time, count))
+                else:
+                    frames.write(file, frame)
+        return operations(
+            self.path, since=lambda time: time, ahead_ms=0, server=SERVER, shards=SHARDS,
+            monitor=lambda: self.monitor and self.monitor(), **options,
+        ).activity  # fmt: skip
+
+    def verdicts(self, end, **options):
+        """Return the verdicts by check, for an application that exits at `end`."""
+        last = ApplicationEnded(code=0), events.Primaries(changes=self._primaries)
+        timed = sorted(self._events, key=lambda each: each[0])
+        timed += [(end, what) for what in (*last, self.activity(**options))]
+        ops = [
+            op
+            for index, (time, what) in enumerate(timed)
+            for op in events.operations(what, None, 2 * index, ns(time))
+        ]
+        recorded = Recorded(History(ops))
+        return {name: check.check(recorded) for name, check in CHECKS.items()}
+
+
+def outcome(verdict):
+    """Return `failed`, `possible` or `passed`."""
+    assert verdict.of_application
+    assert not verdict.judged
+    if verdict.valid is False:
+        return "failed"
+    assert verdict.valid is True
+    return "possible" if verdict.evidence.get("possible") else "passed"

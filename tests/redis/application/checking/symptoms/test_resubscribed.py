@@ -1,0 +1,86 @@
+"""The check `resubscribed`: subscriptions that a fault ended, and the messages missed."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.redis.application.checking.symptoms.scenario import ONE, Scenario, every, outcome
+
+KINDS = [
+    ("SUBSCRIBE news", "PUBLISH", "channel news"),
+    ("PSUBSCRIBE n[a-f]w*", "PUBLISH", "pattern n[a-f]w*"),
+    ("SSUBSCRIBE news", "SPUBLISH", "sharded channel news"),
+]
+MESSAGE = b"*3\r\n$7\r\nmessage\r\n$4\r\nnews\r\n$2\r\nhi\r\n"
+
+
+def confirmation(command):
+    name, channel = command.encode().split()
+    count = b"UN" not in name
+    return b"*3\r\n$%d\r\n%s\r\n$%d\r\n%s\r\n:%d\r\n" % (
+        len(name), name.lower(), len(channel), channel, count,
+    )  # fmt: skip
+
+
+def subscribe(run, time, command="SUBSCRIBE news", *, until):
+    """Subscribe on a new connection, which receives messages until `until`."""
+    connection = run.connect(time)
+    run.call(time, connection, command, confirmation(command))
+    for each in every(0.1, time + 0.055, until):
+        run.push(each, connection, MESSAGE)
+    return connection
+
+
+def publishing(folder, command="PUBLISH news hi"):
+    run = Scenario(folder)
+    run.calls(every(0.1, 0.05, 9.05), run.connect(0), command, ONE)
+    return run
+
+
+@pytest.mark.parametrize(("command", "publish", "name"), KINDS)
+def test_a_dropped_subscription_must_be_renewed(tmp_path, command, publish, name):
+    run = publishing(tmp_path, f"{publish} news hi")
+    run.fault("reset", 2, drops=[subscribe(run, 0, command, until=2)])
+    verdict = run.verdicts(9)["resubscribed"]
+    assert outcome(verdict) == "failed"
+    assert f"the {name} was not renewed, and missed 70 messages" in verdict.why
+    subscribe(run, 3, command, until=9)
+    verdict = run.verdicts(9)["resubscribed"]
+    assert (outcome(verdict), verdict.evidence["missed"]) == ("passed", 10)
+
+
+@pytest.mark.parametrize("publish", ["PUBLISH other hi", "SPUBLISH news hi"])
+def test_without_missed_messages_the_finding_is_only_possible(tmp_path, publish):
+    run = publishing(tmp_path, publish)
+    run.fault("reset", 2, drops=[subscribe(run, 0, until=0)])
+    assert outcome(run.verdicts(9)["resubscribed"]) == "possible"
+
+
+@pytest.mark.parametrize(("requested", "expected"), [(True, "passed"), (False, "failed")])
+def test_a_slot_migration_unsubscribes_a_sharded_channel(tmp_path, requested, expected):
+    run = publishing(tmp_path, "SPUBLISH news hi")
+    connection = subscribe(run, 0, "SSUBSCRIBE news", until=2)
+    run.fault("move-slots", 2, 3)
+    if requested:
+        run.call(2.4, connection, "SUNSUBSCRIBE news", None)
+    run.push(2.5, connection, confirmation("SUNSUBSCRIBE news"))
+    assert outcome(run.verdicts(9)["resubscribed"]) == expected
+
+
+def test_a_client_may_close_its_subscription_on_purpose(tmp_path):
+    run = publishing(tmp_path)
+    run.fault("slow", 1, 3)
+    run.close(2, subscribe(run, 0, until=2))
+    assert outcome(run.verdicts(9)["resubscribed"]) == "possible"
+
+
+@pytest.mark.parametrize(
+    ("fault", "until", "expected"),
+    [("half-open", 2, "failed"), ("half-open", 9, "passed"), ("partition", 2, "passed")],
+)
+def test_an_open_subscription_must_receive_its_messages(tmp_path, fault, until, expected):
+    run = publishing(tmp_path)
+    run.close(9, subscribe(run, 0, until=until))
+    run.fault(fault, 2)
+    run.promote(2.5, "n2")
+    assert outcome(run.verdicts(9)["resubscribed"]) == expected

@@ -1,0 +1,176 @@
+"""The check `stalled`: which consumers are proven to have stalled, and which merely stopped."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.frames import Batch
+from harness.redis.application.recording.monitor import Monitor
+from harness.redis.resp import pack
+from tests.redis.application.checking.symptoms.scenario import (
+    JOB,
+    NULL,
+    ONE,
+    Scenario,
+    every,
+    ns,
+    outcome,
+)
+
+NONE = b"*-1\r\n"
+QUEUES = [
+    ("RPUSH q job", "LPOP q"),
+    ("LPUSH q job", "BRPOP other q 1"),
+    ("LPUSH q job", "BLMOVE q busy RIGHT LEFT 1"),
+    ("LPUSH q job", "RPOPLPUSH q busy"),
+    ("LPUSH q job", "LMPOP 2 other q LEFT"),
+    ("ZADD q 1 job", "BZMPOP 1 1 q MIN"),
+    ("ZADD q 1 job", "BZPOPMIN q 1"),
+    ("XADD q * a b", "XREADGROUP GROUP streams me BLOCK 9 STREAMS other q > >"),
+    ("XADD q * a b", "XREAD STREAMS q $"),
+]
+
+
+def interrupted(folder, push="RPUSH q job", pop="LPOP q", *, last=2.0, first_push=0.05):
+    """A consumer pops until `last`. The primary is down from 2 s to 3 s, and a producer goes on."""
+    run = Scenario(folder)
+    consumer, producer = run.connect(0), run.connect(0)
+    run.calls(every(0.1, 0.01, last), consumer, pop, NULL)
+    run.calls(every(0.1, first_push, 2), producer, push, ONE)
+    run.fault("kill", 2, 3, drops=(consumer, producer))
+    run.calls(every(0.1, 3.05, 8), run.connect(3), push, ONE)
+    return run
+
+
+def final_read(kind):
+    def read(keys, number):
+        yield Batch(frames.OPENED, number, ns(30), [b"n1"])
+        yield Batch(frames.REQUEST, number, ns(30), [pack([b"TYPE", b"q"])])
+        yield Batch(frames.REPLY, number, ns(30), [b"+%s\r\n" % kind])
+
+    return read
+
+
+@pytest.mark.parametrize(("push", "pop"), QUEUES)
+def test_a_consumer_that_a_fault_ended_has_stalled(tmp_path, push, pop):
+    verdict = interrupted(tmp_path, push, pop).verdicts(8)["stalled"]
+    assert outcome(verdict) == "failed"
+    assert verdict.why.startswith("the consumer of q")
+    assert "work waited for 5.0 s" in verdict.why
+    assert f"{pop.split()[0]} was sent until the kill fault at 2.0 s and never again" in verdict.why
+    assert verdict.evidence["guide"] == "docs/client-failures.md#stalled-consumer"
+
+
+@pytest.mark.parametrize(("push", "pop"), QUEUES)
+def test_a_consumer_that_comes_back_passes(tmp_path, push, pop):
+    run = interrupted(tmp_path, push, pop)
+    run.calls(every(0.1, 7, 8), run.connect(7), pop, NULL)
+    assert outcome(run.verdicts(8)["stalled"]) == "passed"
+
+
+def test_a_consumer_that_had_stopped_before_the_fault_passes(tmp_path):
+    assert outcome(interrupted(tmp_path, last=0.4).verdicts(8)["stalled"]) == "passed"
+
+
+def test_a_consuming_phase_before_a_producing_phase_is_only_possible(tmp_path):
+    assert outcome(interrupted(tmp_path, first_push=2).verdicts(8)["stalled"]) == "possible"
+
+
+def test_time_during_a_fault_that_is_still_active_does_not_count(tmp_path):
+    run = interrupted(tmp_path)
+    run.fault("partition-client", 4)
+    assert outcome(run.verdicts(8)["stalled"]) == "passed"
+
+
+@pytest.mark.parametrize("command", ["DEL other q", "FLUSHDB", "FLUSHALL"])
+@pytest.mark.parametrize(("time", "is_stall"), [(4, False), (7.5, True)])
+def test_work_waits_only_until_its_queue_is_deleted(tmp_path, command, time, is_stall):
+    run = interrupted(tmp_path)
+    run.call(time, run.connect(time), command)
+    assert (outcome(run.verdicts(8)["stalled"]) == "failed") is is_stall
+
+
+@pytest.mark.parametrize(("kind", "is_stall"), [(b"none", False), (b"list", True)])
+def test_the_final_read_shows_whether_work_is_left(tmp_path, kind, is_stall):
+    run = interrupted(tmp_path)
+    assert (outcome(run.verdicts(8, last=final_read(kind))["stalled"]) == "failed") is is_stall
+    assert run.activity(last=final_read(kind)).until < ns(8)
+
+
+def test_each_consumer_group_needs_its_own_consumer(tmp_path):
+    run = interrupted(tmp_path, "XADD q * a b", "XREADGROUP GROUP mail me STREAMS q >")
+    run.calls(every(0.1, 3, 8), run.connect(3), "XREADGROUP GROUP bill me STREAMS q >", NONE)
+    assert run.verdicts(8)["stalled"].why.startswith("the consumer of q (group mail) stalled")
+
+
+@pytest.mark.parametrize(("removes", "expected"), [(True, "failed"), (False, "possible")])
+def test_polling_by_score_consumes_only_if_members_are_removed(tmp_path, removes, expected):
+    run = interrupted(tmp_path, "ZADD q 1 job", "ZRANGEBYSCORE q -inf 5")
+    if removes:
+        run.call(0.5, run.connect(0.4), "ZREM q job", ONE)
+    assert outcome(run.verdicts(8)["stalled"]) == expected
+
+
+@pytest.mark.parametrize(("end", "expected"), [(6, "possible"), (9, "failed")])
+def test_a_pop_that_hangs_while_work_waits_has_stalled(tmp_path, end, expected):
+    run = Scenario(tmp_path)
+    consumer = run.connect(0)
+    run.call(0.1, consumer, "BLPOP q 0", None)
+    run.fault("half-open", 1)
+    run.frame(1, frames.HALF_OPEN, consumer)
+    run.calls(every(0.5, 2, end), run.connect(2), "RPUSH q job", ONE)
+    run.close(end, consumer)
+    assert outcome(run.verdicts(end)["stalled"]) == expected
+
+
+def test_a_pop_that_waits_on_an_empty_queue_passes(tmp_path):
+    run = Scenario(tmp_path)
+    run.fault("slow", 1, 2)
+    consumer = run.connect(0)
+    run.call(0.1, consumer, "BLPOP q 0", None)
+    run.close(20, consumer)
+    assert {outcome(verdict) for verdict in run.verdicts(20).values()} == {"passed"}
+
+
+def test_a_consumer_gets_twice_its_longest_pause(tmp_path):
+    run = Scenario(tmp_path)
+    consumer, producer = run.connect(0), run.connect(0)
+    run.calls([0.1, 0.2, 4.1, 4.2], consumer, "LPOP q", JOB)
+    run.calls(every(0.1, 0.05, 20), producer, "RPUSH q job", ONE)
+    run.fault("reset", 4.3, drops=[consumer])
+    assert outcome(run.verdicts(20)["stalled"]) == "failed"
+    run.fault("pause", 11)
+    assert outcome(run.verdicts(20)["stalled"]) == "passed"
+
+
+def test_the_queues_of_scripts_are_found_through_monitor(tmp_path):
+    run, lines = Scenario(tmp_path), []
+
+    def script(times, since, name, command):
+        connection = run.connect(since)
+        run.frame(since, frames.PORT, connection, b"%d" % connection)
+        for time in times:
+            run.call(time, connection, f"EVALSHA {name} 0", ONE)
+            quoted = " ".join(f'"{word}"' for word in command.split())
+            call = f'+{time + 0.0002:.6f} [0 127.0.0.1:{connection}] "EVALSHA" "{name}" "0"\r\n'
+            lines.append((time, f"{call}+{time + 0.0003:.6f} [0 lua] {quoted}\r\n"))
+        return connection
+
+    worker = script(every(0.1, 0.01, 2), 0, "take", "rpoplpush wait active")
+    script(every(0.1, 0.05, 8), 0, "add", "LPUSH wait 1")
+    run.fault("reset", 2, drops=[worker])
+    output = "\r\n" + "".join(line for _, line in sorted(lines))
+    run.monitor = lambda: Monitor({"n1": io.BytesIO(output.encode())}, 0)
+    assert run.verdicts(8)["stalled"].why.startswith("the consumer of wait stalled")
+    run.monitor = None
+    (warning,) = run.verdicts(8)["stalled"].evidence["possible"]
+    assert warning.startswith("possible: EVALSHA take stopped at 1.9 s")
+
+
+def test_an_incomplete_recording_proves_nothing(tmp_path):
+    run = interrupted(tmp_path)
+    run.frame(4, frames.LOST, run.connect(3.5), b"not RESP")
+    assert run.verdicts(8)["stalled"].valid == "unknown"

@@ -1,0 +1,146 @@
+"""The check `stuck`: which repeated failures are the client's fault."""
+
+from __future__ import annotations
+
+import hashlib
+
+import pytest
+
+from harness.redis.application.recording import frames
+from tests.redis.application.checking.symptoms.scenario import (
+    NOSCRIPT,
+    ONE,
+    READONLY,
+    Scenario,
+    every,
+    outcome,
+)
+
+SHA = hashlib.sha1(b"return(1)").hexdigest()
+MOVED = b"-MOVED 1 127.0.0.1:2\r\n"
+ERRORS = [
+    ("SET a 1", READONLY, "READONLY"),
+    ("EVAL x 0", b"-ERR Error running script: @user_script:1: -READONLY You can't\r\n", "READONLY"),
+    ("GET a", MOVED, "MOVED"),
+    (f"EVALSHA {SHA} 0", NOSCRIPT, "NOSCRIPT"),
+    ("FCALL f 0", b"-ERR Function not found\r\n", "Function not found"),
+    ("GET a", b"!16\r\nNOAUTH required.\r\n", "NOAUTH"),
+    ("XREADGROUP GROUP g c STREAMS s >", b"-NOGROUP No such key\r\n", "NOGROUP"),
+]
+
+
+def after_failover(folder, command="SET a 1"):
+    """Return a run in which n2 replaces n1 at 2 s, and a connection to n1 on which calls worked."""
+    run = Scenario(folder)
+    connection = run.connect(0)
+    run.calls(every(0.1, 0.1, 2), connection, command, ONE)
+    run.fault("endpoint-move", 2)
+    run.promote(2, "n2")
+    return run, connection
+
+
+@pytest.mark.parametrize(("command", "error", "code"), ERRORS)
+@pytest.mark.parametrize(("until", "expected"), [(4.5, "passed"), (8, "failed")])
+def test_an_error_may_continue_only_briefly(tmp_path, command, error, code, until, expected):
+    run, connection = after_failover(tmp_path, command)
+    run.calls(every(0.1, 2.1, until), connection, command, error)
+    verdict = run.verdicts(8)["stuck"]
+    assert outcome(verdict) == expected
+    assert verdict.why.startswith(f"the client was stuck on {code} for 5.8 s") is (until == 8)
+
+
+@pytest.mark.parametrize("error", [b"-LOADING wait\r\n", b"-WRONGTYPE no\r\n", b"-ERR own\r\n"])
+def test_errors_of_the_server_or_of_the_data_are_not_the_clients(tmp_path, error):
+    run, connection = after_failover(tmp_path)
+    run.calls(every(0.1, 2.1, 8), connection, "SET a 1", error)
+    assert outcome(run.verdicts(8)["stuck"]) == "passed"
+
+
+def test_injected_errors_are_not_the_clients(tmp_path):
+    run, connection = after_failover(tmp_path)
+    for time in every(0.1, 2.1, 8):
+        run.frame(time, frames.INJECTED, connection, frames.INJECTED_ERROR)
+        run.call(time, connection, "SET a 1", READONLY)
+    assert outcome(run.verdicts(8)["stuck"]) == "passed"
+
+
+def test_errors_before_a_new_primary_exists_do_not_count(tmp_path):
+    run = Scenario(tmp_path)
+    connection = run.connect(0)
+    run.call(0.1, connection, "SET a 1")
+    run.fault("failover", 1)
+    run.role(1, "n1", "replica")
+    run.calls(every(0.1, 1.1, 8), connection, "SET a 1", READONLY)
+    run.promote(7, "n2")
+    assert outcome(run.verdicts(8)["stuck"]) == "passed"
+
+
+def test_a_script_that_falls_back_to_eval_passes(tmp_path):
+    run, connection = after_failover(tmp_path, f"EVALSHA {SHA} 0")
+    run.calls(every(0.1, 2.1, 8), connection, f"EVALSHA {SHA} 0", NOSCRIPT)
+    run.calls(every(0.1, 2.11, 8), connection, "EVAL return(1) 0", ONE)
+    assert outcome(run.verdicts(8)["stuck"]) == "passed"
+
+
+@pytest.mark.parametrize(("follows", "expected"), [(True, "passed"), (False, "failed")])
+def test_only_a_success_on_the_same_key_ends_a_redirection(tmp_path, follows, expected):
+    run, connection = after_failover(tmp_path)
+    other_shard = run.connect(2, "n4")
+    for number, time in enumerate(every(0.1, 2.1, 8)):
+        run.call(time, connection, f"SET k{number} 1", MOVED)
+        run.call(time + 0.003, other_shard, "SET other 1")
+        if follows:
+            run.call(time + 0.006, other_shard, f"SET k{number} 1")
+    assert outcome(run.verdicts(8)["stuck"]) == expected
+
+
+def test_one_stuck_connection_is_found_among_working_connections(tmp_path):
+    run, connection = after_failover(tmp_path)
+    run.calls(every(0.1, 2.1, 8), connection, "SET a 1", READONLY)
+    run.calls(every(0.1, 2.15, 8), run.connect(2.1, "n2"), "SET a 1")
+    assert "59 times on one connection to n1" in run.verdicts(8)["stuck"].why
+
+
+def test_a_pool_that_discards_each_old_connection_is_not_proven_stuck(tmp_path):
+    run, _ = after_failover(tmp_path)
+    for time in every(1, 2.1, 8):
+        pooled = run.connect(0)
+        run.call(time, pooled, "SET a 1", READONLY)
+        run.close(time + 0.01, pooled)
+    assert outcome(run.verdicts(8)["stuck"]) == "possible"
+
+
+@pytest.mark.parametrize(("node", "since"), [("n3", 0.5), ("n3", 3), ("n1", 3)])
+def test_deliberate_writes_to_a_replica_do_not_fail(tmp_path, node, since):
+    run, _ = after_failover(tmp_path)
+    run.calls(every(0.1, 2.15, 9), run.connect(2.1, "n2"), "SET a 1")
+    run.calls(every(0.1, since, 9), run.connect(since, node), "SET a 1", READONLY)
+    assert outcome(run.verdicts(9)["stuck"]) == "passed"
+
+
+@pytest.mark.parametrize(
+    ("new_primary", "expected"), [(None, "failed"), ("idle", "possible"), ("used", "passed")]
+)
+def test_connecting_to_a_dead_primary_fails_unless_the_new_one_is_used(
+    tmp_path, new_primary, expected
+):
+    run = Scenario(tmp_path)
+    connection = run.connect(0)
+    run.call(0.1, connection, "SET a 1")
+    run.fault("kill", 1, drops=[connection])
+    run.promote(3, "n2")
+    run.refuse(every(0.2, 1.1, 9))
+    if new_primary is not None:
+        run.calls([3.3] * (new_primary == "used"), run.connect(3.2, "n2"), "SET a 1")
+    assert outcome(run.verdicts(9)["stuck"]) == expected
+
+
+@pytest.mark.parametrize(("retries", "expected"), [(False, "failed"), (True, "passed")])
+def test_a_command_may_not_hang_until_the_end(tmp_path, retries, expected):
+    run = Scenario(tmp_path)
+    connection = run.connect(0)
+    run.call(1, connection, "GET a", None)
+    run.fault("half-open", 1, 2)
+    run.calls([4] * retries, run.connect(3), "GET a", ONE)
+    run.close(9, connection)
+    assert outcome(run.verdicts(9)["stuck"]) == expected
