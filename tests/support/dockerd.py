@@ -1,7 +1,9 @@
 """A private Docker engine for tests.
 
 The engine runs in its own network namespace, so it does not change this machine's firewall rules or
-addresses. It needs root, iproute2, and Debian's docker.io or another dockerd.
+addresses. It also has its own mount namespace, so that its mounts end with it: a mount that an
+interrupted session leaves in pytest's temporary directory fails every later session, which cannot
+delete that directory. It needs root, iproute2, and Debian's docker.io or another dockerd.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ NAMESPACE = f"dockertest{os.getpid()}"  # the pid keeps concurrent test runs apa
 POOL, BRIDGE = "10.214.0.0/16", "10.215.0.1/24"
 
 REQUIRED_TOOLS = {"dockerd": "docker.io", "containerd": "docker.io", "ip": "iproute2",
-          "nsenter": "util-linux", "nft": "nftables"}  # fmt: skip
+          "nsenter": "util-linux", "unshare": "util-linux", "nft": "nftables"}  # fmt: skip
 
 
 def unavailable_reason() -> str | None:
@@ -53,7 +55,8 @@ class Engine:
         subprocess.run(["ip", "netns", "add", NAMESPACE], check=True)
         subprocess.run(["ip", "-n", NAMESPACE, "link", "set", "lo", "up"], check=True)
         argv = [
-            *self.prefix, shutil.which("dockerd") or "/usr/sbin/dockerd",
+            *self.prefix, "unshare", "--mount", "--propagation=slave",
+            shutil.which("dockerd") or "/usr/sbin/dockerd",
             "--data-root", str(self.folder / "data"), "--exec-root", str(self.folder / "exec"),
             "--pidfile", str(self.folder / "pid"), "--host", f"unix://{self.socket}",
             "--bip", BRIDGE, "--default-address-pool", f"base={POOL},size=24",
@@ -99,9 +102,6 @@ class Engine:
         for pid in pids:
             subprocess.run(["kill", "-9", pid], check=False, capture_output=True)
         subprocess.run(["ip", "netns", "del", NAMESPACE], check=False, capture_output=True)
-        for line in Path("/proc/mounts").read_text().splitlines():
-            if line.split()[1].startswith(str(self.folder)):
-                subprocess.run(["umount", "-l", line.split()[1]], check=False, capture_output=True)
 
     def compose(
         self, image: str, project: str, services: dict[str, Sequence[str]], **options: object
