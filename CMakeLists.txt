@@ -26,6 +26,8 @@ if(HARNESS_STRICT)
     $<$<CXX_COMPILER_ID:GNU>:-Wno-restrict>)
 endif()
 install(TARGETS _core LIBRARY DESTINATION harness/native)
+# Reports quote the sections of these pages that their findings cite (harness/report/guide.py).
+install(FILES docs/client-failures.md docs/drivers.md docs/results.md DESTINATION harness/docs)
 
 # Disks and clocks of real processes: harness/native/preload/machine.h. It names no C library and no
 # version of one, so that glibc and musl load the same file.

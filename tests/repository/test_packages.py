@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
-SUFFIXES = {".py", ".js", ".mjs", ".pyi", ".typed", ".css", ".j2", ".toml", ".so"}
-SOURCES = SUFFIXES - {".so"} | {".c", ".h", ".hpp", ".cpp", ".ts", ".json"}
+SUFFIXES = {".py", ".js", ".mjs", ".pyi", ".typed", ".css", ".j2", ".toml", ".md", ".so"}
+SOURCES = SUFFIXES - {".md", ".so"} | {".c", ".h", ".hpp", ".cpp", ".ts", ".json"}
 TOP_FILES = {"CHANGELOG.md", "CMakeLists.txt", "LICENSE", "PKG-INFO", "README.md", "SECURITY.md",
              "pyproject.toml"}  # fmt: skip
 
