@@ -1,4 +1,4 @@
-"""Measure how faults affect the callers of each client library with its default settings.
+"""Measure how faults affect the callers of each client library, constructed as in its README.
 
     python benchmarks/drivers.py --driver ioredis --driver redigo=/path/to/redigo
 

@@ -21,11 +21,13 @@ from harness.environments.ports import LOOPBACK
 from harness.errors import UsageError
 from harness.history.record import Plan, PlannedFault, Results
 from harness.redis.application.running.program import Program
+from harness.redis.application.running.variables import DATABASE_VARIABLES
 from harness.redis.checkers.client_cache import STALE_CACHE_VALUE
 from harness.redis.checkers.driver import APPLIED_TWICE, REPLY_INVENTED
 from harness.redis.drivers import BUILT_IN
 from harness.redis.drivers.calls import COMMANDS
 from harness.redis.drivers.protocol import Driver, DriverReply
+from harness.redis.drivers.python import redis_py_client
 from harness.spec import Spec
 from tests.conftest import ROOT, skip_unless_available
 from tests.support.external_servers import send_command
@@ -60,7 +62,9 @@ def test_correct_driver_is_valid(workload: str, nothing_left: Path) -> None:
     results = run_with_driver(nothing_left, "redis-py", workload=workload)
     assert results.valid is True, results.why
     assert results.claims["driver"].evidence["calls"] > 300
-    assert results.claims["callers"].evidence == {"longest_s": 0, "never": [], "errors": {}}
+    assert results.claims["callers"].evidence == {
+        "longest_s": 0, "never": [], "errors": {}, "client": "Redis(host, port)"
+    }  # fmt: skip
 
 
 @pytest.mark.real
@@ -84,6 +88,7 @@ def test_driver_errors_are_distinguished_from_server_errors(
 PASSWORD_LEAKING_DRIVER = """
 import json, os, sys
 print("to " + os.environ["REDIS_URL"], flush=True)
+print(json.dumps({"client": "connect(" + os.environ["REDIS_URL"] + ")"}), flush=True)
 for line in sys.stdin:
     asked = json.loads(line)
     told = json.dumps(os.environ["REDIS_PASSWORD"]) + " " + os.environ["REDIS_URL"]
@@ -109,6 +114,7 @@ def test_driver_output_hides_the_password_and_driver_exits_on_eof(tmp_path: Path
             listening = asyncio.create_task(driver.listen())
             reply = await driver.call(1, ["GET", "k"])
             listening.cancel()
+        assert driver.client == "connect(redis://:(redacted)@h)"
         assert process.returncode == 0, "the driver must exit on EOF, without being killed"
         return reply
 
@@ -137,6 +143,7 @@ def test_driver_finds_the_new_primary_after_a_failover(nothing_left: Path) -> No
     )
     evidence = results.claims["callers"].evidence
     assert evidence["never"] == []
+    assert evidence["client"].startswith("Sentinel(sentinels, socket_timeout=0.1)")
     assert 1 < evidence["longest_s"] < 8, "calls must resume before the old primary restarts"
 
 
@@ -189,7 +196,29 @@ def test_driver_package_is_loaded_from_the_working_directory(tmp_path: Path) -> 
     (tmp_path / "node_modules" / "ioredis" / "index.js").write_text(FAKE_IOREDIS)
     requests = [{"id": 1, "key": "k", "command": ["GET", "k"]}, {"id": 2, "command": ["FAIL"]}]
     replies, _ = send_to_driver("ioredis", tmp_path, *requests, REDIS_URL=url)
-    assert replies == [{"id": 1, "value": [url, "GET", "k"]}, {"id": 2, "error": "Error: no"}]
+    assert replies == [
+        {"client": "new Redis(url)"},
+        {"id": 1, "value": [url, "GET", "k"]},
+        {"id": 2, "error": "Error: no"},
+    ]
+
+
+@pytest.mark.parametrize(
+    ("from_url", "construction", "retries"),
+    [(False, "Redis(host, port)", True), (True, "Redis.from_url(url)", False)],
+)
+def test_only_the_readme_construction_of_redis_py_retries(
+    from_url: bool, construction: str, retries: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The manual describes this difference, so notice if a release of redis-py removes it."""
+    for name in DATABASE_VARIABLES:
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("REDIS_URL", f"redis://{LOOPBACK}:1")  # nothing connects to this address
+    monkeypatch.setenv("REDIS_HOST", LOOPBACK)
+    monkeypatch.setenv("REDIS_PORT", "1")
+    client, reported = redis_py_client(from_url=from_url)
+    assert reported == construction
+    assert (client.connection_pool.make_connection().retry.get_retries() > 0) is retries
 
 
 @pytest.mark.parametrize(

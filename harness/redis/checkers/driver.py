@@ -9,8 +9,8 @@ from __future__ import annotations
 
 import hashlib
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import Any, Final, NamedTuple
+from collections.abc import Collection, Iterable, Sequence
+from typing import Any, Final
 
 from harness.checkers.findings import Findings, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -33,8 +33,7 @@ from harness.violations import TYPES, ViolationType
 APPLIED_TWICE: Final = TYPES["call-applied-twice"]
 EFFECT_DENIED: Final = TYPES["call-effect-denied"]
 REPLY_INVENTED: Final = TYPES["call-reply-invented"]
-SLOW_CALL_NS: Final = 500_000_000  # a call that takes this long counts as an interruption
-MAX_ARGUMENT_CHARS, MAX_ERROR_CHARS = 40, 80
+MAX_ARGUMENT_CHARS: Final = 40
 
 
 def calls_of(recorded: Recorded) -> list[DriverCall]:
@@ -192,79 +191,3 @@ def _at_most_once_verdict(
             "an error still took effect"
         )
     return Verdict(valid=True, why=why, evidence=evidence)
-
-
-class Outage(NamedTuple):
-    """An interval in which a caller's calls failed or were slow.
-
-    Attributes:
-        caller: The number of the caller.
-        since: When the first failed or slow call began, in ns.
-        until: The time of the next successful reply, in ns, or None if there was none.
-    """
-
-    caller: int
-    since: int
-    until: int | None
-
-
-def outages(calls: Sequence[DriverCall]) -> Iterator[Outage]:
-    """Yield the outages of each caller, in the order in which they ended.
-
-    Calls before the first successful reply are ignored, because the driver was still starting.
-    """
-    started = min((c.returned for c in calls if c.returned and c.error is None), default=0)
-    since: dict[int, int] = {}
-    for call in calls:
-        if call.called < started:
-            continue
-        answered = call.error is None and call.returned is not None
-        if not answered or (call.returned or 0) - call.called >= SLOW_CALL_NS:
-            since.setdefault(call.caller, call.called)
-        if answered and call.caller in since:
-            yield Outage(call.caller, since.pop(call.caller), call.returned)
-    for caller, began in since.items():
-        yield Outage(caller, began, None)
-
-
-class CallerOutages:
-    """Measures how long the driver's callers went without a reply, and which never recovered."""
-
-    def check(self, recorded: Recorded, /) -> Verdict:
-        calls = calls_of(recorded)
-        found = list(outages(calls))
-        recovered = [(each.until - each.since, each) for each in found if each.until is not None]
-        never_recovered = sorted(each.caller for each in found if each.until is None)
-        errors = Counter(call.error for call in calls if call.error is not None)
-        callers = len({call.caller for call in calls})
-        longest_ns, longest = max(recovered, default=(0, None))
-        parts = []
-        if longest is not None:
-            parts.append(
-                f"{len({each.caller for _, each in recovered})} of "
-                f"{format_count(callers, 'caller')} "
-                f"had calls that failed or took {SLOW_CALL_NS / 1e9:g} s or longer; the longest "
-                f"interruption lasted {seconds(longest_ns)} (caller {longest.caller}, starting at "
-                f"{seconds(longest.since)})"
-            )
-        if never_recovered:
-            parts.append(
-                f"{format_count(len(never_recovered), 'caller')} never got a successful reply again"
-            )
-        if errors:
-            ((commonest, _),) = errors.most_common(1)
-            parts.append(
-                f"{format_count(errors.total(), 'call')} failed, most often with "
-                f"{commonest[:MAX_ERROR_CHARS]}"
-            )
-        why = "; ".join(parts) or (
-            f"none of the driver's {format_count(callers, 'caller')} had a call that "
-            "failed or took "
-            f"{SLOW_CALL_NS / 1e9:g} s or longer"
-        )
-        evidence = {
-            "longest_s": longest_ns / 1e9,
-            "never": never_recovered,
-            "errors": dict(errors.most_common(5)),
-        }
-        return Verdict(valid=bool(calls) or UNKNOWN, judged=False, why=why, evidence=evidence)

@@ -18,6 +18,7 @@ _NODE: Final = "node", str(_HERE / "node.mjs")
 
 BUILT_IN: Final[Mapping[str, Sequence[str]]] = {
     "redis-py": (*_PYTHON, "redis-py"),
+    "redis-py-url": (*_PYTHON, "redis-py-url"),
     "valkey-glide": (*_PYTHON, "valkey-glide"),
     "ioredis": (*_NODE, "ioredis"),
     "node-redis": (*_NODE, "node-redis"),

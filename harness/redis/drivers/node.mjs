@@ -1,5 +1,5 @@
-// A driver that sends commands through ioredis or node-redis, with the library's default settings
-// or with its client-side cache:
+// A driver that sends commands through ioredis or node-redis, constructed as in the library's
+// documentation, or with its client-side cache:
 //
 //     node harness/redis/drivers/node.mjs ioredis
 //
@@ -32,6 +32,11 @@ function addresses(variable) {
   });
 }
 
+// Reports how the client was constructed, apart from credentials and TLS.
+function report(client) {
+  console.log(JSON.stringify({ client }));
+}
+
 // Each entry connects with one library, and returns a function that sends a command, given the
 // command's key and its arguments.
 const drivers = {
@@ -41,8 +46,11 @@ const drivers = {
     const nodes = addresses("REDIS_CLUSTER_NODES");
     const sentinels = addresses("REDIS_SENTINELS");
     let client;
-    if (nodes) client = new Cluster(nodes, { redisOptions: login });
-    else if (sentinels)
+    if (nodes) {
+      report("new Cluster(nodes)");
+      client = new Cluster(nodes, { redisOptions: login });
+    } else if (sentinels) {
+      report("new Redis({ sentinels, name })");
       client = new Redis({
         sentinels,
         name: env.REDIS_SENTINEL_MASTER,
@@ -50,7 +58,10 @@ const drivers = {
         sentinelTLS: login.tls,
         enableTLSForSentinelMode: tls,
       });
-    else client = new Redis(env.REDIS_URL);
+    } else {
+      report("new Redis(url)");
+      client = new Redis(env.REDIS_URL);
+    }
     client.on("error", (error) => console.error(String(error)));
     return (_key, words) => client.call(...words);
   },
@@ -63,11 +74,14 @@ const drivers = {
     const sentinels = addresses("REDIS_SENTINELS");
     let client;
     let call;
+    const shown = cached ? ", RESP: 3, clientSideCache" : "";
     if (nodes) {
       const rootNodes = nodes.map((socket) => ({ socket }));
+      report(`createCluster({ rootNodes${shown} })`);
       client = createCluster({ rootNodes, defaults: login, ...cache });
       call = (key, words) => client.sendCommand(key, false, words);
     } else if (sentinels) {
+      report(`createSentinel({ name, sentinelRootNodes${shown} })`);
       client = createSentinel({
         name: env.REDIS_SENTINEL_MASTER,
         sentinelRootNodes: sentinels,
@@ -77,6 +91,7 @@ const drivers = {
       });
       call = (_key, words) => client.sendCommand(false, words);
     } else {
+      report(`createClient({ url${shown} })`);
       client = createClient({ url: env.REDIS_URL, ...cache });
       call = (_key, words) => client.sendCommand(words);
     }

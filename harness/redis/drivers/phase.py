@@ -1,8 +1,8 @@
 """The phase of a run in which the workload goes through a driver.
 
 Callers continue after the faults are healed, until each has had a successful call or
-`RECOVERY_TIMEOUT_S` has passed. The driver's traffic is recorded like that of an application,
-together with the results that it returned to its callers.
+`RECOVERY_TIMEOUT_S` has passed since the database recovered. The driver's traffic is recorded like
+that of an application, together with the results that it returned to its callers.
 """
 
 from __future__ import annotations
@@ -30,11 +30,13 @@ from harness.redis.drivers.calls import COMMANDS, CallContext
 from harness.redis.drivers.protocol import Driver
 from harness.running.assembly import key_prefix
 from harness.running.context import RunContext
+from harness.running.healing import await_recovery
 
 DRIVER_FLAG: Final = "--driver"
 FIRST_REPLY_TIMEOUT_S: Final = 30.0
-# After the faults are healed, each concurrent caller must succeed again within this time.
+# The time for the database to recover from the faults, and then for each caller to succeed again.
 RECOVERY_TIMEOUT_S: Final = 15.0
+PROBE_AFTER_S: Final = 1.0  # the database is probed only if the callers need longer to recover
 DRAIN_TIMEOUT_S: Final = 5.0  # how long to wait for the calls that are in flight at the end
 POLL_INTERVAL_S: Final = 0.1
 
@@ -46,6 +48,7 @@ class _Callers:
         first_success: Set by the first successful call.
         stop: Set to stop the callers.
         calls: All calls by number, in order.
+        database_recovered: When a probe found that the database had recovered, if one did.
     """
 
     def __init__(self, run: RunContext, driver: Driver) -> None:
@@ -58,6 +61,7 @@ class _Callers:
         self.first_success = asyncio.Event()
         self.stop = asyncio.Event()
         self.calls: dict[int, DriverCall] = {}
+        self.database_recovered: int | None = None
 
     async def run_caller(self, caller: int) -> None:
         """Make calls one at a time, at the run's rate, until `stop` is set."""
@@ -80,12 +84,27 @@ class _Callers:
             await wait(pause_s - (run.now() - called) / 1e9, self.stop)
 
     async def await_recovery(self) -> None:
-        """Wait until each caller has completed a new call successfully, or until a timeout."""
-        self._healed_at = self._run.now()
-        for _ in range(round(RECOVERY_TIMEOUT_S / POLL_INTERVAL_S)):
+        """Wait until each caller has completed a new call successfully, or until a timeout.
+
+        Callers that do not recover are the library's fault only if the database did recover.
+        """
+        run = self._run
+        self._healed_at = run.now()
+        if await self._await_callers(PROBE_AFTER_S):
+            return
+        _, error = await await_recovery(run, run.env.now(), RECOVERY_TIMEOUT_S, run.tried)
+        if error is None and not run.nemesis.faults_to_heal():
+            self.database_recovered = run.now()
+        since = self.database_recovered or self._healed_at
+        await self._await_callers(RECOVERY_TIMEOUT_S - (run.now() - since) / 1e9)
+
+    async def _await_callers(self, timeout_s: float) -> bool:
+        """Wait until all callers have recovered or are stopped. Return False after the timeout."""
+        for _ in range(round(timeout_s / POLL_INTERVAL_S)):
             if len(self._recovered) == self._run.spec.concurrency or self.stop.is_set():
-                return
+                return True
             await wait(POLL_INTERVAL_S, self.stop)
+        return False
 
 
 async def run_driver_phase(run: RunContext) -> None:
@@ -115,6 +134,7 @@ async def _run_driver(run: RunContext) -> None:
             driver = Driver(process, program.log, program.hide)
             callers = _Callers(run, driver)
             await _run_with_faults(run, driver, callers)
+            until = run.now()
         calls = list(callers.calls.values())
         if not callers.first_success.is_set():
             why = (
@@ -124,7 +144,8 @@ async def _run_driver(run: RunContext) -> None:
             errors = [each.error for each in calls if each.error is not None]
             last = (errors or program.output_tail())[-1:]
             raise UsageError(": ".join([f"{DRIVER_FLAG} {run.spec.driver}", why, *last]))
-    _record_calls(run, calls)
+    summary = DriverCalled(client=driver.client, until=until, recovered=callers.database_recovered)
+    _record_calls(run, calls, summary)
     if driver.error is not None:
         run.note(Doubt(what=f"the driver failed before the end of the run: {driver.error}"))
 
@@ -161,8 +182,8 @@ async def _run_with_faults(run: RunContext, driver: Driver, callers: _Callers) -
                 raise ended
 
 
-def _record_calls(run: RunContext, calls: Sequence[DriverCall]) -> None:
-    """Record the calls, split into events that each fit in a history line."""
+def _record_calls(run: RunContext, calls: Sequence[DriverCall], summary: DriverCalled) -> None:
+    """Record the calls in events that each fit in a history line. The last extends `summary`."""
     part: list[DriverCall] = []
     size = 0
     for each in calls:
@@ -172,4 +193,4 @@ def _record_calls(run: RunContext, calls: Sequence[DriverCall]) -> None:
             part, size = [], 0
         part.append(each)
         size += length
-    run.note(DriverCalled(calls=part))
+    run.note(replace(summary, calls=part))

@@ -15,6 +15,7 @@ from harness.running.redaction import Redactor
 
 DRIVER_EXITED: Final = "the driver program exited"
 MAX_SHOWN_CHARS: Final = 80  # how much of an invalid line an error message quotes
+MAX_CLIENT_CHARS: Final = 200  # how much of a client's construction is stored
 # Ordinary replies, which cannot contain a password.
 SAFE_VALUE: Final = re.compile(r'null|"OK"|"?-?\d+"?')
 
@@ -44,7 +45,13 @@ class DriverReply(msgspec.Struct):
             )
 
 
-def parse_replies(line: bytes) -> Iterator[DriverReply]:
+class ClientReport(msgspec.Struct):
+    """A line in which the driver reports how it constructed the library's client."""
+
+    client: str
+
+
+def parse_replies(line: bytes) -> Iterator[DriverReply | ClientReport]:
     """Yield the replies in a line, which has several if the driver's threads print concurrently.
 
     Raises `MsgspecError` or `ValueError` if the line contains anything else.
@@ -52,7 +59,10 @@ def parse_replies(line: bytes) -> Iterator[DriverReply]:
     text, at = line.decode().rstrip(), 0
     while at < len(text):
         found, at = json.JSONDecoder().raw_decode(text, at)
-        yield msgspec.convert(found, DriverReply)
+        if isinstance(found, dict) and found.keys() == {"client"}:
+            yield msgspec.convert(found, ClientReport)
+        else:
+            yield msgspec.convert(found, DriverReply)
 
 
 class Driver:
@@ -64,6 +74,7 @@ class Driver:
 
     Attributes:
         error: Why the driver is no longer usable, or None.
+        client: The construction of the client that the driver reported last, or None.
     """
 
     def __init__(
@@ -75,6 +86,7 @@ class Driver:
         self._log, self._redactor = log, hide
         self._pending_calls: dict[int, asyncio.Future[DriverReply]] = {}
         self.error: str | None = None
+        self.client: str | None = None
 
     async def listen(self) -> None:
         """Deliver replies to their callers until the driver exits."""
@@ -83,7 +95,7 @@ class Driver:
             while line := await self._output.readline():
                 if line.startswith(b"{"):
                     for reply in parse_replies(line):
-                        self._pending_calls.pop(reply.id).set_result(self._without_password(reply))
+                        self._receive(reply)
                 elif line.strip():
                     self._log(line)
             self.error = DRIVER_EXITED
@@ -96,6 +108,13 @@ class Driver:
             )
         for future in self._pending_calls.values():
             future.cancel()
+
+    def _receive(self, reply: DriverReply | ClientReport) -> None:
+        if isinstance(reply, ClientReport):
+            text = " ".join(self._redactor.redact_text(reply.client).split())
+            self.client = text[:MAX_CLIENT_CHARS] or None
+        else:
+            self._pending_calls.pop(reply.id).set_result(self._without_password(reply))
 
     def _without_password(self, reply: DriverReply) -> DriverReply:
         if reply.error is not None:

@@ -1,4 +1,4 @@
-"""A driver that sends commands through redis-py or valkey-glide, with their default settings.
+"""A driver that sends commands through redis-py or valkey-glide, constructed as in their READMEs.
 
 Run it as `python harness/redis/drivers/python.py redis-py`. See docs/drivers.md for the protocol.
 """
@@ -11,10 +11,14 @@ import os
 import sys
 from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import Any, TextIO
 
 Call = Callable[[list[str]], Awaitable[Any]]
 THREADS = 2000  # one thread for each possible caller
+# The timeouts that the READMEs of redis-py (for Sentinel) and valkey-glide pass.
+SENTINEL_TIMEOUT_S = 0.1
+GLIDE_TIMEOUT_MS = 500
 TLS = os.environ.get("REDIS_URL", "").startswith("rediss:")
 
 
@@ -24,10 +28,18 @@ def addresses(variable: str) -> list[tuple[str, int]]:
     return [(host, int(port)) for host, port in pairs]
 
 
-async def redis_py() -> Call:
-    """Return a function that sends a command through redis-py."""
+def redis_py_client(*, from_url: bool) -> tuple[Any, str]:
+    """Return a redis-py client, and the expression that constructed it.
+
+    The constructor determines the retries: in redis-py 8, `Redis(host, port)` resends a command up
+    to ten times, and `Redis.from_url` never does.
+
+    Args:
+        from_url: Use `from_url` instead of the README's constructors. Sentinel has no URL, and then
+            gets no options.
+    """
     import redis
-    from redis.cluster import ClusterNode, RedisCluster
+    from redis.cluster import RedisCluster
     from redis.sentinel import Sentinel
 
     login: dict[str, Any] = {
@@ -35,16 +47,22 @@ async def redis_py() -> Call:
         "password": os.environ.get("REDIS_PASSWORD"),
         "ssl": TLS,
     }
-    client: Any
-    if nodes := addresses("REDIS_CLUSTER_NODES"):
-        seeds: Any = [ClusterNode(*node) for node in nodes]  # type: ignore[no-untyped-call]
-        client = RedisCluster(startup_nodes=seeds, **login)
-    elif sentinels := addresses("REDIS_SENTINELS"):
-        client = Sentinel(sentinels, sentinel_kwargs={"ssl": TLS}).master_for(
-            os.environ["REDIS_SENTINEL_MASTER"], **login
-        )
-    else:
-        client = redis.Redis.from_url(os.environ["REDIS_URL"])
+    if sentinels := addresses("REDIS_SENTINELS"):
+        timeout = {} if from_url else {"socket_timeout": SENTINEL_TIMEOUT_S}
+        shown = "".join(f", {name}={value}" for name, value in timeout.items())
+        sentinel = Sentinel(sentinels, sentinel_kwargs={"ssl": TLS, **timeout})
+        client = sentinel.master_for(os.environ["REDIS_SENTINEL_MASTER"], **login, **timeout)
+        return client, f"Sentinel(sentinels{shown}).master_for(name{shown})"
+    kind: Any = RedisCluster if addresses("REDIS_CLUSTER_NODES") else redis.Redis
+    if from_url:
+        return kind.from_url(os.environ["REDIS_URL"]), f"{kind.__name__}.from_url(url)"
+    client = kind(host=os.environ["REDIS_HOST"], port=int(os.environ["REDIS_PORT"]), **login)
+    return client, f"{kind.__name__}(host, port)"
+
+
+async def redis_py(*, from_url: bool = False) -> tuple[Call, str]:
+    """Return a function that sends a command through redis-py, and the client's construction."""
+    client, construction = redis_py_client(from_url=from_url)
     threads = ThreadPoolExecutor(THREADS)
     loop = asyncio.get_running_loop()
 
@@ -53,11 +71,11 @@ async def redis_py() -> Call:
         # redis-py converts the reply OK to True.
         return "OK" if value is True else value
 
-    return call
+    return call, construction
 
 
-async def valkey_glide() -> Call:
-    """Return a function that sends a command through valkey-glide."""
+async def valkey_glide() -> tuple[Call, str]:
+    """Return a function that sends a command through valkey-glide, and the construction."""
     import glide
 
     password = os.environ.get("REDIS_PASSWORD")
@@ -69,20 +87,33 @@ async def valkey_glide() -> Call:
     client: Any
     if nodes := addresses("REDIS_CLUSTER_NODES"):
         seeds = [glide.NodeAddress(*node) for node in nodes]
-        clustered = glide.GlideClusterClientConfiguration(seeds, TLS, login)
+        clustered = glide.GlideClusterClientConfiguration(
+            seeds, TLS, login, request_timeout=GLIDE_TIMEOUT_MS
+        )
         client = await glide.GlideClusterClient.create(clustered)
     else:
         first = glide.NodeAddress(os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"]))
-        standalone = glide.GlideClientConfiguration([first], TLS, login)
+        standalone = glide.GlideClientConfiguration(
+            [first], TLS, login, request_timeout=GLIDE_TIMEOUT_MS
+        )
         client = await glide.GlideClient.create(standalone)
 
     async def call(command: list[str]) -> Any:
         return await client.custom_command(command)
 
-    return call
+    name = type(client).__name__
+    return (
+        call,
+        f"{name}.create({name}Configuration(addresses, request_timeout={GLIDE_TIMEOUT_MS}))",
+    )
 
 
-DRIVERS = {"redis-py": redis_py, "valkey-glide": valkey_glide}
+# For each driver, its package on PyPI and the function that connects.
+DRIVERS: dict[str, tuple[str, Callable[[], Awaitable[tuple[Call, str]]]]] = {
+    "redis-py": ("redis", redis_py),
+    "redis-py-url": ("redis", partial(redis_py, from_url=True)),
+    "valkey-glide": ("valkey-glide", valkey_glide),
+}
 
 
 def to_json_value(value: Any) -> Any:
@@ -108,12 +139,12 @@ async def main(name: str) -> None:
         sys.exit("REDIS_URL is not set")
     output = os.fdopen(os.dup(1), "w")
     os.dup2(2, 1)  # valkey-glide logs to stdout, which must carry only replies
+    package, connect = DRIVERS[name]
     try:
-        call = await DRIVERS[name]()
+        call, construction = await connect()
     except ImportError as e:
-        sys.exit(
-            f"{e}; install the driver with `pip install {name if name != 'redis-py' else 'redis'}`"
-        )
+        sys.exit(f"{e}; install the driver with `pip install {package}`")
+    print(json.dumps({"client": construction}), file=output, flush=True)
     lines = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)

@@ -21,9 +21,6 @@ from harness.redis.checkers.driver import (
     APPLIED_TWICE,
     EFFECT_DENIED,
     REPLY_INVENTED,
-    CallerOutages,
-    Outage,
-    outages,
 )
 from harness.redis.checkers.driver_effects import ACQUIRE, POP_JOB_SCRIPT, RELEASE
 from harness.workloads.base import WorkloadOptions
@@ -233,30 +230,3 @@ def test_duplicates_cannot_be_proven_after_lost_writes() -> None:
 def test_unrecorded_traffic_is_not_a_violation_of_the_driver() -> None:
     assert check_driver(build_run([], driver_call(ADD, 1), whole=False)).valid == UNKNOWN
     assert check_driver(build_run([])).valid == UNKNOWN
-
-
-def test_outages_last_from_the_first_failure_to_the_next_reply() -> None:
-    def timed_call(
-        caller: int, called: int, returned: int | None, error: str | None = None
-    ) -> DriverCall:
-        ended = None if returned is None else returned * MS
-        return DriverCall(caller, called * MS, ADD, ended, 1, error)
-
-    calls = [
-        timed_call(0, 0, 900),
-        timed_call(1, 0, 901),  # while the driver was being started
-        timed_call(0, 1000, 1001),
-        timed_call(0, 1002, 1100, "gone"),
-        timed_call(0, 1101, 1700),
-        timed_call(0, 1701, 1702),
-        timed_call(1, 1000, 1499),
-        timed_call(1, 1500, 2000),
-        timed_call(1, 2001, None),
-    ]
-    assert sorted(outages(calls)) == [
-        Outage(0, 1002 * MS, 1700 * MS), Outage(1, 1500 * MS, 2000 * MS), Outage(1, 2001 * MS, None)
-    ]  # fmt: skip
-    verdict = CallerOutages().check(build_run([], *calls))
-    assert verdict.evidence["never"] == [1]
-    assert verdict.evidence["longest_s"] == pytest.approx(0.698)
-    assert not verdict.judged

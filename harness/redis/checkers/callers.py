@@ -1,0 +1,200 @@
+"""Checks that the callers of a driver (client library) recover when the database does."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+from harness.checkers.findings import seconds
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.application_events import DriverCall, DriverCalled
+from harness.history.attempts import Attempt
+from harness.history.recorded import Recorded
+from harness.history.sentences import format_count
+from harness.redis.checkers.driver import calls_of
+
+SLOW_CALL_NS: Final = 500_000_000  # a call that takes this long counts as an interruption
+# A caller is stuck if it still fails this long after the database recovered. A few failures prove
+# nothing, because a pool may discard its broken connections one call at a time.
+STUCK_NS: Final = 10 * 10**9
+MIN_STUCK_CALLS: Final = 3
+MAX_ERROR_CHARS: Final = 80
+READS: Final = frozenset({"GET", "STRLEN"})
+GUIDE: Final = "docs/drivers.md#callers-that-never-recover"
+
+
+def _summary_of(recorded: Recorded) -> DriverCalled:
+    """Return the last batch of calls, which has the data about the whole run."""
+    return next(
+        (event.what for event in reversed(recorded.events.of(DriverCalled))), DriverCalled()
+    )
+
+
+def _succeeded(call: DriverCall) -> bool:
+    return call.error is None and call.returned is not None
+
+
+def _started_at(calls: Sequence[DriverCall]) -> int:
+    """Return the time of the first successful reply. Until then, the driver was starting."""
+    return min((call.returned or 0 for call in calls if _succeeded(call)), default=0)
+
+
+def driver_attempts(recorded: Recorded) -> list[Attempt]:
+    """Return the calls that write, including those that failed without reaching a server."""
+    calls = calls_of(recorded)
+    started = _started_at(calls)
+    until = _summary_of(recorded).until or recorded.healed_at or recorded.ended_at
+    return [
+        Attempt(
+            max(call.called, started),
+            ended,
+            _succeeded(call),
+            call.command[3 if call.command[0] == "EVAL" else 1],
+            caller=call.caller,
+        )
+        for call in calls
+        if call.command[0] not in READS
+        and (ended := until if call.returned is None else call.returned) >= started
+    ]
+
+
+class Outage(NamedTuple):
+    """An interval in which a caller's calls failed or were slow.
+
+    Attributes:
+        caller: The number of the caller.
+        since: When the first failed or slow call began, in ns.
+        until: The time of the next successful reply, in ns, or None if there was none.
+    """
+
+    caller: int
+    since: int
+    until: int | None
+
+
+def outages(calls: Sequence[DriverCall]) -> Iterator[Outage]:
+    """Yield the outages of each caller, in the order in which they ended.
+
+    Calls before the first successful reply are ignored, because the driver was still starting.
+    """
+    started = _started_at(calls)
+    since: dict[int, int] = {}
+    for call in calls:
+        if call.called < started and call.returned is not None:
+            continue
+        answered = _succeeded(call)
+        if not answered or (call.returned or 0) - call.called >= SLOW_CALL_NS:
+            since.setdefault(call.caller, call.called)
+        if answered and call.caller in since:
+            yield Outage(call.caller, since.pop(call.caller), call.returned)
+    for caller, began in since.items():
+        yield Outage(caller, began, None)
+
+
+class CallerOutages:
+    """Checks that every caller gets a reply again once the database has recovered.
+
+    It also measures how long the callers went without a reply.
+    """
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        calls, summary = calls_of(recorded), _summary_of(recorded)
+        found = list(outages(calls))
+        verdict = self._measure(calls, found)
+        if summary.until is None:  # earlier releases did not record when the database recovered
+            return verdict
+        verdict.of_application = True
+        if unrecovered := [each for each in found if each.until is None]:
+            _judge_unrecovered(verdict, unrecovered, calls, summary.recovered, summary.until)
+        if summary.client is not None:
+            verdict.why += f"; the client was constructed as {summary.client}"
+            verdict.evidence["client"] = summary.client
+        return verdict
+
+    def _measure(self, calls: Sequence[DriverCall], found: Sequence[Outage]) -> Verdict:
+        recovered = [(each.until - each.since, each) for each in found if each.until is not None]
+        never_recovered = sorted(each.caller for each in found if each.until is None)
+        errors = Counter(call.error for call in calls if call.error is not None)
+        callers = len({call.caller for call in calls})
+        longest_ns, longest = max(recovered, default=(0, None))
+        parts = []
+        if longest is not None:
+            parts.append(
+                f"{len({each.caller for _, each in recovered})} of "
+                f"{format_count(callers, 'caller')} "
+                f"had calls that failed or took {SLOW_CALL_NS / 1e9:g} s or longer; the longest "
+                f"interruption lasted {seconds(longest_ns)} (caller {longest.caller}, starting at "
+                f"{seconds(longest.since)})"
+            )
+        if never_recovered:
+            parts.append(
+                f"{format_count(len(never_recovered), 'caller')} never got a successful reply again"
+            )
+        if errors:
+            ((commonest, _),) = errors.most_common(1)
+            parts.append(
+                f"{format_count(errors.total(), 'call')} failed, most often with "
+                f"{commonest[:MAX_ERROR_CHARS]}"
+            )
+        why = "; ".join(parts) or (
+            f"none of the driver's {format_count(callers, 'caller')} had a call that "
+            "failed or took "
+            f"{SLOW_CALL_NS / 1e9:g} s or longer"
+        )
+        evidence: dict[str, Any] = {
+            "longest_s": longest_ns / 1e9,
+            "never": never_recovered,
+            "errors": dict(errors.most_common(5)),
+        }
+        return Verdict(valid=bool(calls) or UNKNOWN, judged=False, why=why, evidence=evidence)
+
+
+def _judge_unrecovered(
+    verdict: Verdict,
+    unrecovered: Sequence[Outage],
+    calls: Sequence[DriverCall],
+    recovered: int | None,
+    until: int,
+) -> None:
+    """Update the verdict for the callers whose last call did not succeed.
+
+    Args:
+        recovered: When the database was found to have recovered, if it was.
+        until: When the harness stopped waiting for results.
+    """
+    lasting = [each for each in unrecovered if until - each.since >= STUCK_NS]
+    if not lasting:  # these callers had recovered from the faults, and failed as the run ended
+        return
+    verdict.evidence["guide"] = GUIDE
+    callers = format_count(len(lasting), "caller")
+    if recovered is None:
+        verdict.valid = UNKNOWN
+        verdict.headline = (
+            f"{callers} did not recover, but the database may not have recovered either"
+        )
+    elif stuck := [each.caller for each in lasting if _is_stuck(each, calls, recovered, until)]:
+        verdict.valid = False
+        verdict.evidence["stuck"] = sorted(stuck)
+        verdict.headline = (
+            f"{format_count(len(stuck), 'caller')} got no successful reply in the "
+            f"{(until - recovered) / 1e9:.1f} s after the database had recovered"
+        )
+    else:
+        verdict.evidence["possible"] = [
+            f"possible: {callers} did not recover, but made too few calls after the database had "
+            "recovered; increase --rate"
+        ]
+        return
+    verdict.why = f"{verdict.headline}; {verdict.why}"
+
+
+def _is_stuck(outage: Outage, calls: Sequence[DriverCall], recovered: int, until: int) -> bool:
+    """Return whether a caller kept failing, or kept waiting, long after the database recovered."""
+    own = [call for call in calls if call.caller == outage.caller and call.called >= outage.since]
+    last = own[-1]
+    ended = until if last.returned is None else last.returned
+    if ended - max(last.called, recovered) >= STUCK_NS:
+        return True
+    failures = sum(call.called >= recovered for call in own)
+    return failures >= MIN_STUCK_CALLS and ended - max(outage.since, recovered) >= STUCK_NS
