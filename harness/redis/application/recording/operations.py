@@ -107,6 +107,7 @@ class _Connection:
             self.conversation.on_subscription = activity.subscription
         self.monitored: MonitoredConnection | None = None
         self.time = 0  # timestamp of the connection's latest frame
+        self.next_reply_is_injected = False
         self._session, self._reader = session, reader
         self._operations = reader.collected.operations
         self._check = None if reader.sampler is None else reader.sampler.check
@@ -135,6 +136,9 @@ class _Connection:
         if reply is None:
             executed_ns, exchange.returned = exchange.returned, self.time
             self._reader.unanswered[self._session.node, exchange.name] += 1
+        elif self.next_reply_is_injected:
+            executed_ns, exchange.injected = exchange.returned, True
+            self.next_reply_is_injected = False
         elif monitored is None:
             executed_ns = exchange.returned
         else:
@@ -169,7 +173,7 @@ class _Connection:
         if exchange.name in SCRIPT_CALLS:
             if reply == b"+QUEUED\r\n" or (reply is None and self._session.in_transaction):
                 self._queued_scripts.append(exchange.words)
-            else:
+            elif not exchange.injected:  # it would take the trace of an identical later call
                 exchange.traces = monitored.traces(exchange, [exchange.words])
         elif exchange.name in (b"EXEC", b"DISCARD", b"RESET"):
             calls, self._queued_scripts = self._queued_scripts, []
@@ -275,6 +279,8 @@ class _RecordingReader:
         elif kind == frames.PORT and self._monitor is not None:
             since, node = self.opened[batch.connection]
             connection.monitored = self._monitor.connection(node, data, since)
+        elif kind == frames.INJECTED and data == frames.INJECTED_ERROR:
+            connection.next_reply_is_injected = True
         elif kind == frames.LOST:
             self._stop_tracking_connection(batch, data.decode())
         elif kind == frames.CLOSED:

@@ -64,6 +64,7 @@ class Exchange(msgspec.Struct, gc=False):
         silent: The reply was suppressed, for example by CLIENT REPLY.
         traces: The commands that each script or function executed, according to MONITOR. None if
             they were not observed completely.
+        injected: The reply is an error from a `command` fault, so the server never got the command.
     """
 
     name: bytes
@@ -75,6 +76,7 @@ class Exchange(msgspec.Struct, gc=False):
     number: int = 0
     silent: bool = False
     traces: Sequence[Trace] | None = None
+    injected: bool = False
 
 
 class ReplyMatcher:
