@@ -136,8 +136,10 @@ class RealTimeEnvironment:
         self.followed = primary
 
     async def _point_endpoint(self, process: str) -> None:
+        # Before the first `follow`, the endpoint leads to an arbitrary node, not a former primary.
+        reset = self.followed is not None and not self._keeps_connections
         self._application_ports[PRIMARY] = await self.proxy.follow(
-            self.client_hosts[0], process, reset=not self._keeps_connections
+            self.client_hosts[0], process, reset=reset
         )
 
     @asynccontextmanager

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from harness.db import ChangesAddresses, Database
-from harness.environments.protocol import CanChangeAddress, Environment
+from harness.db import ChangesAddresses, Database, MovesSlots
+from harness.environments.protocol import CanChangeAddress, CanMoveEndpoint, Environment
 from harness.inputs.addresses import format_server_address
 from harness.nemesis import victims
 from harness.nemesis.availability import Requirement, environment_can
@@ -56,11 +56,28 @@ class NewAddress(Definition):
         node = victims.resolve(arguments["victim"], system)
         if node not in system.env.nodes:
             raise Skipped(f"{node} is not a node, and only nodes can change their address")
+        if arguments["victim"] != node and _is_last_seed(node, system):
+            raise Skipped(
+                f"{node} has the last working address in REDIS_CLUSTER_NODES; to move it anyway, "
+                f"pass victim={node}"
+            )
         moving = _MovingNode(system, node)
         async with rolled_back_on_failure(moving):
             system.down.add(node)
             await system.env.kill(node)
         return moving
+
+
+def _is_last_seed(node: str, system: System[CanChangeAddress, Database]) -> bool:
+    """Return whether a cluster application's list of nodes has only this node's address left.
+
+    In production that list holds DNS names, so a correct client can always connect again.
+    """
+    env = system.env
+    has_list = (
+        isinstance(env, CanMoveEndpoint) and env.admits and isinstance(system.target, MovesSlots)
+    )
+    return has_list and set(env.nodes) - system.moved == {node}
 
 
 class _MovingNode:
@@ -84,6 +101,7 @@ class _MovingNode:
                 return Effect(False, {"node": node, "outlived": outlived})
             await env.change_address(node, for_peers=seen_by_nodes)
             self._moved = True
+            self._system.moved.add(node)
         try:
             if seen_by_nodes and isinstance(target, ChangesAddresses):
                 await target.restart_at_new_address(node)

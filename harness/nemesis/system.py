@@ -29,6 +29,7 @@ class System(Generic[E_co, T_co]):
         borrowed: Settings and shards that a fault will restore. No other fault may change them.
         keys: The keys that clients have used so far.
         failing: The processes whose disks are failing.
+        moved: The nodes whose first address is dead.
         shapes: For each link, the arguments of `Network.shape` that faults have set.
     """
 
@@ -43,6 +44,7 @@ class System(Generic[E_co, T_co]):
     keys: dict[str, None] = field(default_factory=dict)
     failing: set[str] = field(default_factory=set)
     shapes: dict[tuple[str, str], dict[str, float]] = field(default_factory=dict)
+    moved: set[str] = field(default_factory=set)
 
     @property
     def helpers(self) -> list[str]:

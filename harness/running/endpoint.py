@@ -1,8 +1,9 @@
 """Points the applications' endpoint, the address in REDIS_URL, at the primary.
 
-With plain replication, the endpoint follows every failover. A cluster with one shard has an
-endpoint too, but its clients are expected to follow MOVED, so only the fault `endpoint-move` moves
-that endpoint. With Sentinel or several shards, REDIS_URL is the address of a node.
+With plain replication, the endpoint follows every failover. Cluster clients are expected to follow
+MOVED, so a cluster's endpoint stays with the initial primary until the fault `endpoint-move` moves
+it. Like a DNS name, it still leads to a node that has a new address. With Sentinel, REDIS_URL is
+the address of a node.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ def has_endpoint(target: Database) -> bool:
 def leads_to(env: ServesApplications, target: Database, primary: str) -> bool:
     """Return whether the endpoint leads to `primary`, or will after the next `update_endpoint`."""
     return needs_fixed_address(target) or (
-        has_endpoint(target)
+        not target.features.sentinels
         and isinstance(env, CanMoveEndpoint)
         and env.followed in (None, primary)
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import random
 import socket
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock, Mock
@@ -17,9 +18,11 @@ from redis.sentinel import Sentinel
 from harness.environments.fault_proxy.applications import ApplicationPorts
 from harness.errors import UsageError
 from harness.nemesis import catalogue
+from harness.nemesis.protocol import Skipped
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from harness.testing.database import Database
+from harness.topology import Shard, Topology
 from tests.support.conditions import wait_until
 
 DURABLE = {"appendonly": "yes", "appendfsync": "always"}
@@ -44,6 +47,20 @@ def test_availability(fields: dict[str, Any], reason: str | None, tmp_path: Path
 def test_client_processes_are_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="would keep the old addresses"):
         assemble(Spec(target="redis", nemesis="new-address", client_processes=2), tmp_path)
+
+
+@pytest.mark.parametrize(("victim", "is_skipped"), [("primary", True), ("n1", False)])
+def test_the_last_address_that_an_application_knows_moves_only_by_name(
+    victim: str, is_skipped: bool, tmp_path: Path
+) -> None:
+    spec = Spec(target="memorydb", workload="application", application="true")
+    system: Any = assemble(spec, tmp_path).system
+    system.env.kill, system.env.client_address = AsyncMock(), lambda node: ("host", 1)
+    system.target.topology = lambda: Topology((Shard(nodes=system.env.nodes, primary="n1"),))
+    system.moved |= {"n2", "n3"}
+    with pytest.raises(Skipped, match="last working") if is_skipped else nullcontext():
+        asyncio.run(catalogue.fault("new-address").inject(system, {"victim": victim}))
+    assert system.env.kill.called != is_skipped
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -107,6 +124,7 @@ def test_the_endpoint_and_the_replicas_find_the_primary(tmp_path: Path) -> None:
 )
 def test_every_node_names_the_new_address(fields: dict[str, Any], tmp_path: Path) -> None:
     with Database(Spec(**fields), tmp_path) as database:
+        url = database.url
         _, (host, port) = move_primary(database)
         for node in database.nodes:
             with redis.Redis(*database.address(node)) as client:
@@ -116,7 +134,7 @@ def test_every_node_names_the_new_address(fields: dict[str, Any], tmp_path: Path
                         f"{host}:{port}@".encode() in client.execute_command("CLUSTER", "NODES")
                     )
                 )  # type: ignore[misc]
-        with RedisCluster(*database.address(database.nodes[-1])) as cluster:
+        with RedisCluster.from_url(url) as cluster:
             assert all(cluster.set(f"order:{number}", "paid") for number in range(20))
 
 
