@@ -243,7 +243,10 @@ def run_shell_block(reader: PageRunner, block: Block, time_limit: str) -> bool:
     verdicts = " ".join(block.values("verdicts")).split()
     commands = [block.apply_replacements(each) for each in block.commands() if block.is_run(each)]
     check_results = time_limit != "night"
-    time_limit = time_limit if check_results else TIME_LIMIT_S
+    if not check_results:
+        time_limit = TIME_LIMIT_S
+        # --for sets how long an application runs
+        commands = [re.sub(r"(--application .* --for) \S+", r"\1 1s", each) for each in commands]
     for command in block.values("before"):
         assert reader.execute(command) == 0, f"{block.where}: {command}"
     for command in commands:

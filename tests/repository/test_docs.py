@@ -71,6 +71,10 @@ def test_every_python_block_is_executed_by_a_test() -> None:
     for page in pages.PAGES:
         found = pages.blocks(page)
         shell = " ".join(block.apply_replacements(block.text) for block in found if block.is_shell)
+        # A file that a shell block runs also executes the files that it imports.
+        programs = (b.text for b in found if any(name in shell for name in b.values("file")))
+        modules = re.findall(r"^from (\w+) import", "".join(programs), re.MULTILINE)
+        shell += "".join(f" {module}.py" for module in modules)
         for block in found:
             assert block.language not in ("py", "python3", "pycon"), f"{block.where}: use python"
             if block.language == "python" and page.removeprefix("docs/") not in EXECUTED:

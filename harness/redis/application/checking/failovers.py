@@ -381,14 +381,9 @@ class _ShardReplay:
                 reply. That is impossible if two failovers have lost writes to the same keys.
         """
         log, before, reordered = self._log, len(self.discarded), self._reordering_count
-        groups = connected_key_groups(operations)
-        # Of each group of keys that multi-key operations link, try only the first unexplained
-        # reply. The writes that are undone for it may explain the group's other replies.
-        first_by_group: dict[int, AppOperation] = {}
-        for op in unexplained:
-            if op.keys and (whole, op.call) not in self._unexplainable:
-                first_by_group.setdefault(id(groups[next(iter(op.keys))]), op)
-        unexplained = list(first_by_group.values())
+        untried = (op for op in unexplained if (whole, op.call) not in self._unexplainable)
+        # The writes that are undone for a group's first reply may explain its other replies.
+        unexplained = _first_of_each_group(untried, connected_key_groups(operations))
         later_terms: list[tuple[int, list[AppOperation]]] = []  # (end time, operations)
         while unexplained and self._terms:
             groups = connected_key_groups(
@@ -396,7 +391,7 @@ class _ShardReplay:
             )
             (start, until), still_unexplained = self._terms.pop(), []
             starts = self._cut_search_starts(start, until)
-            discarded_count = len(self.discarded)
+            discarded_count, used = len(self.discarded), _keys_used_by(log.done[start:])
             # Try each group of linked keys once. Multi-key operations of later terms may have
             # merged the groups of several unexplained replies.
             is_explained: dict[int, bool] = {}
@@ -409,11 +404,14 @@ class _ShardReplay:
                 end = OPEN - 1 if whole else suspect.ret
                 members = [op for op in members if op.call < end]
                 undone = len(self.discarded)
+                # Cuts in a term that did not use the keys would only exhaust the search budgets.
+                is_used = used is None or not used.isdisjoint(keys)
                 is_explained[group] = (
-                    self._roll_back_to_cut(starts, keys, members, end)
+                    self._roll_back_to_cut(starts if is_used else (), keys, members, end)
                     or (not later_terms and self._advance_cut(discarded_count, keys, members, end))
                     or (
                         whole
+                        and is_used
                         and self._roll_back_with_reordering(
                             self._cut_search_starts(start, until), keys, members
                         )
@@ -745,6 +743,22 @@ class _ShardReplay:
             if op.call > write.ret or overwrites(self._model, op, key):
                 return op, now
         return None, loss
+
+
+def _first_of_each_group(operations: Iterable[AppOperation], groups: Groups) -> list[AppOperation]:
+    """Return the first of the operations on each group of linked keys."""
+    first: dict[int, AppOperation] = {}
+    for op in operations:
+        if op.keys:
+            first.setdefault(id(groups[next(iter(op.keys))]), op)
+    return list(first.values())
+
+
+def _keys_used_by(operations: Sequence[AppOperation]) -> set[bytes] | None:
+    """Return the keys of operations; None if they may also use keys that they do not name."""
+    if any(op.whole or op.is_scripted for op in operations):
+        return None
+    return {key for op in operations for key in op.keys}
 
 
 def _reply_index(op: AppOperation | _KeyAccess) -> int:

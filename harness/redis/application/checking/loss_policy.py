@@ -96,9 +96,7 @@ class LossPolicy:
         has_patterns = spec.may_lose or spec.must_keep
         writes = [op for op in operations if op.f != "read"] if has_patterns else []
         written = {key for op in writes for key in op.keys}
-        matched = {
-            pattern for each in self._traffic for pattern in each.verified_patterns
-        }
+        matched = {pattern for each in self._traffic for pattern in each.verified_patterns}
         matched.update(matching_patterns(spec, self._model, written))
         for flag, patterns in (("--may-lose", spec.may_lose), ("--must-keep", spec.must_keep)):
             for pattern in patterns:

@@ -553,9 +553,10 @@ class OperationCollector:
         operation.type, operation.error, is_result = _classify_reply(
             exchange, form, writes=operation.writes
         )
-        if form == "script" and operation.writes and not is_result and exchange.reply is not None:
+        may_have_run = exchange.reply is not None and not exchange.injected
+        if form == "script" and operation.writes and not is_result and may_have_run:
             is_result = self._resolve_script_error(
-                operation, exchange, error_text(exchange.reply) or ""
+                operation, exchange, error_text(exchange.reply or b"") or ""
             )
         if form == "command" and exchange.reply is not None and exchange.reply[0] in b"-!":
             # A single command that returns an error has no effect, unless its outcome is unknown.
@@ -780,7 +781,7 @@ def _classify_reply(
     if error is None:
         return "ok", None, True
     code = error.partition(" ")[0]
-    if error.startswith(_NOT_EXECUTED_ERRORS):
+    if exchange.injected or error.startswith(_NOT_EXECUTED_ERRORS):
         return "fail", error[:100], False
     if (
         code in _RESULT_ERROR_CODES

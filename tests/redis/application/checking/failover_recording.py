@@ -41,6 +41,7 @@ class Failover:
         self._nodes = {}
         self._replicates = True
         self._keys = {}
+        self._reader = NEW
         self.open(OLD, "n1")
         self.open(OTHER_OLD, "n1")
         self.sleep(2)
@@ -61,6 +62,13 @@ class Failover:
         self.changes.append((self.tape.time, "s1", "n2"))
         self.sleep(0.01)
         self.open(NEW, "n2")
+
+    def fail_over_again(self):
+        """Replace n2 by n3, which has all of its writes. The final read then goes to n3."""
+        self._states["n3"] = self._states["n2"]
+        self.changes.append((self.tape.time + 1, "s1", "n3"))
+        self._reader = NEW + 1
+        self.open(self._reader, "n3")
 
     def restart(self):
         """Restart n1 with only the writes before the partition. `NEW` then leads to n1."""
@@ -109,7 +117,7 @@ class Failover:
         """Read the keys of all SETs on the new primary; return the verdicts under some options."""
         self.sleep(2)
         for key in self._keys:
-            self.send(f"GET {key}", NEW)
+            self.send(f"GET {key}", self._reader)
         spec, model = Spec(application="app", **options), RecordedCommands()
         recording = self.tape.recording(
             model, primaries=self.changes, commands=10**7,

@@ -323,3 +323,16 @@ def test_the_policy_excuses_exactly_the_writes_that_an_oracle_excuses(tmp_path, 
         if "write_concern" in options:
             assert sum(evidence["waits"].values()) == len(writes) + 1, seed
     assert 0.2 < sum(results) / len(results) < 0.8
+
+
+def test_the_losses_of_an_earlier_failover_are_found_without_searching_the_later_one(run):
+    """Searching the later term for each key would exhaust the budget, and leave keys undecided."""
+    for number in range(300):
+        run.send(f"SET cache:{number} page")
+    run.promote()
+    for number in range(600):
+        run.send(f"SET order:{number + 1} paid", NEW)
+    run.fail_over_again()
+    verdicts = run.check(**CACHE)
+    assert validity(verdicts) == [True, True, True]
+    assert verdicts["kept-writes"].evidence["tolerated"] == 300
