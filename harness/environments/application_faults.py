@@ -7,7 +7,7 @@ from dataclasses import asdict, dataclass
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from harness.environments.fault_proxy.control import ProxyControl
-from harness.environments.protocol import EnvironmentOptions, ServesApplications
+from harness.environments.protocol import ServesApplications
 
 
 @runtime_checkable
@@ -15,11 +15,9 @@ class ProxiesApplications(ServesApplications, Protocol):
     """An environment whose applications connect through the fault proxy.
 
     Attributes:
-        given: The options with which the environment was created.
         admits: Whether `admit` was called.
     """
 
-    given: EnvironmentOptions
     admits: bool
     proxy: ProxyControl
 

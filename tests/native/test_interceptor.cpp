@@ -93,6 +93,7 @@ struct Scenario final : InterceptedConnection {
   MessageSplitter splitter{Sender::CLIENT};
   std::string forwarded, partial, in_flight, received, lost;
   size_t delays = 0, notes = 0, resets = 0;
+  bool protocol_error = false;
 
   void add_rule(CommandAction action, Args commands = {}, std::string key = "hit:*") {
     CommandRule& rule = rules.active.emplace_back();
@@ -117,10 +118,10 @@ struct Scenario final : InterceptedConnection {
 
   void forward_requests(std::string_view bytes) override {
     forwarded += bytes;
-    for (size_t at = 0; at < bytes.size();) {
+    for (size_t at = 0; at < bytes.size() && !protocol_error;) {
       size_t from = at;
       auto found = splitter.scan(bytes, at);
-      if (found == MessageSplitter::Result::NOT_RESP) return;
+      protocol_error = found == MessageSplitter::Result::NOT_RESP;
       partial += bytes.substr(from, at - from);
       if (found == MessageSplitter::Result::COMPLETE)
         in_flight += server.execute(split_args(std::exchange(partial, {})));

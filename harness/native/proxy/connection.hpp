@@ -252,8 +252,8 @@ class Connection final : private InterceptedConnection {
         server_{*this},
         upstream_(upstream, client_, server_, context),
         downstream_(downstream, server_, client_, context) {
-    // Without a recorder, only the interceptor can keep track of the message boundaries.
-    if (is_application() && !recorder_)
+    // Without the other stages, only the interceptor can keep track of the message boundaries.
+    if (is_application() && !recorder_ && !rewriter_)
       interceptor_.emplace(static_cast<InterceptedConnection&>(*this), context.rules, node_);
     open(client_, accepted);
   }
@@ -408,7 +408,10 @@ class Connection final : private InterceptedConnection {
       return;
     }
     std::string_view data(buffer, static_cast<size_t>(got));
-    if (recorder_) update_interceptor();
+    if (recorder_)
+      update_interceptor(*recorder_);
+    else if (rewriter_)
+      update_interceptor(*rewriter_);
     if (&end == &client_) {
       if (recorder_) recorder_->on_request_bytes(data);
       return interceptor_ ? interceptor_->on_request(data) : forward_requests(data);
@@ -417,13 +420,14 @@ class Connection final : private InterceptedConnection {
     return interceptor_ ? interceptor_->on_reply(data) : forward_replies(data, false);
   }
 
-  // Gives a recorded connection an interceptor only while it needs one. In between, the recorder
-  // keeps track of the message boundaries.
-  void update_interceptor() {
+  // Gives the connection an interceptor only while it needs one. In between, another stage keeps
+  // track of the message boundaries.
+  template <typename Stage>
+  void update_interceptor(const Stage& stage) {
     if (interceptor_ && interceptor_->is_idle()) interceptor_.reset();
-    if (!interceptor_ && !context_.rules.active.empty() && recorder_->is_in_sync())
+    if (!interceptor_ && !context_.rules.active.empty() && stage.is_in_sync())
       interceptor_.emplace(static_cast<InterceptedConnection&>(*this), context_.rules, node_,
-                           recorder_->request_position(), recorder_->reply_position());
+                           stage.request_position(), stage.reply_position());
   }
 
   void forward_requests(std::string_view bytes) override {

@@ -1,9 +1,10 @@
 // Makes a TCP socket ignore its peer, as if a firewall between them had lost its state.
 //
 // It is not enough to stop reading, because the kernel would still acknowledge data and keepalive
-// probes. A socket filter drops the packets before TCP sees them, and needs no privileges.
+// probes. The packets must be dropped before TCP sees them.
 #pragma once
 
+#include <netinet/in.h>
 #include <sys/socket.h>
 
 #ifdef __linux__
@@ -18,8 +19,15 @@ namespace harness {
 
 #ifdef __linux__
 
-// Drops the packets that arrive on a TCP socket, and returns whether this system can do so. FIN and
-// RST pass, so that the socket can be released when its peer has given up.
+inline bool set_minimum_ttl(int fd, int ttl) {
+  return setsockopt(fd, IPPROTO_IP, IP_MINTTL, &ttl, sizeof ttl) == 0;
+}
+
+// Drops the packets that arrive on a TCP socket, and returns whether this system can do so.
+//
+// A socket filter lets FIN and RST pass, so that the socket can be released when its peer has given
+// up. Some kernels allow filters on TCP sockets only with privileges. A minimum TTL above that of
+// ordinary packets needs none, but drops FIN and RST too.
 inline bool drop_incoming_packets(int fd) {
   // Sandboxes that emulate Linux may accept a filter and ignore it. Trust only a kernel that also
   // counts dropped packets.
@@ -32,12 +40,14 @@ inline bool drop_incoming_packets(int fd) {
                            {BPF_RET | BPF_K, 0, 0, UINT32_MAX},
                            {BPF_RET | BPF_K, 0, 0, 0}};
   sock_fprog filter{static_cast<unsigned short>(std::size(program)), program};
-  return setsockopt(fd, SOL_SOCKET, SO_ATTACH_FILTER, &filter, sizeof filter) == 0;
+  return setsockopt(fd, SOL_SOCKET, SO_ATTACH_FILTER, &filter, sizeof filter) == 0 ||
+         set_minimum_ttl(fd, 255);
 }
 
 inline void accept_incoming_packets(int fd) {
   int unused = 0;
   setsockopt(fd, SOL_SOCKET, SO_DETACH_FILTER, &unused, sizeof unused);
+  set_minimum_ttl(fd, 0);
 }
 
 #else

@@ -71,6 +71,14 @@ class AddressRewriter {
     return output_;
   }
 
+  // The positions in the requests, and in the bytes that `on_reply` has returned. They are valid
+  // only while the traffic is RESP.
+  bool is_in_sync() const { return !out_of_sync_; }
+  const MessageSplitter& request_position() const { return requests_; }
+  MessageSplitter reply_position() const {
+    return buffered_reply_.empty() ? replies_ : MessageSplitter(Sender::SERVER);
+  }
+
  private:
   // The bytes retained of each request; longer than any command name.
   static constexpr size_t HEAD_BYTES = 64;

@@ -17,11 +17,10 @@ from harness.environments.application_faults import (
     add_rule,
     remove_rule,
 )
-from harness.environments.protocol import Environment
 from harness.errors import UsageError
 from harness.history.sentences import FaultSentence, format_duration_ms
 from harness.nemesis import victims
-from harness.nemesis.availability import Requirement
+from harness.nemesis.availability import APPLICATIONS
 from harness.nemesis.definition import Definition, Injection, Parameter, integer
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Traits
 from harness.nemesis.system import System
@@ -46,16 +45,6 @@ DEFAULT_DELAY_MS: Final = 1000
 MAX_TEXT: Final = 500  # the arguments must fit into a history line
 
 
-def _check_has_applications(target: Database, env: Environment) -> str | None:
-    # `harness list` creates its environments without an application.
-    if isinstance(env, ProxiesApplications) and (env.admits or env.given.only_listed):
-        return None
-    return (
-        "it acts only on the commands of an application; pass --application or --driver, or use "
-        "`harness up` or the pytest fixture"
-    )
-
-
 class CommandFault(Definition):
     """Delay an application's commands, drop their requests or replies, or return an error. The
     commands are selected by name or key pattern. A drop also breaks the connection, because TCP
@@ -64,7 +53,7 @@ class CommandFault(Definition):
     name = "command"
     traits = Traits(layer=Layer.LINKS, disturbs=frozenset({"links"}), in_all=False)
     tags = frozenset({"lasting"})
-    requires = (Requirement("an application under test", _check_has_applications),)
+    requires = (APPLICATIONS,)
     parameters = {
         "action": Parameter(
             Action, "`delay`, `drop-request`, `drop-reply` (after execution) or `error`"
@@ -149,7 +138,7 @@ class CommandFault(Definition):
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
-        commands = f"{did['command'].upper()} commands" if did.get("command") else "commands"
+        commands = f"{did['command']} commands" if did.get("command") else "commands"
         commands += f" on the keys {did['key']}" if did.get("key") else ""
         commands += f" to {did['node']}" if did.get("node") else ""
         if did["action"] == "error":
