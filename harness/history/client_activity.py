@@ -52,6 +52,7 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
         repeats: The failures on connections that had failed before, or were opened after the first
             failure. The others only show that a pool discards its old connections one by one.
         worked_at: The node at which the command last succeeded before the streak, if any.
+        worked: The time of that success.
         opened: When the connection was opened, if the streak is that of one connection. The command
             may then have succeeded on other connections.
         ended: When the command next succeeded; None if it never did.
@@ -64,6 +65,7 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
     count: int = 0
     repeats: int = 0
     worked_at: str | None = None
+    worked: int = 0
     opened: int | None = None
     ended: int | None = None
 
@@ -77,12 +79,15 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
         attempts: The number of attempts to consume, including those that found nothing.
         last: When the last attempt returned, or was sent if it got no reply.
         pause: The longest time between two attempts that was not caused by a failure.
+        comeback: The longest time that the consumer took to try again after an interruption.
         interrupted: When the last attempt failed, or its connection broke before the next attempt
             was due; None if neither happened.
         hung_until: Until when the last attempt waited in vain for a reply; None if it got a reply.
+        timeout: The timeout of that unanswered attempt; 0 if it had none.
         concurrent: Work was added between the attempts, and not only before them.
         added: The number of commands that added work after the last attempt.
         first_added: When the first of those commands succeeded.
+        last_added: When the last of those commands succeeded.
         deleted: When the application deleted the queue after the last attempt, if it did.
         left: Whether the final read found work in the queue; None if that is unknown.
     """
@@ -93,11 +98,14 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
     attempts: int = 0
     last: int
     pause: int = 0
+    comeback: int = 0
     interrupted: int | None = None
     hung_until: int | None = None
+    timeout: int = 0
     concurrent: bool = False
     added: int = 0
     first_added: int | None = None
+    last_added: int | None = None
     deleted: int | None = None
     left: bool | None = None
 
@@ -149,6 +157,10 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
         whole: The summary covers all traffic.
         omitted: By kind, how many queues, subscriptions or streaks exceeded the size limits.
         discovers: The application queried a Sentinel or the topology of a cluster.
+        half_open: The number of connections that became half-open. What the application then sent
+            on them was not recorded.
+        unobserved: By node in use, when it last began to refuse connections without the attempts
+            being recorded.
         writes: By node, the intervals in which it was sent writes that it did not refuse.
         unavailable: By node, the intervals in which it replied with errors such as LOADING.
     """
@@ -158,6 +170,8 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
     whole: bool = True
     omitted: dict[str, int] = {}
     discovers: bool = False
+    half_open: int = 0
+    unobserved: dict[str, int] = {}
     writes: dict[str, list[Span]] = {}
     unavailable: dict[str, list[Span]] = {}
     outages: list[CallerOutage] = []

@@ -127,6 +127,7 @@ class Application(Workload):
             "stalled": StalledConsumer(),
             "resubscribed": Resubscribed(),
             **self.claims_of_connections(),
+            "time-to-recover": TimeToRecover(),
         }
 
     def claims_of_connections(self) -> dict[str, Checker]:
@@ -134,7 +135,6 @@ class Application(Workload):
         return {
             "stuck": StuckOnError(),
             "stale-primary": StalePrimary(),
-            "time-to-recover": TimeToRecover(),
         }
 
     def write_attempts(self, recorded: Recorded, /) -> Sequence[Attempt]:

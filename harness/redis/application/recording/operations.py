@@ -21,11 +21,11 @@ from harness.history.application_events import TrafficSeen
 from harness.history.client_activity import ClientActivity
 from harness.history.events import NodeRole
 from harness.redis.application.recording import frames
-from harness.redis.application.recording.activity.tracker import (
-    ActivityTracker,
+from harness.redis.application.recording.activity.connection import (
     ConnectionActivity,
     FinalReadActivity,
 )
+from harness.redis.application.recording.activity.tracker import ActivityTracker
 from harness.redis.application.recording.collector import ANY, OperationCollector, RecordedOperation
 from harness.redis.application.recording.final_read import FUNCTIONS
 from harness.redis.application.recording.frames import DELIVERED, HEAD_BYTES, REPLY, REQUEST, Batch
@@ -269,6 +269,8 @@ class _RecordingReader:
                 self._open_connection(batch, data.decode())
             elif kind == frames.REFUSED and self.activity is not None:
                 self.activity.refused(data.decode(), batch.time)
+            elif kind == frames.UNOBSERVED and self.activity is not None:
+                self.activity.refuses_unobserved(data.decode(), batch.time)
             return
         connection.time = batch.time
         if connection.activity is not None:
@@ -300,11 +302,12 @@ class _RecordingReader:
     def _open_connection(self, batch: Batch, node: str) -> None:
         self.opened[batch.connection] = batch.time, node
         session = Session(batch.connection, node, self.sampler or self.collected)
-        activity = None
+        activity: ConnectionActivity | None = None
         if self.activity is not None and self.in_final_read:
             activity = FinalReadActivity(self.activity)
         elif self.activity is not None:
-            activity = self.activity.opened(batch.connection, node, batch.time)
+            source = self.activity.attempted(batch.connection, node, batch.time)
+            activity = None if source is None else ConnectionActivity(self.activity, source)
         self._open[batch.connection] = _Connection(session, self, activity)
 
     def _stop_tracking_connection(self, batch: Batch, reason: str) -> None:

@@ -27,6 +27,7 @@ from harness.redis.application.running import final_read, traffic
 from harness.redis.application.workload import Application
 from harness.redis.resp import decode, pack, read_reply, unpack
 from harness.running.assembly import TRAFFIC
+from harness.spec import Spec
 from harness.topology import SLOTS, Shard, Topology, slot_of
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.recorded import RecordedCommands
@@ -284,7 +285,8 @@ def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> N
         target=SimpleNamespace(topology=lambda: Topology([Shard(nodes=["n1"], primary="n1")])),
         begin=lambda *_: None, now=lambda: 0, note=notes.append, keys_of=lambda _: (),
         folder=SimpleNamespace(path=tmp_path), primaries=SimpleNamespace(changes=(), roles=()),
-        spec=SimpleNamespace(keep_values=False), recorder=SimpleNamespace(release=found.extend),
+        spec=Spec(), recorder=SimpleNamespace(release=found.extend),
+        workload=SimpleNamespace(options=SimpleNamespace(exposes=False)),
     )  # fmt: skip
     env = SimpleNamespace(end_recording=end_recording)
 

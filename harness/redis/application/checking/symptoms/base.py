@@ -11,6 +11,7 @@ import msgspec
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.client_activity import ClientActivity
 from harness.history.recorded import Recorded
+from harness.history.sentences import format_count, join_with_and
 from harness.redis.application.checking.symptoms.recovery import Recovery
 
 GUIDE: Final = "docs/client-failures.md"
@@ -43,6 +44,16 @@ def symptom(sentence: str, since_ns: float, lasted_ns: float, *, proven: bool) -
 def secs(ns: float) -> str:
     """Format a time or duration to a tenth of a second, the resolution of the summary."""
     return f"{ns / 1e9:.1f} s"
+
+
+def blind_spots(activity: ClientActivity) -> str:
+    """Return a clause, with its leading semicolon, on the attempts that could not be recorded."""
+    parts = []
+    if activity.half_open:
+        parts.append(f"attempts on {format_count(activity.half_open, 'half-open connection')}")
+    if activity.unobserved:
+        parts.append(f"refused connections to {join_with_and(sorted(activity.unobserved))}")
+    return f"; {' and '.join(parts)} could not be observed" if parts else ""
 
 
 def activity_of(recorded: Recorded) -> ClientActivity | None:

@@ -17,7 +17,8 @@ SECOND_NS: Final = 1_000_000_000
 # How long a client may need to recover while the database works. A client that backs off
 # exponentially waits about as long as the outage lasted, so it gets that long, up to the maximum.
 MIN_GRACE_NS: Final = 3 * SECOND_NS
-MAX_GRACE_NS: Final = 5 * SECOND_NS
+# A retry loop commonly sleeps for 5 s, which a slow machine prolongs a little.
+MAX_GRACE_NS: Final = 5_250_000_000
 # How long after the end of a fault a connection may still break because of that fault.
 AFTERMATH_NS: Final = SECOND_NS
 # The harness polls the primaries and roles, so it may see a change this much later than a client.
@@ -143,6 +144,14 @@ class Recovery:
         """Return how long a client that was interrupted at `since` may need to recover."""
         starts = [start for start, end in self.working if end - max(start, since) >= SECOND_NS]
         return int(min(MAX_GRACE_NS, max(MIN_GRACE_NS, min(starts, default=since) - since)))
+
+    def is_overdue(self, interrupted: int, until: int, comeback: int) -> bool:
+        """Return whether a client that was interrupted should have tried again by `until`.
+
+        `comeback` is the longest time that the client needed after an earlier interruption.
+        """
+        has_slept = until - interrupted >= max(MAX_GRACE_NS, 1.5 * comeback)
+        return has_slept and self.working_ns(interrupted, until) >= self.grace_ns(interrupted)
 
 
 def _is_ended_by_promotion(fault: str) -> bool:

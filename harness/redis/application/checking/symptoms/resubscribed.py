@@ -25,7 +25,9 @@ class Resubscribed(ClientCheck):
     limited_by = "subscriptions"
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
-        return (found for gap in activity.gaps if (found := _symptom_of(gap, recovery)))
+        renewals = (gap.renewed - gap.since for gap in activity.gaps if gap.renewed is not None)
+        comeback = max(renewals, default=0)
+        return (found for gap in activity.gaps if (found := _symptom_of(gap, recovery, comeback)))
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         why = "no subscription stayed lost after a fault"
@@ -41,7 +43,8 @@ def _missed(activity: ClientActivity, recovery: Recovery) -> int:
     return sum(gap.missed for gap in activity.gaps if recovery.fault_between(gap.since, gap.since))
 
 
-def _symptom_of(gap: SubscriptionGap, recovery: Recovery) -> Symptom | None:
+def _symptom_of(gap: SubscriptionGap, recovery: Recovery, comeback: int) -> Symptom | None:
+    """Return the finding for a gap. `comeback` is the longest time that a renewal took."""
     # A silent connection is noticed only at the next message, which may follow long after a fault.
     window = (0, gap.last_missed or gap.since) if gap.cause == "silent" else (gap.since, gap.since)
     fault = recovery.fault_between(*window)
@@ -65,6 +68,7 @@ def _symptom_of(gap: SubscriptionGap, recovery: Recovery) -> Symptom | None:
         gap.cause != "closed"
         and gap.missed >= MIN_MISSED
         and duration_ns(gap.since, gap.last_missed or 0) >= grace
+        and recovery.is_overdue(gap.since, gap.last_missed or 0, comeback)
     )
     sentence = (
         f"{subject} was not renewed{missed}: {how}, and the application ran for {secs(lasted)} "

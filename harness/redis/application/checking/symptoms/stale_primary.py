@@ -11,7 +11,7 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from harness.history.client_activity import ClientActivity
+from harness.history.client_activity import ClientActivity, Span
 from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
 from harness.redis.application.checking.symptoms.recovery import (
     MIN_GRACE_NS,
@@ -30,28 +30,30 @@ class StalePrimary(ClientCheck):
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         for promotion in recovery.promotions:
-            lasted = _stale_ns(promotion, activity, recovery)
+            first, lasted = _stale_writes(promotion, activity, recovery)
             if lasted < MIN_GRACE_NS:
                 continue
             sentence = (
                 f"the client kept writing to {promotion.old} for {secs(lasted)} after "
-                f"{promotion.new} was promoted at {secs(promotion.time)}"
+                f"{promotion.new} was promoted (announced at {secs(promotion.time)})"
             )
             if not activity.discovers:
                 sentence += ", but it uses no topology discovery that would have told it"
-            yield symptom(sentence, promotion.time, lasted, proven=activity.discovers)
+            # A client that was idle may need its first write to learn of the promotion.
+            proven = activity.discovers and lasted - first >= MIN_GRACE_NS
+            yield symptom(sentence, promotion.time, lasted, proven=proven)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         if not recovery.promotions:
             return "no primary was replaced"
-        longest = max(_stale_ns(each, activity, recovery) for each in recovery.promotions)
+        longest = max(_stale_writes(each, activity, recovery)[1] for each in recovery.promotions)
         if longest:
             return f"writes to an old primary ended within {secs(longest)} of each promotion"
         return "no old primary accepted a write after a promotion"
 
 
-def _stale_ns(promotion: Promotion, activity: ClientActivity, recovery: Recovery) -> int:
-    """Return the time from a promotion to the last write that the old primary did not refuse."""
+def _stale_writes(promotion: Promotion, activity: ClientActivity, recovery: Recovery) -> Span:
+    """Return the times from a promotion to the first and the last write to the old primary."""
     # Once the node is a replica, it serves only scripts that do not write. Once it is promoted
     # again, the writes are in the right place.
     demoted = (since for since, _ in recovery.reported(promotion.old, "replica"))
@@ -62,7 +64,9 @@ def _stale_ns(promotion: Promotion, activity: ClientActivity, recovery: Recovery
     )
     until = min((time for time in (*demoted, *returned) if time > promotion.time), default=math.inf)
     if any(a <= promotion.time < b for a, b in recovery.reported(promotion.old, "replica")):
-        return 0
+        return 0, 0
     writes = activity.writes.get(promotion.old, ())
-    last = max((min(end, until) for start, end in writes if start < until), default=0)
-    return max(0, int(last) - promotion.time)
+    stale = [(start, end) for start, end in writes if start < until and end > promotion.time]
+    if not stale:
+        return 0, 0
+    return max(0, stale[0][0] - promotion.time), int(min(stale[-1][1], until)) - promotion.time

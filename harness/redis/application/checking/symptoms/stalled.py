@@ -17,6 +17,7 @@ from harness.redis.application.checking.symptoms.recovery import (
     MAX_GRACE_NS,
     MIN_GRACE_NS,
     SECOND_NS,
+    Fault,
     Recovery,
 )
 
@@ -61,15 +62,14 @@ def _stall(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
     )
     # A list or sorted set that exists has work, but a stream also keeps its consumed entries.
     has_work = queue.added >= MIN_ADDED or (bool(queue.left) and queue.command[0] != "X")
-    if has_work and recovery.calm_ns(since, min(until, queue.hung_until or 0)) >= MAX_GRACE_NS:
+    # A client cannot tell that a pop hangs before the pop's own timeout has passed.
+    noticeable = max(since, queue.last + queue.timeout)
+    if has_work and recovery.calm_ns(noticeable, min(until, queue.hung_until or 0)) >= MAX_GRACE_NS:
         sentence = f"{stall}; {queue.command} has hung since {secs(queue.last)}{added}"
         return symptom(sentence, since, waited, proven=True)
     if waited < 2 * queue.pause:
         return None
-    # The client may need a timeout to notice that a connection is dead.
-    grace = MAX_GRACE_NS if fault.name == "half-open" else recovery.grace_ns(queue.last)
-    was_interrupted = queue.interrupted is not None and queue.attempts >= MIN_ATTEMPTS
-    if was_interrupted and queue.concurrent and queue.added >= MIN_ADDED and waited >= grace:
+    if _has_died(queue, recovery, fault):
         sentence = (
             f"{stall}; {queue.command} was sent until the {fault.name} fault at "
             f"{secs(fault.since)} and never again{added}"
@@ -80,6 +80,18 @@ def _stall(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
         f"{secs(queue.last)}; the consumer either finished or stalled after the {fault.name} fault"
     )
     return symptom(sentence, since, waited, proven=False)
+
+
+def _has_died(queue: QueueActivity, recovery: Recovery, fault: Fault) -> bool:
+    """Return whether a fault interrupted a consumer, which stayed away while work kept arriving."""
+    if queue.interrupted is None or queue.last_added is None or not queue.concurrent:
+        return False
+    if queue.attempts < MIN_ATTEMPTS or queue.added < MIN_ADDED:
+        return False
+    interrupted = queue.interrupted
+    if fault.name == "half-open":  # only a timeout tells the client that its connection is dead
+        interrupted = max(fault.since, queue.last + queue.timeout)
+    return recovery.is_overdue(interrupted, queue.last_added, queue.comeback)
 
 
 def _stopped_commands(activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:

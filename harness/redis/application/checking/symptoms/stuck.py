@@ -7,7 +7,13 @@ from typing import Final
 
 from harness.history.client_activity import NO_REPLY, REFUSED, ClientActivity, ErrorStreak
 from harness.history.sentences import format_count
-from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.base import (
+    ClientCheck,
+    Symptom,
+    blind_spots,
+    secs,
+    symptom,
+)
 from harness.redis.application.checking.symptoms.recovery import (
     MAX_GRACE_NS,
     MIN_GRACE_NS,
@@ -47,9 +53,10 @@ class StuckOnError(ClientCheck):
                     found, other, key=lambda each: (each.proven, each.lasted_s)
                 )
         yield from worst.values()
+        yield from _unobserved_refusals(activity, recovery)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
-        return "no client kept failing after the database had recovered"
+        return f"no client kept failing after the database had recovered{blind_spots(activity)}"
 
 
 def _failing_ns(streak: ErrorStreak, recovery: Recovery) -> int:
@@ -67,7 +74,9 @@ def _failing_ns(streak: ErrorStreak, recovery: Recovery) -> int:
 
 def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
     lasted, since = _failing_ns(streak, recovery), streak.times[0]
-    if lasted < MIN_GRACE_NS:
+    # The run may have ended too soon to prove anything, while the client was still failing.
+    is_ongoing = streak.ended is None and streak.times[-1] >= recovery.until - 2 * SECOND_NS
+    if lasted < (SECOND_NS if is_ongoing else MIN_GRACE_NS):
         return None
     if streak.code not in _WRONG_NODE:
         used_to_work = streak.worked_at is not None
@@ -90,7 +99,26 @@ def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
         f"the client was stuck on {what} for {secs(lasted)} after the database had recovered: "
         f"{detail} from {secs(since)} to {secs(streak.times[-1])}{end}"
     )
-    return symptom(sentence, since, lasted, proven=used_to_work and streak.repeats >= MIN_REPEATS)
+    if lasted < MIN_GRACE_NS:
+        sentence += "; run the application for longer to see whether it recovers"
+    # An error that begins between faults has another cause, such as the program's own SCRIPT FLUSH.
+    worked = streak.worked if streak.opened is None else min(streak.worked, streak.opened)
+    is_from_fault = used_to_work and recovery.fault_between(worked, since) is not None
+    proven = is_from_fault and streak.repeats >= MIN_REPEATS and lasted >= MIN_GRACE_NS
+    return symptom(sentence, since, lasted, proven=proven)
+
+
+def _unobserved_refusals(activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
+    """Yield a warning if all commands ended when refused connections became invisible."""
+    last = max((each.last for each in activity.commands), default=0)
+    for node, since in activity.unobserved.items():
+        lasted = recovery.working_ns(since, recovery.until)
+        if last <= since + SECOND_NS and lasted >= MIN_GRACE_NS:
+            sentence = (
+                f"the client is stuck on refused connections: it sent no command after {node} "
+                f"closed its port at {secs(since)}, and its attempts could not be observed"
+            )
+            yield symptom(sentence, since, lasted, proven=False)
 
 
 def _hang(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:

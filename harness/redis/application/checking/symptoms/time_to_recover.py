@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.history.client_activity import NO_REPLY, REFUSED, CallerOutage, ClientActivity
-from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs
+from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, blind_spots
 from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SECOND_NS, Recovery
 
 MIN_OUTAGE_NS: Final = SECOND_NS // 10  # such as a redirection that the client followed at once
@@ -44,7 +44,7 @@ class TimeToRecover(ClientCheck):
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         outages = _outages(activity, recovery)
         if not outages:
-            return f"no fault made callers fail or wait for {secs(MIN_OUTAGE_NS)} or longer"
+            return f"the traffic shows no outage after a fault{blind_spots(activity)}"
         worst = outages[0]
         outcome = "recovered after" if worst.recovered else "had not recovered after"
         why = (
@@ -52,7 +52,9 @@ class TimeToRecover(ClientCheck):
             f"came after the database was back ({_CAUSES.get(worst.cause, worst.cause)} from "
             f"{worst.since_s:.1f} s)"
         )
-        return f"{why}; the longest of {len(outages):,} outages" if outages[1:] else why
+        if outages[1:]:
+            why += f"; the longest of {len(outages):,} outages"
+        return why + blind_spots(activity)
 
     def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
         outages = _outages(activity, recovery)

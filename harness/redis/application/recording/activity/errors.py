@@ -57,11 +57,16 @@ class Source(NamedTuple):
     opened: int
 
 
+class _Success(NamedTuple):
+    node: str
+    time: int
+
+
 class _Streak:
     """A streak that is being recorded; see `ErrorStreak`."""
 
-    def __init__(self, code: str, source: Source, command: str, worked_at: str | None) -> None:
-        self.code, self.source, self.command, self.worked_at = code, source, command, worked_at
+    def __init__(self, code: str, source: Source, command: str, worked: _Success | None) -> None:
+        self.code, self.source, self.command, self.worked = code, source, command, worked
         self.sample = TimeSample(SAMPLE_STEP_NS, MAX_SAMPLED_TIMES)
         self.count = self.repeats = 0
         self.of_connection = False
@@ -86,7 +91,8 @@ class _Streak:
             times=[clock(time) for time in self.sample.times],
             count=self.count,
             repeats=self.repeats,
-            worked_at=self.worked_at,
+            worked_at=None if self.worked is None else self.worked.node,
+            worked=0 if self.worked is None else clock(self.worked.time),
             opened=clock(self.source.opened) if self.of_connection else None,
             ended=None if self.ended is None else clock(self.ended),
         )
@@ -105,15 +111,13 @@ class StreakTracker:
         self._open: dict[str, dict[tuple[str, str], _Streak]] = {}
         self._by_connection: dict[int, _Streak] = {}
         self._finished: list[_Streak] = []
-        # The node and time of the last success, by (shard, command). "" stands for any write.
-        self._successes: dict[tuple[str, str], tuple[str, int]] = {}
+        # The last success, by (shard, command). "" stands for any write.
+        self._successes: dict[tuple[str, str], _Success] = {}
 
     def last_written(self, shard: str) -> str | None:
         """Return the node of a shard that most recently accepted a write."""
-        return self._worked_at(shard, "")
-
-    def _worked_at(self, shard: str, command: str) -> str | None:
-        return self._successes.get((shard, command), (None, 0))[0]
+        success = self._successes.get((shard, ""))
+        return None if success is None else success.node
 
     def failed(self, source: Source, code: str, command: str, words: Command, time: int) -> None:
         """Record an error in `CLIENT_CODES`, or a refused connection, whose `command` is empty."""
@@ -122,8 +126,8 @@ class StreakTracker:
             return
         streaks = self._open.setdefault(command, {})
         if (streak := streaks.get((code, source.node))) is None:
-            worked_at = self._worked_at(source.shard, command)
-            streak = streaks[code, source.node] = _Streak(code, source, command, worked_at)
+            worked = self._successes.get((source.shard, command))
+            streak = streaks[code, source.node] = _Streak(code, source, command, worked)
         streak.add(source, time)
         if code in REDIRECTIONS:
             streak.keys[routing_key(words)] = None
@@ -131,7 +135,7 @@ class StreakTracker:
                 del streak.keys[next(iter(streak.keys))]
         elif code in _CONNECTION_CODES:
             if (own := self._by_connection.get(source.number)) is None:
-                own = _Streak(code, source, command, streak.worked_at)
+                own = _Streak(code, source, command, streak.worked)
                 own.of_connection, self._by_connection[source.number] = True, own
             own.add(source, time)
 
@@ -140,9 +144,9 @@ class StreakTracker:
     ) -> None:
         """Record a success, which ends the streaks of that command."""
         if len(self._successes) < MAX_OPEN_STREAKS or (source.shard, command) in self._successes:
-            self._successes[source.shard, command] = source.node, time
+            self._successes[source.shard, command] = _Success(source.node, time)
         if write:
-            self._successes[source.shard, ""] = source.node, time
+            self._successes[source.shard, ""] = _Success(source.node, time)
         own = self._by_connection.get(source.number)
         if own is not None and (write or own.code != "READONLY"):
             self._finish(self._by_connection.pop(source.number), time)
@@ -160,10 +164,10 @@ class StreakTracker:
 
     def hung(self, source: Source, command: str, since: int, until: int) -> None:
         """Record a command that waited in vain for its reply until its connection ended."""
-        worked_at, worked = self._successes.get((source.shard, command), (None, 0))
-        streak = _Streak(NO_REPLY, source, command, worked_at)
+        latest = self._successes.get((source.shard, command))
+        streak = _Streak(NO_REPLY, source, command, None)
         streak.sample.times, streak.count = [since, until], 1
-        self._finish(streak, worked if worked > since else None)
+        self._finish(streak, latest.time if latest and latest.time > since else None)
 
     def closed(self, source: Source) -> None:
         if (own := self._by_connection.pop(source.number, None)) is not None:

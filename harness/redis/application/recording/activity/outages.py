@@ -7,9 +7,10 @@ from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from functools import partial
+from itertools import islice
 from typing import Final, NamedTuple
 
-from harness.history.client_activity import CallerOutage, Span
+from harness.history.client_activity import NO_REPLY, CallerOutage, Span
 from harness.redis.application.recording.activity.spans import Clock, Spans
 
 RESOLUTION_NS: Final = 50_000_000
@@ -36,6 +37,8 @@ class OutageTracker:
         # By (shard, only writes), and by (shard, only writes, cause).
         self._successes: defaultdict[tuple[str, bool], Spans] = defaultdict(spans)
         self._failures: defaultdict[tuple[str, bool, str], Spans] = defaultdict(spans)
+        # The waits for a reply, by (shard, only writes), then by their start at `RESOLUTION_NS`.
+        self._waits: defaultdict[tuple[str, bool], dict[int, Span]] = defaultdict(dict)
 
     def succeeded(self, shard: str, time: int, *, write: bool) -> None:
         self._successes[shard, False].add(time, time)
@@ -43,7 +46,12 @@ class OutageTracker:
             self._successes[shard, True].add(time, time)
 
     def failed(self, shard: str, since: int, until: int, cause: str, *, write: bool) -> None:
-        self._failures[shard, write, cause].add(since, until)
+        waits, bucket = self._waits[shard, write], since // RESOLUTION_NS
+        if cause == NO_REPLY and (bucket in waits or len(waits) < MAX_SPANS):
+            other = waits.get(bucket, (since, until))
+            waits[bucket] = max(since, other[0]), max(until, other[1])
+        else:
+            self._failures[shard, write, cause].add(since, until)
 
     def summary(self, clock: Clock) -> list[CallerOutage]:
         """Return the outages in order of their start."""
@@ -51,6 +59,11 @@ class OutageTracker:
         for (shard, write, cause), failures in self._failures.items():
             successes = self._successes[shard, write].sorted()
             by_shard[shard] += _between_successes(failures.sorted(), successes, cause)
+        for (shard, write), waits in self._waits.items():
+            successes = self._successes[shard, write].sorted()
+            # A command may wait on while others succeed. The pauses between those are no outages.
+            for wait in waits.values():
+                by_shard[shard] += islice(_between_successes([wait], successes, NO_REPLY), 1)
         outages = [
             _outage(shard, group, clock)
             for shard, failures in by_shard.items()

@@ -36,6 +36,19 @@ def _streams(words: Command) -> Command:
     return ()
 
 
+def _timeout_ns(name: bytes, words: Command) -> int:
+    """Return the timeout of a blocking command, or 0 if it has none or does not block."""
+    upper = [word.upper() for word in words]
+    try:
+        if name.startswith(b"X"):
+            seconds = float(words[upper.index(b"BLOCK") + 1]) / 1000
+        else:
+            seconds = float(words[1 if name.endswith(b"MPOP") else -1]) * name.startswith(b"B")
+        return max(0, min(int(seconds * 1e9), 1 << 62))
+    except (ValueError, IndexError, OverflowError):
+        return 0
+
+
 _MOVES: Final = (b"BLMOVE", b"BRPOPLPUSH", b"LMOVE", b"RPOPLPUSH")
 # For each consuming command, a function that returns its queues.
 CONSUMERS: Final[Mapping[bytes, Callable[[Command], Command]]] = {
@@ -85,6 +98,7 @@ class _Queue:
     def __init__(self) -> None:
         self.command = b""
         self.attempts = self.last = self.pause = self.added = 0
+        self.comeback = self.timeout = self.last_added = 0
         self.connection = self.number = 0  # of the last attempt
         self.interrupted: int | None = None
         self.hung_until: int | None = None
@@ -99,7 +113,9 @@ class _Queue:
         self.attempts += 1
         if time < self.last:
             return False
-        if self.last and self.interrupted is None and attempt.called - self.last > self.pause:
+        if self.interrupted is not None:
+            self.comeback = max(self.comeback, attempt.called - self.interrupted)
+        elif self.last and attempt.called - self.last > self.pause:
             self.pause = attempt.called - self.last
         self.command, self.last = name, time
         self.connection, self.number = attempt.connection, attempt.number
@@ -115,6 +131,7 @@ class _Queue:
     def add(self, time: int) -> None:
         if self.deleted is None:
             self.added += 1
+            self.last_added = time
             if self.added <= MAX_ADDED_TIMES:
                 self.added_times.append(time)
 
@@ -177,7 +194,7 @@ class QueueTracker:
         """Record a command without a reply. `broken`: the client did not cancel it by choice."""
         for queue in self._consumed(name, words, attempt):
             if queue.attempt(name, attempt, attempt.called):
-                queue.hung_until = attempt.returned
+                queue.hung_until, queue.timeout = attempt.returned, _timeout_ns(name, words)
                 queue.interrupted = attempt.returned if broken else None
 
     def connection_broke(self, connection: int, time: int) -> None:
@@ -260,6 +277,9 @@ class QueueTracker:
                 attempts=queue.attempts,
                 last=clock(queue.last),
                 pause=queue.pause,
+                comeback=queue.comeback,
+                timeout=queue.timeout if queue.hung_until else 0,
+                last_added=clock(queue.last_added) if queue.added else None,
                 interrupted=optional(queue.interrupted),
                 hung_until=optional(queue.hung_until),
                 concurrent=queue.concurrent,

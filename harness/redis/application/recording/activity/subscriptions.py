@@ -119,6 +119,11 @@ class SubscriptionTracker:
         elif was_held:
             wanted.cause, wanted.since, wanted.missed = cause, time, 0
 
+    def abandoned(self, key: tuple[bytes, bytes]) -> None:
+        """Record that the client tried to unsubscribe on a connection that was already broken."""
+        if (wanted := self._wanted.get(key)) is not None and not wanted.holders:
+            wanted.cause = "closed"
+
     def published(self, command: bytes, channel: bytes, called: int) -> None:
         """Record a successful PUBLISH or SPUBLISH, which was sent at `called`."""
         if not self._wanted:

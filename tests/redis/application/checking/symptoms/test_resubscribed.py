@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from harness.redis.application.recording import frames
 from tests.redis.application.checking.symptoms.scenario import ONE, Scenario, every, outcome
 
 KINDS = [
@@ -84,3 +85,13 @@ def test_an_open_subscription_must_receive_its_messages(tmp_path, fault, until, 
     run.fault(fault, 2)
     run.promote(2.5, "n2")
     assert outcome(run.verdicts(9)["resubscribed"]) == expected
+
+
+def test_a_half_open_connection_that_resumes_keeps_its_subscription(tmp_path):
+    run = publishing(tmp_path)
+    connection = subscribe(run, 0, until=2)
+    run.fault("half-open", 2, 3)
+    run.frame(2, frames.HALF_OPEN, connection)
+    for time in every(0.1, 3.055, 9):
+        run.push(time, connection, MESSAGE)
+    assert outcome(run.verdicts(9)["resubscribed"]) == "passed"

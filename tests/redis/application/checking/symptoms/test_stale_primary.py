@@ -58,3 +58,17 @@ def test_scripts_on_the_demoted_node_are_not_writes(tmp_path):
     run = partitioned(tmp_path, 14, "EVAL x 0")
     run.role(4, "n1", "replica")
     assert outcome(run.verdicts(16)["stale-primary"]) == "passed"
+
+
+def test_one_timeout_on_an_idle_connection_is_excused(tmp_path):
+    run = partitioned(tmp_path, 1)
+    pooled = run.connect(0)
+    run.calls([9, 9.001, 9.002], pooled, "SET a 1", None)
+    run.close(10, pooled)
+    assert outcome(run.verdicts(16)["stale-primary"]) == "passed"
+
+
+def test_one_write_after_a_long_pause_is_only_possible(tmp_path):
+    run = partitioned(tmp_path, 1)
+    run.call(9, run.connect(0), "SET a 1")
+    assert outcome(run.verdicts(16)["stale-primary"]) == "possible"

@@ -174,3 +174,36 @@ def test_an_incomplete_recording_proves_nothing(tmp_path):
     run = interrupted(tmp_path)
     run.frame(4, frames.LOST, run.connect(3.5), b"not RESP")
     assert run.verdicts(8)["stalled"].valid == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("pop", "expected"),
+    [
+        ("BLPOP q 0", "failed"), ("BLPOP q 1", "failed"), ("BLPOP q 30", "possible"),
+        ("BLMPOP 30 1 q LEFT", "possible"), ("XREAD BLOCK 30000 STREAMS q $", "possible"),
+    ],
+)  # fmt: skip
+def test_a_reply_into_a_dead_connection_hangs_once_its_timeout_has_passed(tmp_path, pop, expected):
+    run = Scenario(tmp_path)
+    consumer = run.connect(0)
+    run.call(0.9, consumer, pop, None)
+    run.fault("half-open", 1)
+    run.frame(1, frames.HALF_OPEN, consumer)
+    run.frame(3.01, frames.REPLY, consumer, NONE)
+    run.calls(every(0.5, 3, 12), run.connect(2), "RPUSH q job", ONE)
+    assert outcome(run.verdicts(12)["stalled"]) == expected
+
+
+@pytest.mark.parametrize(
+    ("earlier_delay", "end", "expected"),
+    [(0.1, 25, "possible"), (0.1, 27, "failed"), (8, 27, "possible")],
+)
+def test_a_consumer_may_sleep_before_it_retries(tmp_path, earlier_delay, end, expected):
+    run = Scenario(tmp_path)
+    first, second = run.connect(0), run.connect(2 + earlier_delay)
+    run.calls(every(0.1, 0.01, 2), first, "LPOP q", NULL)
+    run.fault("reset", 2, drops=[first])
+    run.calls(every(0.1, 2 + earlier_delay, 20), second, "LPOP q", NULL)
+    run.fault("reset", 20, drops=[second])
+    run.calls(every(0.1, 0.05, end), run.connect(0), "RPUSH q job", ONE)
+    assert outcome(run.verdicts(end + 2)["stalled"]) == expected

@@ -144,3 +144,26 @@ def test_a_command_may_not_hang_until_the_end(tmp_path, retries, expected):
     run.calls([4] * retries, run.connect(3), "GET a", ONE)
     run.close(9, connection)
     assert outcome(run.verdicts(9)["stuck"]) == expected
+
+
+def test_an_error_that_outlasts_a_short_run_is_possible(tmp_path):
+    run, connection = after_failover(tmp_path)
+    run.calls(every(0.1, 2.1, 4), connection, "SET a 1", READONLY)
+    assert "run the application for longer" in run.verdicts(4)["stuck"].evidence["possible"][0]
+
+
+@pytest.mark.parametrize(("returns", "expected"), [(False, "possible"), (True, "passed")])
+def test_refusals_that_cannot_be_observed_are_reported(tmp_path, returns, expected):
+    run, _ = after_failover(tmp_path)
+    run.frame(2, frames.UNOBSERVED, frames.NO_CONNECTION, b"n1")
+    run.calls([4] * returns, run.connect(4, "n2"), "SET a 1")
+    verdict = run.verdicts(9)["stuck"]
+    assert outcome(verdict) == expected
+    assert verdict.why.endswith("could not be observed")
+
+
+def test_an_error_that_begins_between_faults_is_only_possible(tmp_path):
+    run, connection = after_failover(tmp_path, f"EVALSHA {SHA} 0")
+    run.calls(every(0.1, 2.1, 5), connection, f"EVALSHA {SHA} 0", ONE)
+    run.calls(every(0.1, 5.1, 10), connection, f"EVALSHA {SHA} 0", NOSCRIPT)
+    assert outcome(run.verdicts(10)["stuck"]) == "possible"

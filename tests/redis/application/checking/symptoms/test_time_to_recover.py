@@ -58,3 +58,12 @@ def test_a_late_reply_is_an_outage_unless_the_command_blocks(tmp_path):
     run.refuse(every(0.1, 11, 15), "n2")
     run.refuse(every(0.1, 11, 15), "sentinel1")
     assert [(each.since, each.until) for each in run.activity().outages] == [(ns(8), ns(10))]
+
+
+def test_a_command_that_hangs_while_others_succeed_is_one_outage(tmp_path):
+    run = killed(tmp_path)
+    hung = run.connect(4)
+    run.call(4.1, hung, "SET a 1", None)
+    run.calls(every(0.3, 5, 11), run.connect(5), "SET a 1")
+    run.close(11, hung)
+    assert [(each.since, each.until) for each in run.activity().outages] == [(ns(4.1), ns(5.001))]
