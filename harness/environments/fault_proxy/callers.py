@@ -30,7 +30,9 @@ def identify_caller(
         trees: The process trees of the group leaders. Their members count as part of the group.
     """
     inode = _socket_inode(peer, own)
-    if inode is None:
+    # No process owns a closed socket. Searching for one would delay the other connections, until
+    # clients with short timeouts abandon those too.
+    if not inode:
         return None
     socket_link = f"socket:[{inode}]"
     if (
@@ -48,8 +50,9 @@ def identify_caller(
 
 
 def _socket_inode(local: Address, remote: Address) -> int | None:
-    """Return the inode of a socket, by its local and its remote address."""
-    return _inode_from_sock_diag(local, remote) or _inode_from_proc(local, remote)
+    """Return the inode of a socket, by its local and its remote address; 0 if it is closed."""
+    inode = _inode_from_sock_diag(local, remote)
+    return _inode_from_proc(local, remote) if inode is None else inode
 
 
 def _inode_from_sock_diag(local: Address, remote: Address) -> int | None:
@@ -72,9 +75,7 @@ def _inode_from_sock_diag(local: Address, remote: Address) -> int | None:
     except OSError:
         return None
     (kind,) = struct.unpack_from("=H", reply, 4)
-    return (
-        int(struct.unpack_from("=I", reply, INODE_OFFSET)[0]) or None if kind == BY_FAMILY else None
-    )
+    return int(struct.unpack_from("=I", reply, INODE_OFFSET)[0]) if kind == BY_FAMILY else None
 
 
 def _inode_from_proc(local: Address, remote: Address) -> int | None:
