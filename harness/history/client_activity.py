@@ -82,6 +82,7 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
         comeback: The longest time that the consumer took to try again after an interruption.
         interrupted: When the last attempt failed, or its connection broke before the next attempt
             was due; None if neither happened.
+        retried: How long the consumer kept making attempts after its last success.
         hung_until: Until when the last attempt waited in vain for a reply; None if it got a reply.
         timeout: The timeout of that unanswered attempt; 0 if it had none.
         concurrent: Work was added between the attempts, and not only before them.
@@ -100,6 +101,7 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
     pause: int = 0
     comeback: int = 0
     interrupted: int | None = None
+    retried: int = 0
     hung_until: int | None = None
     timeout: int = 0
     concurrent: bool = False
@@ -122,6 +124,7 @@ class SubscriptionGap(msgspec.Struct, frozen=True, kw_only=True):
         command: SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE.
         channel: The channel or pattern.
         renewed: When the application subscribed again; None if it never did.
+        retried: How long after `since` the application last tried in vain to subscribe.
         missed: The number of messages that the application published to the channel in the gap.
         last_missed: When the last of those messages was published.
     """
@@ -131,6 +134,7 @@ class SubscriptionGap(msgspec.Struct, frozen=True, kw_only=True):
     cause: GapCause
     since: int
     renewed: int | None = None
+    retried: int = 0
     missed: int = 0
     last_missed: int | None = None
 

@@ -19,6 +19,8 @@ SECOND_NS: Final = 1_000_000_000
 MIN_GRACE_NS: Final = 3 * SECOND_NS
 # A retry loop commonly sleeps for 5 s, which a slow machine prolongs a little.
 MAX_GRACE_NS: Final = 5_250_000_000
+# A client that retried for this long has survived the fault, and may then have finished on purpose.
+SURVIVED_NS: Final = SECOND_NS // 2
 # How long after the end of a fault a connection may still break because of that fault.
 AFTERMATH_NS: Final = SECOND_NS
 # The harness polls the primaries and roles, so it may see a change this much later than a client.

@@ -12,7 +12,7 @@ from typing import Any, Final
 from harness.history.client_activity import ClientActivity, SubscriptionGap
 from harness.history.sentences import format_count
 from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
-from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, Recovery
+from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SURVIVED_NS, Recovery
 
 _NOUNS: Final = {"SUBSCRIBE": "channel", "PSUBSCRIBE": "pattern", "SSUBSCRIBE": "sharded channel"}
 MIN_MISSED: Final = 2
@@ -66,6 +66,7 @@ def _symptom_of(gap: SubscriptionGap, recovery: Recovery, comeback: int) -> Symp
     # Without messages, the application may simply have finished with the channel.
     proven = (
         gap.cause != "closed"
+        and gap.retried < SURVIVED_NS
         and gap.missed >= MIN_MISSED
         and duration_ns(gap.since, gap.last_missed or 0) >= grace
         and recovery.is_overdue(gap.since, gap.last_missed or 0, comeback)

@@ -17,6 +17,7 @@ from harness.redis.application.checking.symptoms.recovery import (
     MAX_GRACE_NS,
     MIN_GRACE_NS,
     SECOND_NS,
+    SURVIVED_NS,
     Fault,
     Recovery,
 )
@@ -86,7 +87,7 @@ def _has_died(queue: QueueActivity, recovery: Recovery, fault: Fault) -> bool:
     """Return whether a fault interrupted a consumer, which stayed away while work kept arriving."""
     if queue.interrupted is None or queue.last_added is None or not queue.concurrent:
         return False
-    if queue.attempts < MIN_ATTEMPTS or queue.added < MIN_ADDED:
+    if queue.attempts < MIN_ATTEMPTS or queue.added < MIN_ADDED or queue.retried >= SURVIVED_NS:
         return False
     interrupted = queue.interrupted
     if fault.name == "half-open":  # only a timeout tells the client that its connection is dead

@@ -225,6 +225,9 @@ class ConnectionActivity:
             for key in self._dropped:
                 if key[0] == name.replace(b"UN", b"") and key[1] in (exchange.words[1:] or key):
                     tracker.subscriptions.abandoned(key)
+        elif name.endswith(b"SUBSCRIBE"):
+            for channel in exchange.words[1:]:
+                tracker.subscriptions.attempted((name, channel), called)
         if name in _HOUSEKEEPING:
             if has_failed and tracker.is_in_use(source):
                 since = called if has_waited else ended

@@ -101,6 +101,7 @@ class _Queue:
         self.comeback = self.timeout = self.last_added = 0
         self.connection = self.number = 0  # of the last attempt
         self.interrupted: int | None = None
+        self.failing_since: int | None = None  # the first interruption since the last success
         self.hung_until: int | None = None
         self.deleted: int | None = None
         self.concurrent = False
@@ -114,6 +115,7 @@ class _Queue:
         if time < self.last:
             return False
         if self.interrupted is not None:
+            self.failing_since = self.failing_since or self.interrupted
             self.comeback = max(self.comeback, attempt.called - self.interrupted)
         elif self.last and attempt.called - self.last > self.pause:
             self.pause = attempt.called - self.last
@@ -157,6 +159,7 @@ class QueueTracker:
         if name in CONSUMERS or name in _POLLS:
             for queue in self._consumed(name, words, attempt):
                 queue.attempt(name, attempt, attempt.returned)
+                queue.failing_since = None
         index = _PRODUCERS.get(name)
         if index is not None:
             if index < len(words) and not empty:
@@ -278,6 +281,7 @@ class QueueTracker:
                 last=clock(queue.last),
                 pause=queue.pause,
                 comeback=queue.comeback,
+                retried=max(0, queue.last - (queue.failing_since or queue.last)),
                 timeout=queue.timeout if queue.hung_until else 0,
                 last_added=clock(queue.last_added) if queue.added else None,
                 interrupted=optional(queue.interrupted),

@@ -66,7 +66,7 @@ class _Subscription:
     def __init__(self) -> None:
         self.holders: set[Subscriber] = set()
         self.cause: GapCause = "silent"
-        self.since = self.missed = self.last_missed = 0
+        self.since = self.missed = self.last_missed = self.last_attempt = 0
 
 
 class SubscriptionTracker:
@@ -119,6 +119,11 @@ class SubscriptionTracker:
         elif was_held:
             wanted.cause, wanted.since, wanted.missed = cause, time, 0
 
+    def attempted(self, key: tuple[bytes, bytes], time: int) -> None:
+        """Record an attempt to subscribe that got no reply."""
+        if (wanted := self._wanted.get(key)) is not None:
+            wanted.last_attempt = max(wanted.last_attempt, time)
+
     def abandoned(self, key: tuple[bytes, bytes]) -> None:
         """Record that the client tried to unsubscribe on a connection that was already broken."""
         if (wanted := self._wanted.get(key)) is not None and not wanted.holders:
@@ -156,6 +161,7 @@ class SubscriptionTracker:
                 SubscriptionGap(
                     command=key[0].decode(), channel=name_text(key[1]), cause=wanted.cause,
                     since=wanted.since, renewed=time, missed=wanted.missed,
+                    retried=max(0, wanted.last_attempt - wanted.since),
                     last_missed=wanted.last_missed if wanted.missed else None,
                 )
             )  # fmt: skip

@@ -95,3 +95,11 @@ def test_a_half_open_connection_that_resumes_keeps_its_subscription(tmp_path):
     for time in every(0.1, 3.055, 9):
         run.push(time, connection, MESSAGE)
     assert outcome(run.verdicts(9)["resubscribed"]) == "passed"
+
+
+def test_a_subscriber_that_retries_before_it_stops_may_have_finished(tmp_path):
+    run = publishing(tmp_path)
+    run.fault("kill", 2, 3, drops=[subscribe(run, 0, until=2)])
+    run.call(2.8, connection := run.connect(2.8), "SUBSCRIBE news", None)
+    run.close(2.81, connection, by=frames.BY_SERVER)
+    assert outcome(run.verdicts(9)["resubscribed"]) == "possible"

@@ -207,3 +207,11 @@ def test_a_consumer_may_sleep_before_it_retries(tmp_path, earlier_delay, end, ex
     run.fault("reset", 20, drops=[second])
     run.calls(every(0.1, 0.05, end), run.connect(0), "RPUSH q job", ONE)
     assert outcome(run.verdicts(end + 2)["stalled"]) == expected
+
+
+def test_a_consumer_that_retries_before_it_stops_may_have_finished(tmp_path):
+    run = interrupted(tmp_path)
+    for time in every(0.2, 2.1, 2.9):
+        run.call(time, connection := run.connect(time), "LPOP q", None)
+        run.close(time + 0.001, connection, by=frames.BY_SERVER)
+    assert outcome(run.verdicts(8)["stalled"]) == "possible"
