@@ -19,6 +19,7 @@ TEST_DATA = SHARED_HISTORIES / "porcupine" / "test_data"
 QUICK_ARGUMENTS = {
     "anomalies.py": ["--most", "1000"],
     "bars.py": ["--quick", "--rounds", "1"],
+    "bug_reports.py": ["--report", "redis-py-1210"],
     "client_processes.py": ["--seconds", "1", "--most", "1"],
     "command_errors.py": ["--runs", "1", "--seconds", "1"],
     "drivers.py": ["--driver", "redis-py", "--target", "redis", "--fault", "reset"],
