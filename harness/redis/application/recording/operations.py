@@ -107,7 +107,7 @@ class _Connection:
             self.conversation.on_subscription = activity.subscription
         self.monitored: MonitoredConnection | None = None
         self.time = 0  # timestamp of the connection's latest frame
-        self.next_reply_is_injected = False
+        self.next_reply_is_injected = self.is_drained = False
         self._session, self._reader = session, reader
         self._operations = reader.collected.operations
         self._check = None if reader.sampler is None else reader.sampler.check
@@ -135,6 +135,7 @@ class _Connection:
         reply, monitored = exchange.reply, self.monitored
         if reply is None:
             executed_ns, exchange.returned = exchange.returned, self.time
+            exchange.injected = self.is_drained and not exchange.silent
             self._reader.unanswered[self._session.node, exchange.name] += 1
         elif self.next_reply_is_injected:
             executed_ns, exchange.injected = exchange.returned, True
@@ -283,6 +284,8 @@ class _RecordingReader:
             connection.monitored = self._monitor.connection(node, data, since)
         elif kind == frames.INJECTED and data == frames.INJECTED_ERROR:
             connection.next_reply_is_injected = True
+        elif kind == frames.INJECTED and data == frames.INJECTED_DRAINED:
+            connection.is_drained = True
         elif kind == frames.LOST:
             self._stop_tracking_connection(batch, data.decode())
         elif kind == frames.CLOSED:

@@ -64,7 +64,7 @@ class Exchange(msgspec.Struct, gc=False):
         silent: The reply was suppressed, for example by CLIENT REPLY.
         traces: The commands that each script or function executed, according to MONITOR. None if
             they were not observed completely.
-        injected: The reply is an error from a `command` fault, so the server never got the command.
+        injected: A `command` fault rejected or dropped the command, so the server never got it.
     """
 
     name: bytes
