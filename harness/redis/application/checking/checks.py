@@ -34,7 +34,7 @@ from harness.redis.application.checking.blocking import narrow_blocking
 from harness.redis.application.checking.confirmation_results import without_model_defects
 from harness.redis.application.checking.diagnosis import Diagnosis
 from harness.redis.application.checking.expectations import Expectation, expectations
-from harness.redis.application.checking.failovers import FailoverExplainer
+from harness.redis.application.checking.failovers import FailoverExplainer, fault_start_times
 from harness.redis.application.checking.formatting import (
     command_name,
     connection_label,
@@ -151,8 +151,7 @@ class Analyzer:
         # keys, and keys that a first, streaming pass over the recording verified and omitted.
         model.shared = has_existing_data or verified is not None
         model.clustered = len({shard for _, shard, _ in changes}) > 1
-        nemesis_ops = recorded.history.nemesis_pairs()
-        faults = [p.invoke.time for p in nemesis_ops if p.invoke.f.startswith("start-")]
+        faults = fault_start_times(recorded.history.nemesis_pairs())
         policy = LossPolicy(recorded, model)
         diagnosis = Diagnosis(model, FailoverExplainer(model, changes, faults), policy)
         found, windows = diagnosis.found, risk_windows(recorded, {"read"})

@@ -66,8 +66,12 @@ class Diagnosis:
             protected = groups.keys() - related_keys(excusable)
             again = self._diagnose_alone(operations, replay, unknown, suspects & protected).found
 
+            # The replay explained every reply on the keys outside `suspects`. A finding on such a
+            # key only shows that the explanation undid more writes than necessary.
+            related = suspects - protected
+
             def is_related(keys: Iterable[bytes]) -> bool:
-                return not protected.issuperset(keys)
+                return not related.isdisjoint(keys)
 
             lost_at, stale_at, wrong_at, undecided_at = before
             found.lost[lost_at:] = [e for e in found.lost[lost_at:] if is_related(e.keys)]

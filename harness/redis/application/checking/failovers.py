@@ -25,6 +25,7 @@ import msgspec
 
 from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.history.columns import OPEN
+from harness.history.operations import Pair
 from harness.redis.application.checking.execution import (
     Savepoint,
     UndoSpan,
@@ -832,6 +833,16 @@ def connected_key_groups(operations: Iterable[AppOperation]) -> Groups:
 
 
 # --- terms
+
+
+def fault_start_times(nemesis_pairs: Iterable[Pair]) -> list[int]:
+    """Return the times at which faults may have begun to take effect, in ns and sorted.
+
+    If a fault took long to inject, both the start and the end of the injection count.
+    """
+    starts = [p for p in nemesis_pairs if p.invoke.f.startswith("start-")]
+    slow = [p.done.time for p in starts if p.done and p.done.time > p.invoke.time + FAULT_DELAY_NS]
+    return sorted([*(p.invoke.time for p in starts), *slow])
 
 
 def terms_of(operations: Sequence[AppOperation], changes: Changes) -> list[list[Term]]:

@@ -125,9 +125,12 @@ class LossPolicy:
         elif waits is not None:
             counted = "so the reply counts as the acknowledgement"
             if (unwaited := waits.unwaited - expendable) > 0:
+                # The keys of the writes that a sampled history omits are unknown.
+                is_sampled = any(each.verified is not None for each in self._traffic)
+                unless = ", unless --may-lose covers them" * bool(is_sampled and self.spec.may_lose)
                 yield (
                     f"{option}: no {command} followed {format_count(unwaited, 'write')} on "
-                    f"the same connection, {counted}; the application must send {command} "
+                    f"the same connection, {counted}{unless}; the application must send {command} "
                     "itself, outside MULTI and scripts"
                 )
             if waits.weaker:

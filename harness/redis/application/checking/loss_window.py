@@ -64,19 +64,19 @@ class _Takeovers:
         """
         node, time = write.node, write.completion_time
         begun = [
-            (since, terms[i + 1] if terms[i + 1 :] else None)
+            (since, terms[i - 1][0] if i else -1, terms[i + 1] if terms[i + 1 :] else None)
             for terms in self._shards.values()
             for i, (since, name) in enumerate(terms)
             if name == node and since <= time + PROMOTION_DETECTION_DELAY_NS
         ]
         if not begun:
             return None
-        since, failover = max(begun, key=lambda term: term[0])
-        # The node's own promotion may be reported late, and is not a restart.
-        begin = max(time, since + PROMOTION_DETECTION_DELAY_NS)
+        _, previous_term, failover = max(begun, key=lambda term: term[0])
         end = self._recorded.ended_at if failover is None else failover[0]
-        promotions = self._promotions.between(node, begin, end)
-        return next((each for each in promotions if each[1] == node and each[0] < end), failover)
+        promotions = self._promotions.between(node, previous_term, end)
+        # The node's first promotion began the term, even if it was reported after the write.
+        restarts = [each for each in promotions if each[1] == node][1:]
+        return next((each for each in restarts if time < each[0] < end), failover)
 
     def serving_since(self, promoted_at: int, node: str) -> int:
         """Return when a promoted node first acknowledged a write, but at most `promoted_at`."""

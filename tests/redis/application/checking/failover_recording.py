@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from harness.history import events
 from harness.history.events import NodeRole, Primaries, RolesSeen
-from harness.history.operations import History
+from harness.history.operations import NEMESIS, History, Op
 from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.loss_policy import matching_patterns
@@ -37,6 +37,7 @@ class Failover:
         self.tape = Tape(path)
         self.changes = [(0, "s1", "n1")]
         self.roles = []
+        self.faults = []  # the times at which faults were injected
         self._states = {node: State(sharded=True, version=REFERENCE) for node in ("n1", "n2")}
         self._nodes = {}
         self._replicates = True
@@ -129,6 +130,8 @@ class Failover:
         ops = list(recording.operations)
         for event in seen, Primaries(changes=self.changes), RolesSeen(changes=self.roles):
             ops += events.operations(event, None, 0, self.tape.time + 1)
+        for time in self.faults:
+            ops += [Op(0, time, kind, NEMESIS, "start-slow") for kind in ("invoke", "info")]
         for index, op in enumerate(ops):
             op.index = index
         record = RunRecord(

@@ -336,3 +336,19 @@ def test_the_losses_of_an_earlier_failover_are_found_without_searching_the_later
     verdicts = run.check(**CACHE)
     assert validity(verdicts) == [True, True, True]
     assert verdicts["kept-writes"].evidence["tolerated"] == 300
+
+
+def test_writes_between_a_fault_and_its_effect_are_not_lost(tmp_path):
+    run = Failover(tmp_path / "traffic.bin")
+    run.send("SET first 1")
+    run.faults.append(run.tape.time)
+    run.sleep(1)
+    run.send("SET cache:1 page")
+    run.start()
+    run.send("SET cache:2 page")
+    run.promote()
+    run.send("SET order:1 paid", NEW)
+    run.fail_over_again()
+    verdicts = run.check(**CACHE)
+    assert validity(verdicts) == [True, True, True]
+    assert verdicts["kept-writes"].evidence["tolerated"] == 1
