@@ -776,7 +776,7 @@ def _classify_reply(
         model must check.
     """
     if exchange.reply is None:
-        return ("info" if writes else "fail"), NO_REPLY, False
+        return ("info" if writes and not exchange.injected else "fail"), NO_REPLY, False
     error = error_text(exchange.reply)
     if error is None:
         return "ok", None, True
