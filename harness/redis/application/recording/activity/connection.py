@@ -143,7 +143,9 @@ class ConnectionActivity:
         time = attempt.returned
         if time < self._counted_until.get(kind, 0):
             return
-        if time > tracker.exact_until and len(self._counted_until) < MAX_COMMAND_KINDS:
+        # Late replies arrive in a burst, but their commands were sent at different times.
+        is_typical = time > tracker.exact_until and time - attempt.called < SLOW_NS
+        if is_typical and len(self._counted_until) < MAX_COMMAND_KINDS:
             self._counted_until[kind] = time + SAMPLE_NS
             if name not in _NEVER_SKIPPED:
                 self.skip_until[name] = time + SAMPLE_NS

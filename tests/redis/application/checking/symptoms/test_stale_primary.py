@@ -72,3 +72,11 @@ def test_one_write_after_a_long_pause_is_only_possible(tmp_path):
     run = partitioned(tmp_path, 1)
     run.call(9, run.connect(0), "SET a 1")
     assert outcome(run.verdicts(16)["stale-primary"]) == "possible"
+
+
+def test_writes_that_a_paused_primary_acknowledges_at_once_count_when_they_were_sent(tmp_path):
+    run = partitioned(tmp_path, 0)
+    connection = run.connect(0)
+    for time in every(0.1, 1, 12):
+        run.call(time, connection, "SET a 1", takes=12 - time)
+    assert outcome(run.verdicts(16)["stale-primary"]) == "failed"
