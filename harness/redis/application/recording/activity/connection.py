@@ -40,7 +40,6 @@ from harness.redis.application.recording.reply_matching import Exchange, Trace
 
 SAMPLE_NS: Final = 20_000_000
 SLOW_NS: Final = 500_000_000  # a command that waits this long for its reply counts as failing
-CLOSING: Final = 13
 EXCUSED_NS: Final = 1_000_000_000
 SCRIPT_ID_CHARS: Final = 8
 # Commands whose success does not show that the application can work, such as those of a handshake.
@@ -279,7 +278,9 @@ class ConnectionActivity:
             tracker.half_open += 1
             self._is_half_open = True
             self._broke(time, "silent")
-        elif kind in (CLOSING, frames.CLOSED) and self._ended is None:
+        elif kind in (frames.CLOSING, frames.CLOSED) and self._ended is None:
+            if self._is_half_open and kind == frames.CLOSING and data == frames.BY_SERVER:
+                return  # the application is not notified, and goes on waiting
             self._ended = time
             if data == frames.BY_SERVER:
                 self._broke(time, "dropped")

@@ -103,3 +103,15 @@ def test_a_subscriber_that_retries_before_it_stops_may_have_finished(tmp_path):
     run.call(2.8, connection := run.connect(2.8), "SUBSCRIBE news", None)
     run.close(2.81, connection, by=frames.BY_SERVER)
     assert outcome(run.verdicts(9)["resubscribed"]) == "possible"
+
+
+@pytest.mark.parametrize(("unsubscribes", "expected"), [(False, "failed"), (True, "possible")])
+def test_a_connection_ends_when_its_first_side_closes(tmp_path, unsubscribes, expected):
+    run = publishing(tmp_path)
+    connection = subscribe(run, 0, until=2)
+    run.fault("reset", 2)
+    run.frame(2, frames.CLOSING, connection, frames.BY_SERVER)
+    run.calls([2.1] * unsubscribes, connection, "UNSUBSCRIBE", None)
+    run.close(9, connection, by=frames.BY_SERVER)
+    assert outcome(run.verdicts(9)["resubscribed"]) == expected
+    assert all(outage.until == outage.since for outage in run.activity().outages)
