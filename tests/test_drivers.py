@@ -147,6 +147,35 @@ def test_driver_finds_the_new_primary_after_a_failover(nothing_left: Path) -> No
     assert 1 < evidence["longest_s"] < 8, "calls must resume before the old primary restarts"
 
 
+NEVER_RECONNECTS = """
+import json, os, sys, redis
+connection = redis.Redis.from_url(os.environ["REDIS_URL"]).connection_pool.make_connection()
+result = {}
+for line in sys.stdin:
+    call = json.loads(line)
+    try:
+        if "error" not in result:
+            connection.send_command(*call["command"])
+            result = {"value": connection.read_response()}
+    except redis.RedisError as e:
+        result = {"error": str(e)}
+    print(json.dumps({"id": call["id"], **result}), flush=True)
+"""
+
+
+@pytest.mark.real
+@pytest.mark.soak
+def test_driver_that_never_reconnects_fails(nothing_left: Path) -> None:
+    kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=1.5)
+    results = run_with_driver(
+        nothing_left, shlex.join([sys.executable, "-c", NEVER_RECONNECTS]),
+        plan=Plan(faults=(kill,)), nodes=1, rate=20, max_unavailable_s=5,
+    )  # fmt: skip
+    assert results.claims["callers"].evidence["stuck"] == list(range(10))
+    assert results.application.result == "failed"
+    assert results.claims["availability"].valid is False
+
+
 @pytest.mark.real
 @pytest.mark.parametrize(
     ("program", "why"),

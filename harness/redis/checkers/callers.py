@@ -128,14 +128,12 @@ class CallerOutages:
                 f"{seconds(longest.since)})"
             )
         if never_recovered:
-            parts.append(
-                f"{format_count(len(never_recovered), 'caller')} never got a successful reply again"
-            )
+            parts.append(_never_again(len(never_recovered)))
         if errors:
             ((commonest, _),) = errors.most_common(1)
             parts.append(
                 f"{format_count(errors.total(), 'call')} failed, most often with "
-                f"{commonest[:MAX_ERROR_CHARS]}"
+                f"{commonest[:MAX_ERROR_CHARS]}{'…' if commonest[MAX_ERROR_CHARS:] else ''}"
             )
         why = "; ".join(parts) or (
             f"none of the driver's {format_count(callers, 'caller')} had a call that "
@@ -148,6 +146,10 @@ class CallerOutages:
             "errors": dict(errors.most_common(5)),
         }
         return Verdict(valid=bool(calls) or UNKNOWN, judged=False, why=why, evidence=evidence)
+
+
+def _never_again(callers: int) -> str:
+    return f"{format_count(callers, 'caller')} never got a successful reply again"
 
 
 def _judge_unrecovered(
@@ -186,7 +188,10 @@ def _judge_unrecovered(
             "recovered; increase --rate"
         ]
         return
-    verdict.why = f"{verdict.headline}; {verdict.why}"
+    # Omit the measurement's clause if the headline is about the same callers.
+    repeated = _never_again(len(verdict.evidence.get("stuck", lasting)))
+    clauses = [clause for clause in verdict.why.split("; ") if clause != repeated]
+    verdict.why = "; ".join([verdict.headline, *clauses])
 
 
 def _is_stuck(outage: Outage, calls: Sequence[DriverCall], recovered: int, until: int) -> bool:

@@ -48,7 +48,7 @@ def redis_py_client(*, from_url: bool) -> tuple[Any, str]:
         "ssl": TLS,
     }
     if sentinels := addresses("REDIS_SENTINELS"):
-        timeout = {} if from_url else {"socket_timeout": SENTINEL_TIMEOUT_S}
+        timeout: dict[str, Any] = {} if from_url else {"socket_timeout": SENTINEL_TIMEOUT_S}
         shown = "".join(f", {name}={value}" for name, value in timeout.items())
         sentinel = Sentinel(sentinels, sentinel_kwargs={"ssl": TLS, **timeout})
         client = sentinel.master_for(os.environ["REDIS_SENTINEL_MASTER"], **login, **timeout)

@@ -75,6 +75,7 @@ def test_only_callers_that_fail_long_after_the_database_recovered_are_stuck(
     recovered = None if recovered_ms is None else recovered_ms * MS
     verdict = CallerOutages().check(run_of([call(0, 0, 1), *calls], recovered=recovered))
     assert (verdict.valid, "possible" in verdict.evidence) == (valid, possible), verdict.why
+    assert valid is True or "never got" not in verdict.why, "the headline already says so"
     assert verdict.of_application
     assert not verdict.judged
 
