@@ -91,14 +91,15 @@ class Database:
         if "REDIS_SENTINELS" in os.environ:
             sentinels = Sentinel(_addresses("REDIS_SENTINELS"), 0, for_sentinels, **options)
             name = os.environ["REDIS_SENTINEL_MASTER"]
-            threading.Thread(target=self._follow, args=(sentinels, name), daemon=True).start()
+            arguments = sentinels, name, options
+            threading.Thread(target=self._follow, args=arguments, daemon=True).start()
             return sentinels.master_for(name)
         if "REDIS_CLUSTER_NODES" in os.environ:
             nodes = [ClusterNode(*each) for each in _addresses("REDIS_CLUSTER_NODES")]
             return RedisCluster(startup_nodes=nodes, **options)
         return Redis.from_url(os.environ["REDIS_URL"], **options)
 
-    def _follow(self, sentinels: Sentinel, name: str) -> None:
+    def _follow(self, sentinels: Sentinel, name: str, options: dict[str, Any]) -> None:
         """Leave a replaced primary. redis-py alone stays until that primary returns an error."""
         known = None
         while not self._closed.wait(SENTINEL_POLL_INTERVAL_S):
@@ -109,9 +110,9 @@ class Database:
             if reports:
                 # A partitioned Sentinel still reports the old primary, with an older epoch.
                 newest = max(reports, key=lambda report: report["config-epoch"])
-                known = newest["ip"], newest["port"]
-            if known is not None and self._client.connection_pool.master_address != known:
-                self._disconnect_idle()
+                if (primary := (newest["ip"], newest["port"])) != known:
+                    # A new pool also replaces the connections that are never idle.
+                    known, self._client = primary, Redis(*primary, **options)
 
     def _disconnect_idle(self) -> None:
         if isinstance(self._client, Redis):  # RedisCluster manages its own pools
