@@ -13,7 +13,10 @@ import redis.exceptions as rx
 from redis.asyncio import Redis
 
 from harness.environments.application_faults import CommandRule, add_rule, remove_rule
+from harness.history.operations import NO_REPLY
 from harness.redis.application.recording import frames
+from harness.redis.application.recording.operations import operations
+from harness.running.resolving import model_of_commands
 from harness.spec import Spec
 from tests.environments.test_traffic_recording import record_application, tls_client_options
 
@@ -95,4 +98,9 @@ def test_drops_and_delays_are_recorded_as_they_happened(tmp_path: Path) -> None:
     traffic = record_application(tmp_path, Spec(target="redis", nodes=1), application)
     dropped = next(i for i, frame in enumerate(traffic) if frame.data == b":77\r\n")
     later = [f.kind for f in traffic[dropped:] if f.connection == traffic[dropped].connection]
-    assert later == [frames.REPLY, frames.CLOSED], "executed, but not delivered"
+    assert later == [frames.REPLY, frames.INJECTED, frames.CLOSED], "executed, but not delivered"
+    recording = operations(
+        tmp_path / "traffic.bin", since=lambda at: at, ahead_ms=0, server=model_of_commands("7.0.0")
+    )
+    unanswered = [op.type for op in recording.operations if op.error == NO_REPLY]
+    assert unanswered == ["fail"], "the dropped transaction is known not to have been executed"

@@ -107,11 +107,12 @@ def test_reply_after_client_close_is_recorded_as_undelivered(tmp_path: Path) -> 
 
     traffic = record_application(tmp_path, Spec(target="redis", nodes=1), application)
     kinds = [frame.kind for frame in traffic if frame.kind != frames.PORT]
-    assert kinds == [frames.OPENED, frames.REQUEST, frames.REPLY, frames.CLOSED]
+    assert kinds == [frames.OPENED, frames.REQUEST, frames.CLOSING, frames.REPLY, frames.CLOSED]
 
 
 def test_the_primary_address_follows_the_current_primary(tmp_path: Path) -> None:
     async def application(env: ServesApplications) -> None:
+        await env.follow("n1")  # the harness calls this before an application starts
         host, port = env.public_address(PRIMARY)
         async with Redis(host=host, port=port, protocol=2) as client:
             assert (await client.role())[0] == b"master"

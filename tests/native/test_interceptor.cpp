@@ -132,7 +132,7 @@ struct Scenario final : InterceptedConnection {
     (is_lost ? lost : received) += bytes;
   }
   void on_injected(CommandAction) override { notes++; }
-  void sever(const CommandRule&) override { resets++; }
+  void sever(const CommandRule&, bool drained) override { resets += drained; }
 };
 
 bool is_hit(const Args& args) { return args.size() > 1 && args[1] == "hit:1"; }

@@ -362,10 +362,7 @@ class Connection final : private InterceptedConnection {
   }
 
   // Resets both sockets, and discards the held bytes.
-  void reset() {
-    record_close(server_);
-    finish(true);
-  }
+  void reset() { finish(true); }
 
  private:
   static constexpr size_t READ_BYTES = 1 << 16;
@@ -446,7 +443,10 @@ class Connection final : private InterceptedConnection {
     if (recorder_) recorder_->note(FrameKind::INJECTED, ACTION_NAMES[static_cast<size_t>(action)]);
   }
 
-  void sever(const CommandRule& rule) override {
+  void sever(const CommandRule& rule, bool drained) override {
+    // Dropped writes would otherwise be indeterminate, and many of those make a history
+    // undecidable.
+    if (drained && recorder_) recorder_->note(FrameKind::INJECTED, "drained");
     severed_ = true;
     abort(server_);
     downstream_.pause(rule.id, rule.delay_ns);
@@ -455,7 +455,8 @@ class Connection final : private InterceptedConnection {
 
   // Reports to the recorder which side closed: 'a' for the application, or 's' for the server.
   void record_close(const Endpoint& end) {
-    if (recorder_) recorder_->on_closed(&end == &client_ ? 'a' : 's');
+    std::string_view side = &end == &client_ ? "a" : "s";
+    if (recorder_ && recorder_->on_closed(side[0])) recorder_->note(FrameKind::CLOSING, side);
   }
 
   // Updates the events that the poller waits for on both sockets, or finishes the connection if

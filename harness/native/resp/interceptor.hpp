@@ -42,8 +42,9 @@ class InterceptedConnection {
   virtual void forward_replies(std::string_view bytes, bool lost) = 0;
   // Notes that a fault acts. For ERROR, the next reply is the injected one.
   virtual void on_injected(CommandAction action) = 0;
-  // Closes the connection to the server, and resets the client's after the rule's delay.
-  virtual void sever(const CommandRule& rule) = 0;
+  // Closes the connection to the server, and resets the client's after the rule's delay. With
+  // `drained`, the server has replied to everything that was forwarded.
+  virtual void sever(const CommandRule& rule, bool drained) = 0;
 
  protected:
   ~InterceptedConnection() = default;
@@ -114,7 +115,7 @@ class CommandInterceptor {
 
   // Ends a drop that still waits for the server, for example for the reply to a blocking command.
   void on_rule_removed(uint64_t id) {
-    if (dropped_by_ && dropped_by_->id == id) sever();
+    if (dropped_by_ && dropped_by_->id == id) sever(false);
   }
 
  private:
@@ -234,14 +235,14 @@ class CommandInterceptor {
     // CLIENT REPLY has suppressed the replies to any earlier markers.
     markers_.erase(markers_.begin(), found + 1);
     flush_replies();
-    if (marker.error.empty()) return sever();
+    if (marker.error.empty()) return sever(text != ANONYMOUS_REJECTION);
     awaits_discard_ = marker.precedes_discard;
     connection_.on_injected(CommandAction::ERROR);
     output_ = marker.error;
   }
 
-  void sever() {
-    if (!std::exchange(severed_, true)) connection_.sever(*dropped_by_);
+  void sever(bool drained) {
+    if (!std::exchange(severed_, true)) connection_.sever(*dropped_by_, drained);
   }
 };
 

@@ -62,7 +62,8 @@ enum class FrameKind : uint8_t {
   UNOBSERVED,
   UNREACHED,
   INJECTED,
-  HALF_OPEN
+  HALF_OPEN,
+  CLOSING
 };
 
 // Running totals of a recording. `writes` counts the commands that may write.
@@ -201,9 +202,11 @@ class ConnectionRecorder {
   }
 
   // Notes which side closed first: 'a' for the application, or 's' for the server or a reset link.
-  // The other side may continue.
-  void on_closed(char by) {
-    if (closed_by_ == 0) closed_by_ = by;
+  // The other side may continue. Returns whether this is the first close.
+  bool on_closed(char by) {
+    if (closed_by_ != 0) return false;
+    closed_by_ = by;
+    return true;
   }
 
   // Records an event that is not part of the traffic.

@@ -34,8 +34,11 @@ UNREACHED: Final = 10  # no data; the connection ends without having reached the
 # The action of a `command` fault. `INJECTED_ERROR` precedes the reply that the proxy made up.
 INJECTED: Final = 11
 HALF_OPEN: Final = 12  # no data; the application's packets are dropped, and so are not recorded
+CLOSING: Final = 13  # which side has closed first; `CLOSED` follows when both sides have closed
 NO_CONNECTION: Final = 0
 INJECTED_ERROR: Final = b"error"
+# After a drop: the commands that are still waiting for a reply never reached the server.
+INJECTED_DRAINED: Final = b"drained"
 BY_APPLICATION: Final = b"a"
 BY_SERVER: Final = b"s"
 
@@ -51,7 +54,7 @@ class Frame(msgspec.Struct, frozen=True, gc=False):
     """One event on a recorded connection.
 
     Attributes:
-        kind: One of the constants `OPENED` to `HALF_OPEN`.
+        kind: One of the constants `OPENED` to `CLOSING`.
         connection: The connection number, starting at 1.
         time: A reading of `time.monotonic_ns()`.
         data: The payload, whose meaning depends on `kind`.
@@ -126,7 +129,7 @@ def _parse_batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
         last_header_offset = chunk_size - HEAD_BYTES
         while offset <= last_header_offset:
             kind, connection, time, size = _HEADER.unpack_from(chunk, offset)
-            if not OPENED <= kind <= HALF_OPEN:
+            if not OPENED <= kind <= CLOSING:
                 raise HistoryError(
                     f"{path} is damaged or is not a traffic recording: invalid frame at byte "
                     f"{chunk_offset + offset} (kind {kind})"
