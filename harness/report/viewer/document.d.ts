@@ -22,6 +22,9 @@ declare namespace data {
    *     ladder: The consistency models that held, for each source of reads, such as one node or the
    *         primary.
    *     next: Suggested next steps.
+   *     application_checks: The checks of the application, the worst result first. `claims` also
+   *         lists them.
+   *     guides: The sections of the manual that those checks cite, by reference.
    */
   interface Document {
     record: RunRecord;
@@ -48,6 +51,9 @@ declare namespace data {
     terms: Array<Term>;
     ladder: Array<SourceResult>;
     next: Array<Advice>;
+    application: ApplicationResult | null;
+    application_checks: Array<ClaimRow>;
+    guides: Record<string, GuideSection>;
   }
 
   /**
@@ -138,6 +144,10 @@ declare namespace data {
    *         process.
    *     fault_parameters: The fixed parameters of each fault in `nemesis`, as text. Parameters that
    *         are passed in `nemesis`, as in `slow:delay_ms=50`, move here.
+   *     application_must_pass: The application's result also decides the exit code.
+   *     may_lose: Glob patterns of an application's keys whose writes may be lost.
+   *     must_keep: Glob patterns of keys whose writes must not be lost, regardless of `may_lose`
+   *         and `max_loss_s`.
    */
   interface Spec {
     target: string;
@@ -187,6 +197,9 @@ declare namespace data {
     storm: boolean;
     client_processes: number | null;
     fault_parameters: Record<string, Record<string, string>>;
+    application_must_pass: boolean;
+    may_lose: Array<string>;
+    must_keep: Array<string>;
   }
 
   /**
@@ -383,6 +396,9 @@ declare namespace data {
    *     judged: Whether the check counts towards the run's verdict.
    *     evidence: The details that the check reported, as (label, text).
    *     tables: The details that are shown as tables, by label.
+   *     result: For a check of the application: see `check_result`.
+   *     possible: The findings without proof.
+   *     guide: The section of the manual on the findings.
    */
   interface ClaimRow {
     name: string;
@@ -391,6 +407,9 @@ declare namespace data {
     why: string;
     evidence: Array<[string, string]>;
     tables: Record<string, Table>;
+    result: string;
+    possible: Array<string>;
+    guide: string;
   }
 
   /**
@@ -822,5 +841,46 @@ declare namespace data {
   interface Advice {
     text: string;
     command: string;
+  }
+
+  /**
+   * The result of an application or a client library, as opposed to the database's verdict.
+   *
+   * Attributes:
+   *     valid: The worst result of its checks.
+   *     result: `passed`, `failed` or `unknown`; or `stopped` if no check failed, but the program
+   *         was still running when --for ended, and has no exit code to show for that time.
+   *     subject: `application` or `client library`.
+   *     headline: The result in a short sentence.
+   *     required: The result also decides the exit code (--application-must-pass).
+   *     checks: The checks that failed or, if none did, the checks that are unknown.
+   *     possible: The findings without proof. They do not affect the result.
+   */
+  interface ApplicationResult {
+    valid: boolean | "unknown";
+    result: string;
+    subject: string;
+    headline: string;
+    why: string;
+    required: boolean;
+    checks: Array<string>;
+    possible: Array<string>;
+  }
+
+  /**
+   * A section of the manual. `reference` is its page and anchor, as in `docs/ci.md#setup`.
+   */
+  interface GuideSection {
+    reference: string;
+    title: string;
+    blocks: Array<Block>;
+  }
+
+  /**
+   * A paragraph, with code in backticks, or preformatted text.
+   */
+  interface Block {
+    text: string;
+    preformatted: boolean;
   }
 }
