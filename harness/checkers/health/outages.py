@@ -11,10 +11,13 @@ from harness.history.attempts import Attempt
 from harness.history.recorded import Recorded
 
 OUTAGE_ENDING_IDLE_NS: Final = 10**9  # a pause this long between write attempts ends an outage
+# With exponential backoff and jitter, a pause is at most this multiple of the outage before it.
+MAX_BACKOFF_RATIO: Final = 2
 
 Window = tuple[int, int]  # the start and the end of an interval, in ns
-# Returns whether a client was idle, rather than waiting to retry, between two failures.
-IsIdle = Callable[[int, int], bool]
+# Returns whether a client was idle, rather than waiting to retry, between two failures. The third
+# argument says whether a success promptly followed the second failure.
+IsIdle = Callable[[int, int, bool], bool]
 
 
 class Outages(NamedTuple):
@@ -95,8 +98,8 @@ def _failure_spans(
 ) -> list[Window]:
     """Join failures across the pauses between them, unless the client was idle in a pause.
 
-    A client was also idle if a success follows its next failure promptly: that failure, such as a
-    redirection, only shows that the client had not used the database for a while.
+    A failure that a success follows promptly, such as a redirection, may only show that the client
+    had not used the database for a while. The pause before it is idle unless it resembles backoff.
 
     Args:
         failed: Failed attempts with no success between them.
@@ -104,9 +107,12 @@ def _failure_spans(
     """
     spans: list[Window] = []
     for began, until in merged(failed, OUTAGE_ENDING_IDLE_NS):
-        prompt = success is not None and success - began <= OUTAGE_ENDING_IDLE_NS
-        if spans and (is_idle is None or not (prompt or is_idle(spans[-1][1], began))):
-            began = spans.pop()[0]
+        if spans:
+            first, last = spans[-1]
+            prompt = success is not None and success - began <= OUTAGE_ENDING_IDLE_NS
+            is_backoff = began - last <= MAX_BACKOFF_RATIO * (last - first)
+            if is_idle is None or ((is_backoff or not prompt) and not is_idle(last, began, prompt)):
+                began = spans.pop()[0]
         spans.append((began, until))
     return spans
 
@@ -123,28 +129,32 @@ def merged(spans: Iterable[Window], gap_ns: int = 0) -> list[Window]:
 
 
 def idle_between_faults(recorded: Recorded) -> IsIdle:
-    """Return a test for a pause that covers most of a fault-free period, up to the next fault.
+    """Return a test for a pause that covers most of a fault-free period.
 
     The failures on both sides of such a pause have different causes. A client that was retrying
-    would have made an attempt in the fault-free period.
+    would have made an attempt in the fault-free period. If the second failure was followed by a
+    prompt success, any fault-free second in the pause suffices.
     """
     periods = list(fault_free_periods(recorded))
 
-    def is_idle(since: int, until: int) -> bool:
+    def is_idle(since: int, until: int, prompt: bool) -> bool:
         return any(
-            end <= until and end - max(since, start) > max(OUTAGE_ENDING_IDLE_NS, (end - start) / 2)
+            min(end, until) - max(since, start)
+            > max(OUTAGE_ENDING_IDLE_NS, 0 if prompt else (end - start) / 2)
             for start, end in periods
+            # A second failure between two faults shows a client that is still failing.
+            if prompt or end <= until or end == recorded.ended_at
         )
 
     return is_idle
 
 
 def fault_free_periods(recorded: Recorded) -> Iterator[Window]:
-    """Yield the periods without a fault that end with the start of a fault."""
+    """Yield the periods without a fault, including the one that ends with the run."""
     faults = merged(
         (began.time, recorded.ended_at if ended is None else ended.time)
         for began, ended in recorded.events.faults()
         if began.happened
     )
-    for (_, start), (end, _) in pairwise([(0, 0), *faults]):
+    for (_, start), (end, _) in pairwise([(0, 0), *faults, (recorded.ended_at, 0)]):
         yield start, end

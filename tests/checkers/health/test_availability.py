@@ -234,13 +234,16 @@ def longest_outage_ms(
 
     If `may_idle` is set and the clients pause for more than a second before that success, the
     outage ends at their last failure. Unless they are `steady`, a pause also ends the outage if a
-    success follows within a second of the next failure.
+    success follows within a second of the next failure, or if it covers most of the run, which has
+    no faults.
     """
     longest, first, last = 0, None, 0
     paused, resumed = 0, None  # the last pause between two failures
     for at, _, ok in [*attempts, (end, "", None)]:
         if ok is False:
-            if first is not None and at - last > 1000:
+            if first is not None and not steady and at - last > end / 2:
+                longest, first, resumed = max(longest, last - first), None, None
+            elif first is not None and at - last > 1000:
                 paused, resumed = last, at
             first, last = at if first is None else first, at + 1
             continue

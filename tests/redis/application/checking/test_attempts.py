@@ -131,6 +131,18 @@ def test_pause_between_two_faults_is_idle_but_slow_retries_are_not() -> None:
     assert check([Sent(0, 1), *retries], faults=faults).valid is False
 
 
+def test_pause_after_the_last_fault_is_idle() -> None:
+    sent = [Sent(0, 1), Sent(1500, 1501, "fail", error=READONLY), Sent(60_000, 60_001, "info")]
+    assert check(sent, faults=[(1000, 3000)]).valid is True
+
+
+@pytest.mark.parametrize(("healed", "longest_s"), [(8200, 7.501), (4500, 3.001)])
+def test_backoff_counts_while_the_fault_lasts(healed: int, longest_s: float) -> None:
+    retries = [Sent(t, t + 1, "fail", error=READONLY) for t in (1000, 2000, 4000, 8000)]
+    verdict = check([Sent(0, 1), *retries, Sent(8500, 8501)], faults=[(1000, healed)])
+    assert verdict.evidence["longest_outage_s"] == longest_s
+
+
 def test_outage_is_the_longest_period_of_failures_whatever_the_idle_time() -> None:
     """Each fault makes the program fail for a known time. It then writes, blocks or is idle."""
     verdicts = set()
