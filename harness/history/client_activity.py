@@ -51,8 +51,8 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
         count: The number of failures.
         repeats: The failures on connections that had failed before, or were opened after the first
             failure. The others only show that a pool discards its old connections one by one.
-        worked_at: The node at which the command last succeeded before the streak, if any.
-        worked: The time of that success.
+        success_node: The node at which the command last succeeded before the streak, if any.
+        success_time: The time of that success.
         opened: When the connection was opened, if the streak is that of one connection. The command
             may then have succeeded on other connections.
         ended: When the command next succeeded; None if it never did.
@@ -64,8 +64,8 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
     times: list[int] = []
     count: int = 0
     repeats: int = 0
-    worked_at: str | None = None
-    worked: int = 0
+    success_node: str | None = None
+    success_time: int = 0
     opened: int | None = None
     ended: int | None = None
 
@@ -158,6 +158,7 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         until: The last time at which the application is known to have been running.
+        last_success: When a command last succeeded, not counting handshakes and pings.
         whole: The summary covers all traffic.
         omitted: By kind, how many queues, subscriptions or streaks exceeded the size limits.
         discovers: The application queried a Sentinel or the topology of a cluster.
@@ -171,6 +172,7 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
 
     NAME: ClassVar[str] = "clients"
     until: int = 0
+    last_success: int = 0
     whole: bool = True
     omitted: dict[str, int] = {}
     discovers: bool = False

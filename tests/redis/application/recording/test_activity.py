@@ -61,6 +61,7 @@ def test_the_busiest_queues_are_kept_and_the_others_are_counted(tmp_path):
     activity = run.activity()
     assert (len(activity.queues), activity.queues[0].key) == (MAX_QUEUES, "jobs")
     assert activity.omitted == {"queues": 2 * MAX_QUEUES + 1}
+    assert "1,001 queues over the size limit" in run.verdicts(20)["stalled"].evidence["possible"][0]
 
 
 def test_malformed_commands_are_summarized_without_their_values(tmp_path):

@@ -113,5 +113,8 @@ class ClientCheck(ABC):
         else:
             verdict.why = self.without_symptoms(activity, recovery)
         if omitted := activity.omitted.get(self.limited_by):
-            verdict.why += f"; {omitted:,} {self.limited_by} over the size limit were not checked"
+            unchecked = f"{omitted:,} {self.limited_by} over the size limit were not checked"
+            verdict.why += f"; {unchecked}"
+            warning = f"possible: a finding was missed, because {unchecked}"
+            verdict.evidence["possible"] = [*verdict.evidence.get("possible", ()), warning]
         return verdict

@@ -38,7 +38,7 @@ class StalePrimary(ClientCheck):
                 f"{promotion.new} was promoted (announced at {secs(promotion.time)})"
             )
             if not activity.discovers:
-                sentence += ", but it uses no topology discovery that would have told it"
+                sentence += ", but it uses no topology discovery that would have reported it"
             # A client that was idle may need its first write to learn of the promotion.
             proven = activity.discovers and lasted - first >= MIN_GRACE_NS
             yield symptom(sentence, promotion.time, lasted, proven=proven)

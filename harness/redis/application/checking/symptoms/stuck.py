@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 from typing import Final
 
@@ -36,17 +37,20 @@ class StuckOnError(ClientCheck):
         if not recovery.faults:
             return
         first_fault = recovery.faults[0].since
-        # An error that precedes all faults is part of the application's normal operation.
+        # An error that is going on when the first fault begins is part of normal operation.
         habitual = {
             (each.code, each.node, each.command)
             for each in activity.streaks
-            if each.times[0] < first_fault and each.code != NO_REPLY
+            if each.times[0] < first_fault < (each.ended or math.inf) and each.code != NO_REPLY
         }
         worst: dict[tuple[str, str], Symptom] = {}
         for streak in activity.streaks:
             if (streak.code, streak.node, streak.command) in habitual:
                 continue
-            found = (_hang if streak.code == NO_REPLY else _repeated_error)(streak, recovery)
+            if streak.code == NO_REPLY:
+                found = _hang(streak, recovery, activity.last_success)
+            else:
+                found = _repeated_error(streak, recovery)
             if found is not None:
                 other = worst.get((streak.code, streak.node), found)
                 worst[streak.code, streak.node] = max(
@@ -79,14 +83,14 @@ def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
     if lasted < (SECOND_NS if is_ongoing else MIN_GRACE_NS):
         return None
     if streak.code not in _WRONG_NODE:
-        used_to_work = streak.worked_at is not None
+        used_to_work = streak.success_node is not None
     elif streak.opened is not None:
         # A connection that was opened to a replica may be meant for a replica.
         if not recovery.was_primary(streak.node, streak.opened):
             return None
-        used_to_work = streak.worked_at is not None
+        used_to_work = streak.success_node is not None
     else:
-        used_to_work = streak.worked_at == streak.node
+        used_to_work = streak.success_node == streak.node
     if streak.code == REFUSED:
         what = "refused connections"
         detail = f"{streak.node} refused {format_count(streak.count, 'attempt')}"
@@ -102,7 +106,9 @@ def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
     if lasted < MIN_GRACE_NS:
         sentence += "; run the application for longer to see whether it recovers"
     # An error that begins between faults has another cause, such as the program's own SCRIPT FLUSH.
-    worked = streak.worked if streak.opened is None else min(streak.worked, streak.opened)
+    worked = (
+        streak.success_time if streak.opened is None else min(streak.success_time, streak.opened)
+    )
     is_from_fault = used_to_work and recovery.fault_between(worked, since) is not None
     proven = is_from_fault and streak.repeats >= MIN_REPEATS and lasted >= MIN_GRACE_NS
     return symptom(sentence, since, lasted, proven=proven)
@@ -121,7 +127,7 @@ def _unobserved_refusals(activity: ClientActivity, recovery: Recovery) -> Iterat
             yield symptom(sentence, since, lasted, proven=False)
 
 
-def _hang(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
+def _hang(streak: ErrorStreak, recovery: Recovery, last_success: int) -> Symptom | None:
     """Return the finding for a command that waited for its reply while the database worked."""
     since, until = streak.times
     lasted = recovery.calm_ns(since, until)
@@ -133,4 +139,6 @@ def _hang(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
         f"the client was stuck waiting for a reply for {secs(lasted)} after the database had "
         f"recovered: {streak.command}, sent to {streak.node} at {secs(since)}, never got one"
     )
-    return symptom(sentence, since, lasted, proven=until >= recovery.until - SECOND_NS)
+    # An application that goes on working may have abandoned the command without closing its socket.
+    proven = until >= recovery.until - SECOND_NS and last_success <= since
+    return symptom(sentence, since, lasted, proven=proven)

@@ -26,7 +26,7 @@ from harness.redis.application.recording.activity.errors import (
 )
 from harness.redis.application.recording.activity.queues import (
     QUEUE_COMMANDS,
-    Attempt,
+    CallProgress,
     name_text,
 )
 from harness.redis.application.recording.activity.subscriptions import (
@@ -81,7 +81,7 @@ class ConnectionActivity:
         self._counted_until = tracker.counted_until[source.node]
         self._tracker, self._source = tracker, source
         tracker.connections[source.node] += 1
-        self._attempt = Attempt(source.number)
+        self._attempt = CallProgress(source.number)
         self._subscriber = Subscriber()
         self._queued: list[Exchange] = []  # the commands of the open transaction
         self._undeliverable: list[tuple[Exchange, int]] = []  # with the database of each
@@ -168,6 +168,7 @@ class ConnectionActivity:
         tracker, source, label = self._tracker, self._source, _label(exchange)
         called, returned = self._attempt.called, self._attempt.returned
         tracker.sent(label, returned)
+        tracker.last_success = max(tracker.last_success, returned)
         tracker.streaks.succeeded(source, label, exchange.words, returned, write=write)
         tracker.outages.succeeded(source.shard, returned, write=write)
         if write:

@@ -91,8 +91,8 @@ class _Streak:
             times=[clock(time) for time in self.sample.times],
             count=self.count,
             repeats=self.repeats,
-            worked_at=None if self.worked is None else self.worked.node,
-            worked=0 if self.worked is None else clock(self.worked.time),
+            success_node=None if self.worked is None else self.worked.node,
+            success_time=0 if self.worked is None else clock(self.worked.time),
             opened=clock(self.source.opened) if self.of_connection else None,
             ended=None if self.ended is None else clock(self.ended),
         )

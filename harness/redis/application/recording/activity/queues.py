@@ -75,7 +75,7 @@ def name_text(name: bytes) -> str:
     return text if text.isprintable() else text.encode("unicode_escape").decode()
 
 
-class Attempt:
+class CallProgress:
     """The connection on which a command was sent, and the command's progress.
 
     The tracker of a connection updates one instance for all its commands.
@@ -109,7 +109,7 @@ class _Queue:
         self.guessed = False  # `added` includes scripts whose commands were not observed
         self.left: bool | None = None
 
-    def attempt(self, name: bytes, attempt: Attempt, time: int) -> bool:
+    def attempt(self, name: bytes, attempt: CallProgress, time: int) -> bool:
         """Record an attempt that lasted until `time`; return False if a later attempt is known."""
         self.attempts += 1
         if time < self.last:
@@ -154,7 +154,7 @@ class QueueTracker:
         self._unconsumed: dict[tuple[int, bytes], _Queue] = {}
         self._consuming: set[int] = set()  # the open connections that have consumed
 
-    def executed(self, name: bytes, words: Command, attempt: Attempt, *, empty: bool) -> None:
+    def executed(self, name: bytes, words: Command, attempt: CallProgress, *, empty: bool) -> None:
         """Record a successful command of `QUEUE_COMMANDS`. `empty`: its reply was null."""
         if name in CONSUMERS or name in _POLLS:
             for queue in self._consumed(name, words, attempt):
@@ -180,20 +180,22 @@ class QueueTracker:
         elif len(self._unconsumed) < MAX_QUEUES:
             self._unconsumed.setdefault(key, _Queue()).add(time)
 
-    def unobserved_script(self, words: Command, attempt: Attempt) -> None:
+    def unobserved_script(self, words: Command, attempt: CallProgress) -> None:
         """Record a script whose commands are unknown, and which may have added to its keys."""
         for key in _counted_keys(words, 2) if self._queues else ():
             for queue in self._queues.get((attempt.database, key), {}).values():
                 queue.add(attempt.returned)
                 queue.guessed = True
 
-    def failed(self, name: bytes, words: Command, attempt: Attempt) -> None:
+    def failed(self, name: bytes, words: Command, attempt: CallProgress) -> None:
         """Record a command that the server refused."""
         for queue in self._consumed(name, words, attempt):
             if queue.attempt(name, attempt, attempt.returned):
                 queue.interrupted = attempt.returned
 
-    def unanswered(self, name: bytes, words: Command, attempt: Attempt, *, broken: bool) -> None:
+    def unanswered(
+        self, name: bytes, words: Command, attempt: CallProgress, *, broken: bool
+    ) -> None:
         """Record a command without a reply. `broken`: the client did not cancel it by choice."""
         for queue in self._consumed(name, words, attempt):
             if queue.attempt(name, attempt, attempt.called):
@@ -222,7 +224,7 @@ class QueueTracker:
         for groups in self._queues.values() if connection in self._consuming else ():
             yield from (queue for queue in groups.values() if queue.connection == connection)
 
-    def _consumed(self, name: bytes, words: Command, attempt: Attempt) -> list[_Queue]:
+    def _consumed(self, name: bytes, words: Command, attempt: CallProgress) -> list[_Queue]:
         keys_of, database = CONSUMERS.get(name), attempt.database
         if keys_of is not None:
             group = words[2] if name == b"XREADGROUP" and len(words) > 2 else None

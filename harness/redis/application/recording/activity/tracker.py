@@ -55,7 +55,7 @@ class ActivityTracker:
         self.subscriptions = SubscriptionTracker()
         self.streaks = StreakTracker()
         self.outages = OutageTracker()
-        self.until = self.exact_until = 0
+        self.until = self.exact_until = self.last_success = 0
         self.discovers = False
         self.half_open = 0
         self.unobserved: dict[str, int] = {}
@@ -148,6 +148,7 @@ class ActivityTracker:
         }
         return ClientActivity(
             until=clock(self.until) if self.until else 0,
+            last_success=clock(self.last_success) if self.last_success else 0,
             whole=whole,
             omitted={kind: count for kind, count in omitted.items() if count},
             discovers=self.discovers,

@@ -167,3 +167,19 @@ def test_an_error_that_begins_between_faults_is_only_possible(tmp_path):
     run.calls(every(0.1, 2.1, 5), connection, f"EVALSHA {SHA} 0", ONE)
     run.calls(every(0.1, 5.1, 10), connection, f"EVALSHA {SHA} 0", NOSCRIPT)
     assert outcome(run.verdicts(10)["stuck"]) == "possible"
+
+
+def test_errors_at_startup_do_not_excuse_a_later_streak(tmp_path):
+    run, connection = after_failover(tmp_path, f"EVALSHA {SHA} 0")
+    for worker in range(3):
+        run.call(0.01 + worker / 100, run.connect(0), f"EVALSHA {SHA} 0", NOSCRIPT)
+    run.calls(every(0.1, 2.1, 9), connection, f"EVALSHA {SHA} 0", NOSCRIPT)
+    assert outcome(run.verdicts(9)["stuck"]) == "failed"
+
+
+def test_a_command_that_a_working_application_abandoned_is_only_possible(tmp_path):
+    run = Scenario(tmp_path)
+    run.call(1, run.connect(0), "EXPIRE a 1", None)
+    run.fault("half-open", 1, 2)
+    run.calls(every(0.1, 2, 15), run.connect(2), "SET a 1")
+    assert outcome(run.verdicts(15)["stuck"]) == "possible"
