@@ -3,6 +3,9 @@
     python -m tests.redis.application.healthy.programs NAME SEED SECONDS
 
 A program exits with 0 unless the database stays unusable for a minute.
+
+No phase has a time limit that can expire during an outage. Such a consumer has the same traffic as
+a consumer that died, and is a known false positive; see docs/client-failures.md.
 """
 
 from __future__ import annotations
@@ -299,6 +302,39 @@ def long_poll(rng: random.Random, seconds: float) -> None:
                 database.call(command("blpop", JOBS, 5))
 
     concurrently(partial(produce, seconds, rng.choice((0.5, 2))), work)
+
+
+@program
+def fixed_delay(rng: random.Random, seconds: float) -> None:
+    """A worker sleeps for 5 s after every error, so the run may end before its next attempt."""
+
+    def work() -> None:
+        with closing(Database()) as database:
+            for _ in ticks(seconds):
+                try:
+                    database.call_once(command("blpop", JOBS, BLOCK_S))
+                except ERRORS:
+                    time.sleep(5)
+
+    concurrently(partial(produce, seconds), work)
+
+
+@program
+def metrics_poller(rng: random.Random, seconds: float) -> None:
+    """A poller keeps getting NOGROUP after the program has destroyed a group on purpose."""
+
+    def poll() -> None:
+        for number in ticks(seconds, 0.25):
+            database.try_call(command("xpending", "import", "workers"))
+            database.try_call(command("set", "metrics:polls", number))
+
+    def destroy() -> None:
+        time.sleep(rng.uniform(0.3, 0.6) * seconds)
+        database.try_call(command("xgroup_destroy", "import", "workers"))
+
+    with closing(Database()) as database:
+        database.try_call(command("xgroup_create", "import", "workers", mkstream=True))
+        concurrently(poll, destroy)
 
 
 if __name__ == "__main__":
