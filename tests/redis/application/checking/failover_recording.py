@@ -119,7 +119,8 @@ class Failover:
         self.sleep(2)
         for key in self._keys:
             self.send(f"GET {key}", self._reader)
-        spec, model = Spec(application="app", **options), RecordedCommands()
+        program = {} if "driver" in options else {"application": "app"}
+        spec, model = Spec(**program, **options), RecordedCommands()
         recording = self.tape.recording(
             model, primaries=self.changes, commands=10**7,
             concern=None if fenced else parse_concern(spec.write_concern),

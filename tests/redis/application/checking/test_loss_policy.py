@@ -8,6 +8,7 @@ from dataclasses import dataclass
 import pytest
 
 from harness.checkers.verdict import UNKNOWN
+from harness.redis.application.checking import failovers
 from tests.redis.application.checking.failover_recording import NEW, OLD, OTHER_OLD, Failover
 from tests.redis.application.recording.recording_builder import bulk
 from tests.support.exploration import seeds
@@ -53,6 +54,16 @@ def test_a_write_without_a_wait_is_not_excused_and_is_reported(run):
     assert verdict.valid is False
     assert "no WAIT followed 1 of the lost writes" in verdict.why
     assert "no WAIT followed 1 write on the same connection" in verdict.evidence["warnings"][0]
+
+
+def test_a_write_concern_has_no_effect_on_a_driver(tmp_path):
+    run = Failover(tmp_path / "traffic.bin")
+    run.partition()
+    run.send("SET order:1 paid")
+    run.promote()
+    verdict = run.check(driver="redis-py", **WAIT)["kept-writes"]
+    assert verdict.valid is False
+    assert "has no effect with --driver" in verdict.evidence["warnings"][0]
 
 
 def test_writes_that_may_be_lost_need_no_wait(run):
@@ -325,17 +336,20 @@ def test_the_policy_excuses_exactly_the_writes_that_an_oracle_excuses(tmp_path, 
     assert 0.2 < sum(results) / len(results) < 0.8
 
 
-def test_the_losses_of_an_earlier_failover_are_found_without_searching_the_later_one(run):
-    """Searching the later term for each key would exhaust the budget, and leave keys undecided."""
-    for number in range(300):
+def test_the_losses_of_an_earlier_failover_are_not_searched_in_a_later_term(run, monkeypatch):
+    """That would take one pass over the later term for each lost key."""
+    undone, undo = [], failovers._UndoLog.undo
+    monkeypatch.setattr(failovers._UndoLog, "undo", lambda log: undone.append(1) or undo(log))
+    for number in range(50):
         run.send(f"SET cache:{number} page")
     run.promote()
-    for number in range(600):
+    for number in range(100):
         run.send(f"SET order:{number + 1} paid", NEW)
     run.fail_over_again()
     verdicts = run.check(**CACHE)
     assert validity(verdicts) == [True, True, True]
-    assert verdicts["kept-writes"].evidence["tolerated"] == 300
+    assert verdicts["kept-writes"].evidence["tolerated"] == 50
+    assert len(undone) < 1000
 
 
 def test_writes_between_a_fault_and_its_effect_are_not_lost(tmp_path):
