@@ -153,7 +153,9 @@ class Analyzer:
         model.clustered = len({shard for _, shard, _ in changes}) > 1
         faults = fault_start_times(recorded.history.nemesis_pairs())
         policy = LossPolicy(recorded, model)
-        diagnosis = Diagnosis(model, FailoverExplainer(model, changes, faults), policy)
+        may_be_lost = policy.may_be_lost if policy.allows_loss else None
+        failovers = FailoverExplainer(model, changes, faults, may_be_lost)
+        diagnosis = Diagnosis(model, failovers, policy)
         found, windows = diagnosis.found, risk_windows(recorded, {"read"})
         coverage = WriteCoverage(model, windows)
         streamed = verified or Verified()
@@ -179,9 +181,9 @@ class Analyzer:
             size = len(recorded.primary_pairs)
             analysis.coverage = improved_coverage(coverage, model, prepare, windows, size)
         lost = _merge_duplicate_losses(found.lost)
-        analysis.losses, excused = classify_losses(recorded, policy, lost, diagnosis.observed)
-        found.stale = [read for read in found.stale if read not in excused]
-        analysis.tolerated_reads = len(excused)
+        analysis.losses, tolerated = classify_losses(policy, lost, diagnosis.observed)
+        found.stale = [read for read in found.stale if read not in tolerated]
+        analysis.tolerated_reads = len(tolerated)
         return analysis
 
     def _add_expected_replies(

@@ -49,8 +49,8 @@ class Diagnosis:
         before = len(found.lost), len(found.stale), len(found.wrong), len(found.undecided)
         self._diagnose(operations, replay, unknown)
         lost = [*self._undone, *(each.write for each in found.lost[before[0] :])]
-        excusable = [op for op in lost if self._policy.excuse(op)]
-        if not excusable:
+        exempt = [op for op in lost if self._policy.exemption(op)]
+        if not exempt:
             if found.lost:
                 replay.ignore_scripts_after_loss(operations)
             return
@@ -62,8 +62,8 @@ class Diagnosis:
 
         suspects = related_keys([*replay.unexplained, *replay.bound])
         replay.ignore_scripts_after_loss(op for op in operations if op.keys & suspects)
-        if not any(op.whole for op in excusable):
-            protected = groups.keys() - related_keys(excusable)
+        if not any(op.whole for op in exempt):
+            protected = groups.keys() - related_keys(exempt)
             again = self._diagnose_alone(operations, replay, unknown, suspects & protected).found
 
             # The replay explained every reply on the keys outside `suspects`. A finding on such a
@@ -83,7 +83,7 @@ class Diagnosis:
             found.wrong += again.wrong
             found.undecided += again.undecided
         # The replay counted the keys of the lost writes, so it cannot check a later DBSIZE.
-        first = min(op.call for op in excusable)
+        first = min(op.call for op in exempt)
         if unchecked := {op for op in replay.miscounts if op.ret > first}:
             found.wrong[:] = [op for op in found.wrong if op not in unchecked]
             replay.skipped.add("DBSIZE")
@@ -117,7 +117,7 @@ class Diagnosis:
         if (
             found.lost
             and sum(each.write.is_undelivered for each in found.lost) == found.count
-            and not any(self._policy.excuse(each.write) for each in found.lost)
+            and not any(self._policy.exemption(each.write) for each in found.lost)
         ):
             # The application received no acknowledgement for any of the lost writes. Such losses
             # are harmless only if no delivered reply depends on the writes, so check again with

@@ -17,7 +17,7 @@ must show for at least one key that no order explains the replies without a loss
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from itertools import chain, pairwise
 from typing import Final, NamedTuple
 
@@ -72,13 +72,14 @@ MAX_ALTERNATIVES: Final = 3
 Changes = Sequence[tuple[int, str, str | None]]
 # For each key: the keys that multi-key operations link it with, and the operations on those keys.
 Groups = Mapping[bytes, tuple[set[bytes], list[AppOperation]]]
+MayBeLost = Callable[[AppOperation], bool]
 
 
 class _CutSearchStart(NamedTuple):
     """Where to start searching backwards for the last operation that survived a failover.
 
     Attributes:
-        term: The index in the undo log of the first operation of the old primary's term.
+        term: The earliest candidate; usually the index in the undo log at which the term begins.
         cut: The first candidate to try, as the number of logged operations that survive.
         tries: The maximum number of candidates to try.
     """
@@ -224,16 +225,24 @@ class _UndoLog:
 class FailoverExplainer:
     """Explains the replies of one database by finding the writes that each new primary lacked."""
 
-    def __init__(self, model: ServerModel, changes: Changes, faults: Sequence[int]) -> None:
+    def __init__(
+        self,
+        model: ServerModel,
+        changes: Changes,
+        faults: Sequence[int],
+        may_be_lost: MayBeLost | None = None,
+    ) -> None:
         """Store the events of the run that determine where to look for lost writes.
 
         Args:
             model: The model of the server.
             changes: The changes of primary, as (time in ns, shard, new primary).
             faults: The start times of the faults, in ns.
+            may_be_lost: Returns whether the run tolerates the loss of a write, if it tolerates any.
         """
         self._model = model
         self._changes = changes
+        self._may_be_lost = may_be_lost
         self._faults = faults
 
     def occurred(self, operations: Sequence[AppOperation]) -> bool:
@@ -252,7 +261,8 @@ class FailoverExplainer:
         found = FailoverExplanation()
         discarded: set[int] = set()
         for terms in terms_of(operations, self._changes):
-            shard = _ShardReplay(self._model, _UndoLog(self._model.keyspace(unknown)), self._faults)
+            log = _UndoLog(self._model.keyspace(unknown))
+            shard = _ShardReplay(self._model, log, self._faults, self._may_be_lost)
             for term in terms:
                 shard.add_term(term)
             found.lost += shard.lost
@@ -277,7 +287,14 @@ class _ShardReplay:
         saw_undone: The stale reads whose reply depends on an undone write.
     """
 
-    def __init__(self, model: ServerModel, log: _UndoLog, faults: Sequence[int]) -> None:
+    def __init__(
+        self,
+        model: ServerModel,
+        log: _UndoLog,
+        faults: Sequence[int],
+        may_be_lost: MayBeLost | None,
+    ) -> None:
+        self._may_be_lost = may_be_lost
         self.lost: list[LostWrite] = []
         self.stale: list[AppOperation] = []
         self.unexplained: list[AppOperation] = []
@@ -613,6 +630,9 @@ class _ShardReplay:
         Replication most likely stopped when a fault began, so the faults come first, the latest
         fault before the others. The last position is the end of the primary's term.
 
+        Several cuts may explain the same replies. A cut that loses only tolerated writes is tried
+        first, because the replies then do not prove a violation.
+
         Args:
             start: The index in the undo log at which the term begins.
             until: The end time of the term, in ns.
@@ -624,7 +644,16 @@ class _ShardReplay:
             start + sum(t < fault + FAULT_DELAY_NS for t in times) for fault in reversed(faults)
         ]
         near_faults = [_CutSearchStart(start, position, CUTS_NEAR_FAULT) for position in positions]
-        return [*near_faults, _CutSearchStart(start, len(done), len(done))]
+        starts = [*near_faults, _CutSearchStart(start, len(done), len(done))]
+        first, may_be_lost = len(done), self._may_be_lost
+        while may_be_lost and first > start:
+            if done[first - 1].f != "read" and not may_be_lost(done[first - 1]):
+                break
+            first -= 1
+        if first in (start, len(done)):
+            return starts
+        tolerated = (each._replace(term=first, cut=max(each.cut, first)) for each in starts)
+        return [*dict.fromkeys(tolerated), *starts]
 
     def _replies_fit_current_state(
         self, operations: Sequence[AppOperation], until: int, *, searches: bool = False

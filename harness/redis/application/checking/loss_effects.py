@@ -103,6 +103,7 @@ class _KeyPart:
         # The original value. For a list element, this is instead the net change in its number of
         # occurrences.
         self._before = before
+        self._value = before
 
     def change(self, op: AppOperation, difference: Any, *, adds: bool) -> None:
         """Record that a write changed this part of the key.
@@ -114,6 +115,7 @@ class _KeyPart:
             adds: Whether the write adds to the value, as INCR does, so that earlier writes still
                 matter.
         """
+        self._value = None if type(difference) is int else difference[1]
         if type(difference) is int:
             self._change_occurrences(op, difference)
         elif difference[1] == self._before:
@@ -128,6 +130,11 @@ class _KeyPart:
             self.oldest = None
         elif self.oldest is None and op.is_acknowledged:
             self.oldest = op
+
+    def repeat(self, op: AppOperation, difference: Any) -> None:
+        """Attribute this part to `op` too, if `op` alone would have given it its current value."""
+        if type(difference) is not int and difference[1] == self._value and op not in self.writes:
+            self.change(op, difference, adds=True)
 
     def _change_occurrences(self, op: AppOperation, delta: int) -> None:
         """Record that a write added or removed occurrences of a list element.
@@ -154,6 +161,25 @@ class _KeyChanges:
         self._initial_expires_at = self._expires_at = keyspace.lifetime(key)
         self._last_write: AppOperation | None = None
         self._parts: dict[Hashable, _KeyPart] = {}
+        self._has_unacknowledged_write = False
+
+    def attribute_repeated_effects(self, op: AppOperation) -> None:
+        """Attribute to an acknowledged write the effects that earlier lost writes already had.
+
+        A retry of `SET order paid` changes nothing, but its loss is a violation even if the first
+        attempt may be lost. The same holds for a write to several keys, since each key has its own
+        rules for data loss.
+        """
+        is_repetition = len(op.keys) > 1 and op is not self._last_write
+        if not self._parts or not (self._has_unacknowledged_write or is_repetition):
+            return
+        alone = self._model.keyspace(op.keys - {self._key})
+        alone.restore_keys({self._key: self._first})
+        alone.execute(op.f, (op.value[0], None, *op.value[2:]), False)
+        differences = self._model.differences(self._first, alone.copy(self._key))
+        for name, difference in (differences or {}).items():
+            if name in self._parts:
+                self._parts[name].repeat(op, difference)
 
     def update(self, op: AppOperation) -> None:
         """Record that the key changed or expired during an operation."""
@@ -176,6 +202,7 @@ class _KeyChanges:
             self._parts.clear()
         elif differences:
             self._last_write = op
+            self._has_unacknowledged_write |= not op.is_acknowledged
         for name, difference in (differences or {}).items():
             # The name None means that only the order of a list changed. Skip it, because each
             # element is tracked separately.
@@ -243,6 +270,9 @@ def effective_lost_writes(
         for key in keyspace.written:
             if key in keys:
                 keys[key].update(op)
+        if _may_repeat_a_write(op):
+            for key in op.keys:
+                keys[key].attribute_repeated_effects(op)
     found: dict[AppOperation, dict[bytes, KeyLoss]] = {}
     for key, changes in keys.items():
         if writes := [op for op in changes.writes() if op.known]:
@@ -250,6 +280,17 @@ def effective_lost_writes(
             for op in writes:
                 found.setdefault(op, {})[key] = loss
     return list(found.items())
+
+
+def _may_repeat_a_write(op: AppOperation) -> bool:
+    """Return whether an acknowledged operation may request a state that already holds.
+
+    A pop that returns nothing requests no state. It only observes an earlier write.
+    """
+    (name, *_), reply = op.value[:2]
+    is_failed = is_error(reply) or (op.f == "exec" and reply is None)
+    is_write = op.f not in ("read", "other") and "POP" not in str(name).upper()
+    return op.is_acknowledged and is_write and not is_failed
 
 
 def overwrites(model: ServerModel, op: AppOperation, key: bytes) -> bool:

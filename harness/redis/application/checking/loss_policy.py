@@ -5,19 +5,22 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import cached_property
 from typing import Literal
 
 from harness.history.application_events import TrafficSeen
 from harness.history.recorded import Recorded
 from harness.history.script_events import SCRIPT_CALL_COMMANDS
 from harness.history.sentences import format_count
+from harness.redis.application.checking.loss_effects import LostWrite
+from harness.redis.application.checking.loss_window import Takeovers, loss_windows
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.recording.values import commands_in
 from harness.spec import Spec
 
 # Why a write may be lost. `max-loss` holds only if the loss window is short enough.
-Excuse = Literal["unconfirmed", "may-lose", "max-loss"]
+Exemption = Literal["unconfirmed", "may-lose", "max-loss"]
 
 
 def matching_patterns(spec: Spec, model: ServerModel, keys: Collection[bytes]) -> list[str]:
@@ -42,6 +45,8 @@ class LossPolicy:
         self._traffic = [event.what for event in recorded.events.of(TrafficSeen)]
         self.waits = next((each.waits for each in self._traffic if each.waits is not None), None)
         self._model, self._is_durable = model, recorded.fenced
+        self._recorded = recorded
+        self._may_be_lost: dict[int, bool] = {}  # by invocation index
         self._may_lose = self._matcher(spec.may_lose)
         self._must_keep = self._matcher(spec.must_keep)
 
@@ -55,12 +60,14 @@ class LossPolicy:
         spec = self.spec
         return self.waits is not None or bool(spec.may_lose) or spec.max_loss_s is not None
 
-    def excuse(self, write: AppOperation) -> Excuse | None:
+    def exemption(self, write: AppOperation) -> Exemption | None:
         """Return why a write may be lost; None if its loss is a violation.
 
         A write counts with all keys that it uses, even if only one of them shows the loss.
         """
-        if self.waits is not None and not write.is_acknowledged:
+        # A write without a reply has no mark, and counts only if the application uses WAIT.
+        waits = self.waits
+        if waits is not None and waits.confirmed + waits.unconfirmed and not write.is_acknowledged:
             return "unconfirmed"
         spec = self.spec
         if not spec.may_lose and spec.max_loss_s is None:
@@ -70,11 +77,32 @@ class LossPolicy:
             return None
         if keys is not None and all(map(self._may_lose, keys)):
             return "may-lose"
-        return None if spec.max_loss_s is None else "max-loss"
+        # The loss windows cover only acknowledged writes, so any other write is measured alone.
+        if spec.max_loss_s is None or not (write.is_acknowledged or self._is_recent(write)):
+            return None
+        return "max-loss"
+
+    @cached_property
+    def takeovers(self) -> Takeovers:
+        return Takeovers(self._recorded)
+
+    def _is_recent(self, write: AppOperation) -> bool:
+        """Return whether the loss of only this write would be within `--max-loss`."""
+        (window,) = loss_windows(self.takeovers, [LostWrite(write, write)])
+        limit_s = self.spec.max_loss_s
+        return bool(limit_s and window.is_complete and window.seconds <= limit_s)
+
+    def may_be_lost(self, write: AppOperation) -> bool:
+        """Return whether the loss of only this write would be tolerated."""
+        if write.call not in self._may_be_lost:
+            reason = self.exemption(write)
+            is_tolerated = self._is_recent(write) if reason == "max-loss" else reason is not None
+            self._may_be_lost[write.call] = is_tolerated
+        return self._may_be_lost[write.call]
 
     def is_exempt(self, write: AppOperation) -> bool:
         """Return whether a write may be lost regardless of the loss window."""
-        return self.excuse(write) in ("unconfirmed", "may-lose")
+        return self.exemption(write) in ("unconfirmed", "may-lose")
 
     def _all_keys(self, write: AppOperation) -> frozenset[bytes] | None:
         """Return the keys that a write uses; None if it may use any key.
@@ -136,5 +164,5 @@ class LossPolicy:
             if waits.weaker:
                 yield (
                     f"{option}: the {command} after {format_count(waits.weaker, 'write')} "
-                    f"requested fewer copies and succeeded, {counted}"
+                    f"requested fewer replicas and succeeded, {counted}"
                 )

@@ -33,9 +33,8 @@ class LossWindow(NamedTuple):
     is_complete: bool
 
 
-def loss_windows(recorded: Recorded, lost: Iterable[LostWrite]) -> list[LossWindow]:
+def loss_windows(takeovers: Takeovers, lost: Iterable[LostWrite]) -> list[LossWindow]:
     """Group lost writes by the failover or restart that lost them, and measure each group."""
-    takeovers = _Takeovers(recorded)
     groups: dict[tuple[str, tuple[int, str] | None], list[LostWrite]] = {}
     for each in lost:
         groups.setdefault((each.write.node, takeovers.after(each.write)), []).append(each)
@@ -49,13 +48,14 @@ def loss_windows(recorded: Recorded, lost: Iterable[LostWrite]) -> list[LossWind
     return windows
 
 
-class _Takeovers:
+class Takeovers:
     """The failovers and restarts that ended the terms of primaries."""
 
     def __init__(self, recorded: Recorded) -> None:
         self._recorded = recorded
         self._shards = primary_terms(recorded)
         self._promotions = Promotions(recorded)
+        self._serving_since: dict[tuple[int, str], int] = {}
 
     def after(self, write: AppOperation) -> tuple[int, str] | None:
         """Return (time seen, next primary) for the end of the term that acknowledged a write.
@@ -80,10 +80,12 @@ class _Takeovers:
 
     def serving_since(self, promoted_at: int, node: str) -> int:
         """Return when a promoted node first acknowledged a write, but at most `promoted_at`."""
+        if (promoted_at, node) in self._serving_since:
+            return self._serving_since[promoted_at, node]
         writes = (
             p.done.time
             for p in self._recorded.primary_pairs
             if p.done is not None and p.done.node == node and p.type == "ok"
             if p.invoke.f != "read" and p.done.time > promoted_at - PROMOTION_DETECTION_DELAY_NS
         )
-        return min(promoted_at, min(writes, default=promoted_at))
+        return self._serving_since.setdefault((promoted_at, node), min([promoted_at, *writes]))

@@ -8,7 +8,6 @@ from typing import Any, Final
 import msgspec
 
 from harness.checkers.durability.loss_groups import describe_groups
-from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.loss_policy import LossPolicy
@@ -97,7 +96,6 @@ def _effects(lost: Iterable[LostWrite]) -> str:
 
 
 def classify_losses(
-    recorded: Recorded,
     policy: LossPolicy,
     lost: Sequence[LostWrite],
     observed: Mapping[AppOperation, Sequence[Sequence[AppOperation]]],
@@ -105,14 +103,13 @@ def classify_losses(
     """Classify the lost writes, and find the stale reads that saw only tolerated losses.
 
     Args:
-        recorded: The history.
         policy: The loss that the run allows.
         lost: The lost writes, without duplicates.
         observed: For each stale read that saw a write which a failover undid, the undone writes on
             each of its keys. Those writes may be absent from `lost`, because they were overwritten.
     """
     losses, limited = Losses(), list[LostWrite]()
-    by_excuse = {
+    by_exemption = {
         None: losses.violations, "unconfirmed": losses.unconfirmed, "may-lose": losses.may_lose,
         "max-loss": limited,
     }  # fmt: skip
@@ -120,14 +117,18 @@ def classify_losses(
         if each.write.is_undelivered:
             losses.undelivered.append(each)
         else:
-            by_excuse[policy.excuse(each.write)].append(each)
+            by_exemption[policy.exemption(each.write)].append(each)
     # Many reads share the same list of writes.
     seen = {id(writes): writes for lists in observed.values() for writes in lists}
-    excuses = {op: policy.excuse(op) for writes in seen.values() for op in writes}
-    forbidden = {op.call for op, excuse in excuses.items() if excuse is None}
-    only_seen = [LostWrite(op, op) for op, excuse in excuses.items() if excuse == "max-loss"]
+    exemptions = {op: policy.exemption(op) for writes in seen.values() for op in writes}
+    forbidden = {op.call for op, exemption in exemptions.items() if exemption is None}
+    only_seen = [
+        LostWrite(op, op) for op, exemption in exemptions.items() if exemption == "max-loss"
+    ]
     limit_s, reported = policy.spec.max_loss_s, set(map(id, limited))
-    for window in loss_windows(recorded, [*limited, *only_seen]) if limit_s is not None else ():
+    for window in (
+        loss_windows(policy.takeovers, [*limited, *only_seen]) if limit_s is not None else ()
+    ):
         if not limit_s or window.seconds > limit_s:
             kind = losses.violations
         else:
@@ -138,7 +139,7 @@ def classify_losses(
         losses.window_s = max(losses.window_s or 0.0, window.seconds)
     losses.violations.sort(key=lambda each: each.write.call)
     tolerated = {key for key, ops in seen.items() if forbidden.isdisjoint(op.call for op in ops)}
-    excused = {
+    tolerated_reads = {
         read for read, lists in observed.items() if lists and tolerated.issuperset(map(id, lists))
     }
-    return losses, excused
+    return losses, tolerated_reads

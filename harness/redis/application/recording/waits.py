@@ -1,8 +1,9 @@
 """Determines which writes a WAIT or WAITAOF left unconfirmed, for `--write-concern`.
 
-A WAIT covers all earlier writes on its connection. A write is *unconfirmed* only if the application
-asked for a confirmation and did not receive it. In every other case the write's own reply is the
-acknowledgement, so an application cannot excuse a loss by omitting WAIT or by asking for less.
+A successful WAIT confirms all earlier writes on its connection. A write is *unconfirmed* only if
+the application requested its confirmation, with a WAIT in the same pipeline or directly afterwards,
+and did not receive it. In every other case the write's own reply is the acknowledgement, so
+omitting WAIT or requesting fewer replicas never makes a loss acceptable.
 
 With `wait=2`, for example:
 
@@ -28,6 +29,9 @@ from harness.history.wait_outcomes import UNCONFIRMED, UNWAITED, WaitOutcomes
 from harness.redis.resp import Command, decode
 
 WAIT_COMMANDS: Final = frozenset({b"WAIT", b"WAITAOF"})
+# A WAIT that falls short applies to the writes that were answered at most this long before it was
+# sent. In a connection pool, earlier writes probably belong to callers that did not wait.
+MAX_WAIT_DELAY_NS: Final = 250_000_000
 Outcome = Literal["confirmed", "unconfirmed", "weaker", "unwaited"]
 _WORST_TO_BEST: Final = None, "unconfirmed", "weaker", "confirmed"
 
@@ -115,11 +119,16 @@ class WaitLog:
             sizes = [len(batches[i]) + wait.omitted_writes for i, wait in enumerate(waits)]
             sizes.append(len(batches[-1]))
             outcomes = _batch_outcomes(concern, waits, sizes, was_replaced)
-            for i, outcome in [(-1, UNWAITED), *outcomes]:
-                counts[outcome] += sizes[i]
-                for parts in batches[i] if outcome in (UNCONFIRMED, UNWAITED) else ():
-                    for op in parts:
-                        op.wait_mark = outcome
+            for i, outcome, sent in [(-1, UNWAITED, 0), *outcomes]:
+                counts[outcome] += sizes[i] - len(batches[i])
+                for parts in batches[i]:
+                    is_late = (
+                        outcome == UNCONFIRMED and sent - parts[0].returned > MAX_WAIT_DELAY_NS
+                    )
+                    mark = UNWAITED if is_late else outcome
+                    counts[mark] += 1
+                    for op in parts if mark in (UNCONFIRMED, UNWAITED) else ():
+                        op.wait_mark = mark
         return WaitOutcomes(**counts)
 
 
@@ -128,8 +137,10 @@ def _batch_outcomes(
     waits: Sequence[_Wait],
     sizes: Sequence[int],
     was_replaced: Callable[[Operation, Operation], bool],
-) -> Iterator[tuple[int, Outcome]]:
-    """Yield (index of a WAIT, outcome of the writes directly before it), from last to first.
+) -> Iterator[tuple[int, Outcome, int]]:
+    """Yield (index of a WAIT, outcome of the writes before it, time), from last to first.
+
+    The time is when the first WAIT that fell short after these writes was sent.
 
     The WAITs between two writes are attempts to confirm the earlier write. The best result
     counts. The WAIT of a later write confirms the earlier write too, unless the node was replaced
@@ -140,19 +151,22 @@ def _batch_outcomes(
         was_replaced: Returns whether the node was demoted and promoted again between two WAITs.
     """
     next_confirmation: Operation | None = None
+    sent = 0
     attempts: Outcome | None = None  # the outcome of the WAITs before the next write
     following: Outcome = "unwaited"  # the outcome of the next write
     for i in reversed(range(len(waits))):
         result = _result_of(waits[i], concern)
         if result == "confirmed":
             next_confirmation = waits[i].op
+        elif result == "unconfirmed":
+            sent = waits[i].op.called
         attempts = max(attempts, result, key=_WORST_TO_BEST.index)
         if not sizes[i]:
             continue
         following = attempts or following
         if next_confirmation is not None and not was_replaced(waits[i].op, next_confirmation):
             following = "confirmed"
-        yield i, following
+        yield i, following, sent
         attempts = None
 
 
@@ -174,7 +188,11 @@ def _result_of(wait: _Wait, concern: WriteConcern) -> Outcome | None:
     # A replica that has a write in its AOF also has it in memory, so WAITAOF can stand in for WAIT.
     if (is_aof or concern.local is None) and reaches(concern.local or 0, concern.replicas):
         return "confirmed"
-    if is_aof != (concern.local is not None):
+    if concern.local is None and is_aof:
+        if not requested[1]:
+            return None
+        requested[0] = 0
+    elif concern.local is not None and not is_aof:
         return None
     return "weaker" if reaches(*requested) else "unconfirmed"
 

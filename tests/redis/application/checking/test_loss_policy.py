@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from collections import defaultdict
 from dataclasses import dataclass
 
 import pytest
@@ -34,7 +35,7 @@ def validity(verdicts):
 @pytest.mark.parametrize(
     ("options", "valid"), [(WAIT, True), ({}, False), ({**WAIT, "fenced": True}, False)]
 )
-def test_only_a_write_concern_excuses_a_write_whose_wait_fell_short(run, options, valid):
+def test_only_a_write_concern_tolerates_a_write_whose_wait_fell_short(run, options, valid):
     run.send("SET order:1 paid")
     run.wait(1)
     run.send("GET order:1", OTHER_OLD)
@@ -46,7 +47,7 @@ def test_only_a_write_concern_excuses_a_write_whose_wait_fell_short(run, options
     assert ("has no effect" in str(evidence.get("warnings"))) == ("fenced" in options)
 
 
-def test_a_write_without_a_wait_is_not_excused_and_is_reported(run):
+def test_a_write_without_a_wait_is_not_tolerated_and_is_reported(run):
     run.send("SET order:1 paid")
     run.wait(0, connection=OTHER_OLD)
     run.promote()
@@ -84,6 +85,43 @@ def test_an_unconfirmed_write_does_not_hide_the_confirmed_write_that_it_replaced
     assert verdict.evidence["lost_unconfirmed"] == 1
 
 
+@pytest.mark.parametrize("delivered", [True, False])
+@pytest.mark.parametrize("command", ["SET order:1 paid", "SADD order:1 paid", "DEL order:0"])
+@pytest.mark.parametrize("options", [{**WAIT, "must_keep": ("order:*",)}, {"max_loss_s": 5}])
+def test_a_confirmed_retry_is_lost_although_it_changed_nothing(run, command, delivered, options):
+    run.send(command, OTHER_OLD, delivered=delivered)
+    run.tape.request("WAIT 2 100", OTHER_OLD)
+    run.tape.close(OTHER_OLD)
+    run.send(command)
+    run.wait(2)
+    run.sleep(30)
+    run.promote()
+    run.send("EXISTS order:1", NEW)
+    assert run.check(**options)["kept-writes"].valid is False
+
+
+@pytest.mark.parametrize(("limit_s", "valid"), [(0, False), (5, False), (40, True)])
+def test_the_limit_applies_to_an_undelivered_write_that_a_read_saw(run, limit_s, valid):
+    run.send("SET order:1 paid", OTHER_OLD, delivered=False)
+    run.tape.close(OTHER_OLD)
+    run.send("GET order:1")
+    run.sleep(30)
+    run.promote()
+    assert run.check(max_loss_s=limit_s)["linearizable"].valid is valid
+
+
+def test_a_wait_that_falls_short_does_not_cover_much_earlier_writes(run):
+    run.send("SET order:1 paid")
+    run.sleep(1)
+    run.send("SET order:2 paid")
+    run.send("SET audit 2")
+    run.wait(0)
+    run.promote()
+    verdict = run.check(**WAIT)["kept-writes"]
+    assert (verdict.valid, verdict.evidence["lost_unconfirmed"]) == (False, 2)
+    assert "no WAIT followed 1 write" in verdict.evidence["warnings"][0]
+
+
 def test_a_run_in_which_every_wait_fell_short_is_unknown(tmp_path):
     run = Failover(tmp_path / "traffic.bin")
     run.send("SET order:1 paid")
@@ -113,7 +151,7 @@ def test_a_read_may_see_a_write_that_may_be_lost_even_without_its_reply(run, opt
 @pytest.mark.parametrize(
     ("reached", "field", "valid"), [(0, "written", True), (2, "written", False), (0, "old", False)]
 )
-def test_a_stale_read_is_excused_only_if_it_saw_an_unconfirmed_write(run, reached, field, valid):
+def test_a_stale_read_is_tolerated_only_if_it_saw_an_unconfirmed_write(run, reached, field, valid):
     run.promote()
     run.send("HSET cart old new", NEW)
     run.send("HSET cart written 1")
@@ -158,7 +196,7 @@ def test_an_unobserved_script_may_have_written_any_key(run):
     assert run.check(**CACHE)["kept-writes"].valid is False
 
 
-def test_a_lost_flush_is_not_excused_by_a_pattern(run):
+def test_a_lost_flush_is_not_tolerated_by_a_pattern(run):
     run.send("FLUSHALL")
     run.promote()
     assert run.check(may_lose=("*",))["kept-writes"].valid is False
@@ -291,7 +329,8 @@ def random_application(run, rng):
             run.wait(reached, requested, connection)
             for each in writes:
                 if each.connection == connection:
-                    each.wait = each.wait or ("short" if reached < requested else "satisfied")
+                    is_short = reached < requested and run.tape.time - each.time < 0.25e9
+                    each.wait = each.wait or ("short" if is_short else "satisfied or late")
                     each.is_confirmed |= reached == 2
     return writes
 
@@ -312,7 +351,7 @@ def oracle(writes, promoted_at, options):
 
 
 @pytest.mark.parametrize("streamed", [False, True])
-def test_the_policy_excuses_exactly_the_writes_that_an_oracle_excuses(tmp_path, streamed):
+def test_the_policy_tolerates_exactly_the_writes_that_an_oracle_tolerates(tmp_path, streamed):
     results = []
     for seed in seeds(150):
         rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin")
@@ -366,3 +405,103 @@ def test_writes_between_a_fault_and_its_effect_are_not_lost(tmp_path):
     verdicts = run.check(**CACHE)
     assert validity(verdicts) == [True, True, True]
     assert verdicts["kept-writes"].evidence["tolerated"] == 1
+
+
+# --- repeated values and writes that cancel out
+
+READS = ["GET c1", "GET c2", "GET s", "SMEMBERS e", "LRANGE l 0 -1"]
+
+
+def repetitive_write(rng):
+    n = rng.randint(1, 2)
+    return rng.choice(
+        [f"INCR c{n}", f"DECR c{n}", f"SET s {n}", "DEL s", f"SADD e {n}", f"SREM e {n}",
+         f"RPUSH l {n}", "LPOP l"]
+    )  # fmt: skip
+
+
+def apply(data, line):
+    """Return a key's value after a write. The value is a tuple, and empty if the key is absent."""
+    name, _, *value = line.split()
+    return {
+        "INCR": lambda: (sum(data) + 1,),
+        "DECR": lambda: (sum(data) - 1,),
+        "SET": lambda: tuple(value),
+        "DEL": lambda: (),
+        "SADD": lambda: tuple(sorted({*data, *value})),
+        "SREM": lambda: tuple(sorted({*data} - {*value})),
+        "RPUSH": lambda: (*data, *value),
+        "LPOP": lambda: data[1:],
+    }[name]()
+
+
+def send_with_wait(run, rng, connection, reached):
+    """Send a write and its WAIT. `reached=None` means that no reply reaches the application."""
+    line = repetitive_write(rng)
+    if reached is None:
+        connection = 100 + run.tape.time // 10**6
+        run.open(connection, "n1")
+        run.send(line, connection, delivered=False)
+        run.tape.request("WAIT 2 100", connection)
+        run.tape.close(connection)
+    else:
+        run.send(line, connection)
+        run.wait(reached, connection=connection)
+    run.sleep(rng.choice([0, 0.3]))
+    return line
+
+
+def repetitive_history(run, rng, results_after_partition):
+    """Record writes, and a fault that may begin long before the replication stops.
+
+    Return the replicated writes, and (write, whether it was confirmed) for the others.
+    """
+    replicated = [send_with_wait(run, rng, OLD, 2) for _ in range(rng.randint(2, 8))]
+    if rng.random() < 0.7:
+        run.faults.append(run.tape.time)
+    for _ in range(rng.randint(0, 4)):
+        replicated.append(send_with_wait(run, rng, rng.choice([OLD, OTHER_OLD]), 2))
+    run.send("SET first 1")
+    run.wait(2)
+    run.partition()
+    lost = []
+    for _ in range(rng.randint(1, 7)):
+        reached = rng.choice(results_after_partition)
+        # A successful WAIT would also confirm the earlier writes of its connection.
+        lost.append((send_with_wait(run, rng, OLD if reached else OTHER_OLD, reached), reached))
+    run.promote()
+    return replicated, lost
+
+
+def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path):
+    for seed in seeds(150):
+        rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin")
+        history = repetitive_history(run, rng, [0, 0, 0, None])
+        for _ in range(rng.randint(0, 4)):
+            send_with_wait(run, rng, NEW, 2)
+        for read in READS:
+            run.send(read, NEW)
+        assert validity(run.check(**WAIT)) == [True, True, True], (seed, history)
+
+
+def test_a_state_that_requires_the_loss_of_a_confirmed_write_is_invalid(tmp_path):
+    violations = 0
+    for seed in seeds(150):
+        rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin")
+        replicated, lost = repetitive_history(run, rng, [0, 0, None, 2])
+        final = defaultdict(tuple)
+        for line in replicated:
+            final[line.split()[1]] = apply(final[line.split()[1]], line)
+        # The values that result if each unconfirmed write either takes effect or does not.
+        possible = {}
+        for line, is_confirmed in lost:
+            key = line.split()[1]
+            before = possible.get(key, {final[key]})
+            possible[key] = {apply(each, line) for each in before}
+            possible[key] |= set() if is_confirmed else before
+        for read in READS:
+            run.send(read, NEW)
+        if any(final[key] not in values for key, values in possible.items()):
+            violations += 1
+            assert False in validity(run.check(**WAIT)), (seed, replicated, lost)
+    assert violations > 30

@@ -51,6 +51,8 @@ def aof(local, replicas):
         ("wait=2", [("WAIT 2", b"-ERR wrong number of arguments\r\n")], "unwaited"),
         ("wait=2", [("CLIENT REPLY SKIP", NO_REPLY), ("WAIT 2 1", NO_REPLY), "PING"], "unwaited"),
         ("wait=2", [("WAIT 2 100", 1), ("WAITAOF 0 2 100", aof(0, 2))], "confirmed"),
+        ("wait=2", [("WAITAOF 0 2 100", aof(0, 0))], "unconfirmed"),
+        ("wait=2", [("WAITAOF 1 1 100", aof(0, 1))], "weaker"),
         ("wait=2", [("WAITAOF 1 0 100", aof(0, 0))], "unwaited"),
         ("waitaof=1,1", [("WAITAOF 1 1 100", aof(1, 1))], "confirmed"),
         ("waitaof=1,1", [("WAITAOF 1 1 100", aof(0, 2))], "unconfirmed"),
