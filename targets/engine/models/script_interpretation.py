@@ -3,8 +3,8 @@
 A script's next command depends only on its arguments and on the results that it has read. So the
 interpretation is exact until the script reads a result that the model does not determine: the time,
 a TTL, the order of a set or a Lua table, a random number, or a key of unknown value. The
-interpretation stops there and guesses nothing. The determined commands are listed explicitly, so an
-unfamiliar command also stops it.
+interpretation stops there. The determined commands are listed explicitly, so an unfamiliar command
+also stops it.
 
 For example, a script runs `GET a` and stores the result with `SET b`. If the model has a = 2 but
 the trace from MONITOR shows `SET b 1`, the interpretation has diverged: the server read a stale
@@ -287,7 +287,11 @@ class ScriptInterpretation(Call):
             self._stop(f"{name} in a script")
             return _STOPPED
         if name in _UNORDERED and not discarded and _flat_length(reply) > _UNORDERED[name]:
-            if not site.returned or b"setresp" in self._program.text:
+            # Nothing recorded contradicts any order if the script has neither a reply nor a trace,
+            # so a replay with guesses assumes the model's order.
+            is_unobserved = self._trace is None and self._times[1] is None
+            is_guessed = is_unobserved and keyspace.guesses is not None
+            if not (site.returned or is_guessed) or b"setresp" in self._program.text:
                 self._stop(f"{name} in a script")
                 return _STOPPED
             self.unordered = command

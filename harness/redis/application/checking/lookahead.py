@@ -73,6 +73,16 @@ class Lookahead:
                 break
         return False
 
+    def execute_unanswered(self, op: AppOperation) -> None:
+        """Execute an operation that gets no reply, after the operations before it in its pipeline.
+
+        Does nothing if it has been executed already, or if the model rejects its execution.
+        """
+        if op.call not in self._state.early:
+            self._attempts_left = MAX_ATTEMPTS
+            self._search_depth_first(op, frozenset({op.connection}))
+            self._tentative_ops.clear()
+
     # --- whole pipelines
 
     def _try_whole_pipelines(self, op: AppOperation) -> bool:

@@ -15,7 +15,7 @@ may explain it (see `search`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Final
 
 from harness.history.columns import OPEN
@@ -80,13 +80,21 @@ class Replay:
         # history index of the last such write's reply.
         self._contended: dict[bytes, int] = {}
 
-    def run(self, operations: Sequence[AppOperation], until: int = OPEN) -> None:
+    def run(
+        self,
+        operations: Sequence[AppOperation],
+        until: int = OPEN,
+        executed: Container[int] = (),
+    ) -> None:
         """Replay operations, given in order of invocation.
 
         If `until` is passed, the replay stops at that history index or at the first unexplained
-        reply.
+        reply. `executed` has the invocation indexes of unanswered operations to execute when their
+        connection ends. Other unanswered operations are executed only when a reply requires them.
         """
         state = self._state
+        due = [op for op in operations if op.call in executed] if executed else []
+        due.sort(key=lambda op: op.completion_time, reverse=True)
         state.start(operations)
         self._reordering.start(operations)
         calls = iter(operations)
@@ -100,6 +108,8 @@ class Replay:
                 state.begin(following)
                 self._unnamed.begin(following)
                 following = next(calls, None)
+            while due and due[-1].call < op.ret and due[-1].completion_time < op.completion_time:
+                self._lookahead.execute_unanswered(due.pop())
             if op.call in state.early:
                 state.early.discard(op.call)
             else:
