@@ -28,6 +28,7 @@ class RunContext:
         keys: The keys used so far, in order of first use.
         owns_keys: Whether no other program uses these keys, so that they may be deleted.
         undo: The cleanup callbacks of the phases. They run in reverse order, however the run ends.
+        is_healed: Whether the faults have been healed for the rest of the run.
         tried: The number of test writes sent to each node while waiting for recovery.
         probes: The queries that inspect the database outside the workload.
         next_process: The first process number for the next set of clients.
@@ -46,6 +47,7 @@ class RunContext:
         self.nemesis = Nemesis(self.faults, parts.system, min(ELECTION_WAIT_S, storm_s))
         self.keys = parts.system.keys
         self.owns_keys = True
+        self.is_healed = False
         self.tried: Counter[str] = Counter()
         self.clients = WorkerFactory(parts, self.keys_of)
         self.faults_left: Generator = Nothing()  # the faults not begun by the time limit

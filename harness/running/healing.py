@@ -26,6 +26,17 @@ MIN_STALL_NS = 50_000_000
 
 async def heal(run: RunContext) -> None:
     """Heal all faults, and wait until writes succeed and replicas catch up."""
+    await heal_once(run)
+    await run.primaries.stop_polling()
+
+
+async def heal_once(run: RunContext) -> None:
+    """Heal all faults and record the recovery, unless the run has already done so.
+
+    Unlike `heal`, this keeps polling the primaries, for clients that continue to run.
+    """
+    if run.is_healed:
+        return
     run.begin("heal", "healing: waiting for writes to succeed and replicas to catch up")
     await _end_faults(run)
     for number, fault in _unstarted_faults(run.faults_left):
@@ -41,7 +52,7 @@ async def heal(run: RunContext) -> None:
     if run.faults or run.spec.max_recovery_s is not None:
         settled, error = await _recover(run)
         run.note(settled, error)
-    await run.primaries.stop_polling()
+    run.is_healed = True
 
 
 async def _end_faults(run: RunContext) -> None:

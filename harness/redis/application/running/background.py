@@ -8,6 +8,7 @@ from typing import Final
 
 from harness.environments.protocol import ServesApplications
 from harness.generators import Context, Generator, Later
+from harness.history.events import was_skipped
 from harness.history.operations import NEMESIS, Op
 from harness.random_streams import stream
 from harness.running.context import RunContext
@@ -23,20 +24,26 @@ async def wait(seconds: float, over: asyncio.Event) -> None:
             await over.wait()
 
 
-async def inject(run: RunContext, faults: Generator, over: asyncio.Event) -> None:
-    """Inject and heal the faults of a generator until it is exhausted or the program has ended."""
+async def inject(run: RunContext, faults: Generator, over: asyncio.Event) -> bool:
+    """Inject and heal the faults of a generator until it is exhausted or `over` is set.
+
+    Returns whether the nemesis performed an operation that it did not skip.
+    """
     began, rng = run.now(), stream(run.spec.seed, "nemesis")
+    has_injected = False
     while not over.is_set():
         context = Context(run.now() - began, 0, NEMESIS, rng, 1, 1, 1)
         step = faults.next(context)
         if step is None:
-            return
+            break
         action, faults = step
         if isinstance(action, Later):
             await wait((action.time - context.time) / 1e9, over)
         elif isinstance(action, Op):
             done = await run.perform(action.f, action.value)
             faults = faults.update(context, done)
+            has_injected = has_injected or not was_skipped(done)
+    return has_injected
 
 
 async def report_progress(run: RunContext, env: ServesApplications, over: asyncio.Event) -> None:

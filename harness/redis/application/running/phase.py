@@ -4,6 +4,10 @@ The application runs, and its commands are recorded, while the planned faults ar
 begin after the application's first write: before that, a test suite is still collecting its tests,
 and a fault would affect nothing. The application's duration is unknown, so the plan has faults for
 the whole time limit, and the faults after the application's end are skipped.
+
+The plan may leave the database little working time before --for ends, too little to prove that a
+client never recovered. An application that must pass therefore keeps running for a fault-free
+observation period.
 """
 
 from __future__ import annotations
@@ -17,13 +21,17 @@ from harness.environments.protocol import ServesApplications, TrafficCounts
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Doubt
 from harness.nemesis.schedule import schedule_faults
+from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SECOND_NS
 from harness.redis.application.running.background import inject, report_progress, wait
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.traffic import recorded
 from harness.redis.application.running.variables import variables
 from harness.running.context import RunContext
+from harness.running.healing import heal_once
 
 POLL_S: Final = 0.05  # The polling interval while waiting for the application's first write.
+# A client may first wait for the timeout of a blocking pop, and then sleep before it retries.
+OBSERVATION_S: Final = 2 * MAX_GRACE_NS / SECOND_NS
 
 
 def environment_of(run: RunContext) -> ServesApplications:
@@ -84,6 +92,7 @@ class _ApplicationRun:
         self._longest_run_ns = 0
         self._run_began_ns: int | None = None  # None while the program is not running
         self._finished = asyncio.Event()
+        self._faults_over = asyncio.Event()  # precedes `_finished` if an observation period follows
         self.traffic_counts = TrafficCounts()
 
     async def run(self) -> None:
@@ -106,6 +115,7 @@ class _ApplicationRun:
             raise
         finally:
             self._finished.set()
+            self._faults_over.set()
             await asyncio.gather(*background_tasks, return_exceptions=True)
         for task in background_tasks:
             task.result()  # re-raises the task's exception
@@ -132,10 +142,33 @@ class _ApplicationRun:
         """Wait for the first write, restart the time limit, and inject the faults."""
         while not (self._finished.is_set() or (await self._env.heard()).writes):
             await wait(POLL_S, self._finished)
-        if self._finished.is_set():
+        if self._finished.is_set() or until.expired():
             return
-        until.reschedule(asyncio.get_running_loop().time() + limit_s)
-        await inject(self._run, schedule_faults(self._run.parts.plan.faults), self._finished)
+        loop, spec = asyncio.get_running_loop(), self._run.spec
+        faults = schedule_faults(self._run.parts.plan.faults)
+        if not spec.application_must_pass or spec.repeat_s is None:
+            until.reschedule(loop.time() + limit_s)
+            await inject(self._run, faults, self._finished)
+            return
+        until.reschedule(None)
+        timer = loop.call_later(limit_s, self._faults_over.set)
+        try:
+            has_injected = await inject(self._run, faults, self._faults_over)
+            await self._faults_over.wait()
+            if has_injected and not self._finished.is_set():
+                await self._observe()
+        finally:
+            timer.cancel()
+            if not self._finished.is_set():
+                until.reschedule(loop.time())
+
+    async def _observe(self) -> None:
+        """Heal the faults, wait for the database, and give the application time to recover."""
+        await heal_once(self._run)
+        self._run.begin(
+            "apply", f"observing the application for {OBSERVATION_S:g} s without faults"
+        )
+        await wait(OBSERVATION_S, self._finished)
 
     def ended(self) -> ApplicationEnded:
         """Return the event that describes how the application ended."""

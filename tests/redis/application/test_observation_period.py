@@ -1,0 +1,103 @@
+"""An application that must pass keeps running after the faults, so that a stall can be proven."""
+
+import asyncio
+import shlex
+import sys
+import time
+from types import SimpleNamespace
+
+import pytest
+
+import harness
+from harness import pipeline
+from harness.environments.protocol import TrafficCounts
+from harness.history.events import Healed, Settled
+from harness.history.record import Plan, PlannedFault
+from harness.redis.application.running import phase
+from harness.spec import Spec
+
+OBSERVATION_S = 0.1
+# After its first lost connection, the program stops consuming and only produces.
+DEAD_WORKER = """
+import os, time, redis
+
+client = redis.Redis.from_url(os.environ["REDIS_URL"])
+server = client.info()["run_id"]
+while True:
+    time.sleep(0.05)
+    try:
+        client.rpush("jobs", "job")
+        if client.info()["run_id"] == server:
+            client.lpop("jobs")
+    except redis.RedisError:
+        pass
+"""
+
+
+def run_service(monkeypatch, spec, *, injects=True, heal_error=None):
+    """Run a program that never exits. Return the times at which it was healed and stopped."""
+    times = {}
+
+    async def program():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            times["stopped"] = time.monotonic()
+
+    async def heard():
+        return TrafficCounts(commands=1, writes=1)
+
+    async def inject(*_):
+        return injects
+
+    async def heal_once(_):
+        if heal_error is not None:
+            raise heal_error
+        await asyncio.sleep(OBSERVATION_S)
+        times["healed"] = time.monotonic()
+
+    for name, value in (
+        ("inject", inject), ("heal_once", heal_once), ("OBSERVATION_S", OBSERVATION_S),
+        ("report_progress", lambda *_: asyncio.sleep(0)),
+    ):  # fmt: skip
+        monkeypatch.setattr(phase, name, value)
+    run = SimpleNamespace(
+        spec=spec, now=time.monotonic_ns, begin=lambda *_: None, parts=SimpleNamespace(plan=Plan())
+    )
+    env, service = SimpleNamespace(heard=heard), SimpleNamespace(run=program)
+    asyncio.run(phase._ApplicationRun(run, env, service).run())
+    return times
+
+
+@pytest.mark.parametrize("must_pass", [False, True])
+@pytest.mark.parametrize("length", ["repeat_s", "time_limit_s"])
+@pytest.mark.parametrize("injects", [False, True])
+def test_only_a_service_that_must_pass_is_observed_after_a_fault(
+    monkeypatch, must_pass, length, injects
+):
+    spec = Spec(application="app", application_must_pass=must_pass, **{length: 0.1})
+    times = run_service(monkeypatch, spec, injects=injects)
+    if must_pass and injects and length == "repeat_s":
+        assert times["stopped"] - times["healed"] >= OBSERVATION_S
+    else:
+        assert list(times) == ["stopped"]
+
+
+def test_error_while_healing_stops_the_program(monkeypatch):
+    spec = Spec(application="app", application_must_pass=True, repeat_s=0.1)
+    with pytest.raises(OSError, match="cannot heal"):
+        run_service(monkeypatch, spec, heal_error=OSError("cannot heal"))
+
+
+@pytest.mark.real
+def test_worker_that_dies_in_the_last_fault_fails(redis_server, tmp_path):
+    spec = Spec(
+        application=shlex.join([sys.executable, "-c", DEAD_WORKER]), application_must_pass=True,
+        repeat_s=2, nodes=1, options={"appendonly": "yes", "appendfsync": "always"},
+    )  # fmt: skip
+    kill = PlannedFault(at_s=1, until_s=2, fault="kill", arguments={"victim": "primary"})
+    run = harness.plan_run(tmp_path, "dead-worker")
+    results = pipeline.run(spec, run, plan=Plan(faults=[kill]))
+    assert (results.valid, results.application.checks, results.exit_code) == (True, ["stalled"], 1)
+    events = pipeline.load_checked_run(run).recorded.events
+    assert (len(events.of(Healed)), len(events.of(Settled))) == (1, 1)
