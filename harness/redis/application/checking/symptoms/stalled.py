@@ -111,6 +111,6 @@ def _stopped_commands(activity: ClientActivity, recovery: Recovery) -> Iterator[
         sentence = (
             f"{join_with_and(names, MAX_COMMANDS_NAMED)} stopped at {secs(last)}, around the "
             f"{fault.name} fault, although the application ran for {secs(silence)} after the "
-            "database was back; a part of it either finished or stalled"
+            "database was back; the sender may have stalled, or may have finished its work"
         )
         yield symptom(sentence, last, silence, proven=False)
