@@ -209,6 +209,8 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
         try:
             database.heal()
+            # A blocking command on a dead connection would consume the next test's data.
+            database.reset_dead_connections()
         except HarnessError as e:
             if name in used:  # tests without this database can still run
                 why = f"{name} is unusable after an earlier test: {e}"

@@ -256,9 +256,9 @@ def test_omitted_fault_arguments_are_generated(tmp_path: Path) -> None:
         ([{"at_s": 1, "fault": "kill", "until_s": 2, "argument": {"victim": "n3"}}],
          "unknown field `argument`"),
         ([{"at_s": 1, "fault": "slow", "until_s": 2, "arguments": {"delay_ms": -50}}],
-         "`int` >= 1 - at `$.delay_ms`"),
+         "delay_ms must be an integer from 1"),
         ([{"at_s": 1, "fault": "wipe", "until_s": 2, "arguments": {"number": 1.5}}],
-         "Expected `int`, got `float` - at `$.number`"),
+         "number must be an integer"),
         ([{"at_s": 1, "fault": "pause-lease", "until_s": 2, "arguments": {"pauses_ms": ["a"]}}],
          "Expected `int`, got `str`"),
         ([{"at_s": 1, "fault": "partition", "until_s": 2,
@@ -274,14 +274,14 @@ def test_omitted_fault_arguments_are_generated(tmp_path: Path) -> None:
         ([{"at_s": 1, "fault": "partition", "until_s": 2, "arguments": {"kind": "bus"}}],
          "partition-bus is not available"),
         ([{"at_s": 1, "fault": "partition", "until_s": 2,
-           "arguments": {"kind": "odd", "grudge": {}}}], "Invalid enum value 'odd'"),
+           "arguments": {"kind": "odd", "grudge": {}}}], "kind must be one of"),
         ([{"at_s": 40, "fault": "kill", "until_s": 42}], "0 and the --time-limit of 30 s"),
         ([{"at_s": 1, "fault": "kill", "until_s": 2, "arguments": {"victim": "n9"}}],
          "fault 1 (kill): unknown process 'n9'; choose from: primary"),
         ([{"at_s": 1, "fault": "kill", "until_s": 2, "arguments": {"who": "n1"}}],
          "unknown argument 'who'; the fault takes victim"),
         ([{"at_s": 1, "fault": "slow", "until_s": 2, "arguments": {"delay_ms": "long"}}],
-         "Expected `int`, got `str` - at `$.delay_ms`"),
+         "delay_ms must be an integer"),
     ],
 )  # fmt: skip
 def test_invalid_plan_is_rejected_with_the_reason(
@@ -408,7 +408,7 @@ def test_arguments_of_a_users_fault_have_its_own_types(tmp_path: Path) -> None:
     wrong = PlannedFault(
         fault="tests.test_plans:OddFault", at_s=1, until_s=2, arguments={"to": "x"}
     )
-    with pytest.raises(UsageError, match=r"Expected `int`, got `str` - at `\$.to`"):
+    with pytest.raises(UsageError, match="to must be an integer, not 'x'"):
         complete([wrong], spec, assembled.system)
 
 

@@ -95,6 +95,8 @@ def heal(number: int | None, name: str | None, as_json: bool) -> int:
         find_database(name), "DELETE", "/faults" if number is None else f"/faults/{number}"
     )
     for each in healed:
+        if "warning" in each:
+            echo(f"warning: {each['number']}  {each['fault']}: {each['warning']}", err=True)
         if as_json:
             echo_json(each)
             continue

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final, NotRequired, Required, get_args, get_origin, get_type_hints
-
-import msgspec
+from typing import Any, Final
 
 from harness.errors import UsageError
 from harness.inputs.fault_parameters import (
@@ -18,7 +16,8 @@ from harness.inputs.toml_file import KeyPath, TomlFile
 from harness.nemesis import catalogue
 from harness.nemesis.user_command import parse_command
 from harness.registry import did_you_mean, load
-from harness.running.fault_arguments import parse_arguments
+from harness.running.argument_errors import check_argument
+from harness.running.fault_arguments import parameter_types, parse_arguments
 
 FAULTS: Final = "faults"
 COMMAND_PARTS: Final = ("begin", "heal", "probe")
@@ -42,7 +41,7 @@ def read_fault_parameters(file: TomlFile) -> FaultParameters:
         try:
             fault = catalogue.fault(_name_in_nemesis(file, name))
             texts = parameters[fault.name] = {}
-            types = get_type_hints(fault.takes, include_extras=True)
+            types = parameter_types(fault)
             for key, value in table.items():
                 path, parameter = (FAULTS, name, key), key.replace("-", "_")
                 if parameter not in types:
@@ -51,11 +50,8 @@ def read_fault_parameters(file: TomlFile) -> FaultParameters:
                         f"faults {fault.name}`"
                     )
                 texts[parameter] = parameter_text(value)
-                hint = types[parameter]
-                hint = get_args(hint)[0] if get_origin(hint) in (Required, NotRequired) else hint
-                msgspec.convert(parse_arguments(name, fault, texts)[parameter], hint)
-        except msgspec.ValidationError as e:
-            raise file.error(path, f"{path[-1]}: {e}; see `harness list faults {name}`") from e
+                parsed = parse_arguments(name, fault, texts)[parameter]
+                check_argument(parameter, parsed, types[parameter])
         except UsageError as e:
             raise file.error(path, str(e)) from e
     return parameters

@@ -29,7 +29,7 @@ class CommandRule:
     Attributes:
         action: `delay`, `drop-request`, `drop-reply` or `error`.
         node: The destination of the commands; empty for all.
-        commands: The command names; empty for all, except those that manage the connection.
+        commands: Command names or categories; empty for all but connection control.
         key: A glob pattern that one of the keys must match; empty for no condition.
         error: The text of the injected error.
         delay_ms: How long a request is held, or how long a broken connection is silent.
@@ -69,6 +69,11 @@ async def add_rule(proxy: ProxyControl, rule: CommandRule) -> int:
 async def remove_rule(proxy: ProxyControl, rule: int) -> RuleCounts:
     """Remove a rule, and release the requests that it is holding."""
     return RuleCounts(*await proxy.send_command("remove_rule", rule=rule))
+
+
+async def reset_dead_connections(proxy: ProxyControl) -> None:
+    """Reset both ends of the connections that `silence_applications` has blocked permanently."""
+    await proxy.send_command("reset_dead")
 
 
 async def silence_applications(

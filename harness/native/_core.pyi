@@ -301,6 +301,8 @@ class Traffic:
 
         Return how many there were, and how many of them still answer keepalive probes.
         """
+    def reset_dead(self) -> None:
+        """Reset both sockets of all connections that are blocked permanently."""
     def add_rule(
         self,
         action: str,

@@ -14,6 +14,9 @@ from harness.spec import ALL, NONE
 GROUP = "harness.faults"
 NO_COMMANDS: Mapping[str, str] = {}
 
+# Actions of the fault `command`, which users may take for faults of their own.
+COMMAND_ACTIONS = ("delay", "drop-request", "drop-reply", "error")
+
 
 def fault(name: str, commands: Mapping[str, str] = NO_COMMANDS) -> Fault:
     """Create the fault with a registered name or `module:Class`. Raises `UsageError`.
@@ -27,6 +30,11 @@ def fault(name: str, commands: Mapping[str, str] = NO_COMMANDS) -> Fault:
                 "name"
             )
         return UserCommand(name, commands[name])
+    if name not in names(GROUP) and (action := name.replace("_", "-")) in COMMAND_ACTIONS:
+        raise UsageError(
+            f"unknown fault {name!r} (did you mean `command action={action}`? In --nemesis, write "
+            f"command:action={action})"
+        )
     kind = load(GROUP, name)
     try:
         instance: Fault = kind()

@@ -6,7 +6,7 @@ import contextlib
 import random
 import re
 from collections.abc import Mapping, Sequence
-from typing import Any, NotRequired, get_args, get_origin, get_type_hints
+from typing import Any, NotRequired, Required, get_args, get_origin, get_type_hints
 
 import msgspec
 
@@ -16,6 +16,7 @@ from harness.nemesis import victims
 from harness.nemesis.definition import Definition
 from harness.nemesis.protocol import Arguments, DrawContext, Fault
 from harness.nemesis.system import System
+from harness.running.argument_errors import check_argument
 from harness.spec import Spec
 
 # Matches `replica` or `helper` (an auxiliary process, such as a Sentinel) without a number, which
@@ -42,7 +43,7 @@ def parameter_types(fault: Fault) -> dict[str, Any]:
     """Return the annotated type of each parameter of a fault, whether it is optional or not."""
     hints = get_type_hints(fault.takes, include_extras=True)
     return {
-        name: get_args(hint)[0] if get_origin(hint) is NotRequired else hint
+        name: get_args(hint)[0] if get_origin(hint) in (Required, NotRequired) else hint
         for name, hint in hints.items()
     }
 
@@ -102,6 +103,9 @@ def complete_arguments(
         sampled = fault.draw(DrawContext(rng=rng, together=together or (fault,)), system)
         arguments = {name: value for name, value in sampled.items() if name not in optional} | given
     try:
+        for name, hint in parameter_types(fault).items():
+            if name in given:
+                check_argument(name, given[name], hint)
         if isinstance(fault, Definition):
             fault.validate_arguments(given)
         msgspec.convert(arguments, fault.takes)

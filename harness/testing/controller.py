@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from harness.environments.application_faults import ProxiesApplications, reset_dead_connections
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, UsageError
 from harness.history.events import FaultBegan, FaultEnded, encode_invocation, was_skipped
@@ -29,6 +30,11 @@ from harness.testing.fault_syntax import parse_fault
 
 # limits the wait for the database to settle after a heal
 SETTLE_S = 60.0
+NO_MATCH_WARNING = (
+    "the fault matched no command, so it had no effect. Check `command`, `key` and `victim`: a "
+    "library may send another command than its method's name suggests, as redis-py's incr() sends "
+    "INCRBY. command=@write selects all writes"
+)
 T = TypeVar("T")
 
 
@@ -47,18 +53,20 @@ class ActiveFault(msgspec.Struct, kw_only=True):
     for_s: float | None = None
 
 
-class HealedFault(msgspec.Struct, kw_only=True):
+class HealedFault(msgspec.Struct, kw_only=True, omit_defaults=True):
     """The result of healing a fault.
 
     Attributes:
         effective: Whether the fault had an effect.
         effect: The measurements of its effect.
+        warning: A likely mistake in the fault's arguments, if any.
     """
 
     number: int
     fault: str
     effective: bool
     effect: dict[str, Any]
+    warning: str | None = None
 
 
 class Node(msgspec.Struct, kw_only=True):
@@ -119,6 +127,7 @@ class FaultController:
         self._lock = asyncio.Lock()  # the history cannot hold overlapping nemesis operations
         self._steps: set[asyncio.Task[Any]] = set()
         self._active: dict[int, ActiveFault] = {}
+        self._healed: dict[int, HealedFault] = {}
         self._timers: dict[int, asyncio.Task[None]] = {}
         # the faults requested so far, in the format of a run's fault plan
         self._planned: list[PlannedFault] = []
@@ -184,6 +193,18 @@ class FaultController:
         if healed and (self._always_settle or not self._active):
             await self._run.target.settle(SETTLE_S)
         return healed
+
+    async def ensure_healed(self, number: int) -> HealedFault:
+        """Heal a fault unless it is already healed, and return the result in either case."""
+        if number not in self._healed:
+            await self.heal(number)
+        return self._healed[number]
+
+    async def reset_dead_connections(self) -> None:
+        """Reset the connections that `half-open` has left dead."""
+        env = self._run.env
+        if isinstance(env, ProxiesApplications) and env.admits:
+            await reset_dead_connections(env.proxy)
 
     async def close(self, *, cancel: bool = False) -> None:
         """Wait for the injections and heals in flight, or cancel them. Active faults stay
@@ -274,7 +295,11 @@ class FaultController:
                 del self._active[ended.number]
                 if ended.number in self._timers:
                     self._timers.pop(ended.number).cancel()
-                healed.append(HealedFault(number=ended.number, fault=ended.fault, **done.value))
+                result = HealedFault(number=ended.number, fault=ended.fault, **done.value)
+                if result.effect.get("matched") == 0:
+                    result.warning = NO_MATCH_WARNING
+                self._healed[ended.number] = result
+                healed.append(result)
         if failed:
             raise EnvironmentFailed("; ".join(failed))
         return healed

@@ -11,6 +11,7 @@ The database runs in a `daemon` process, because the tests may have imported the
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -41,7 +42,6 @@ class Database:
         """
         self._nodes: Sequence[str] = ()
         self._api: tuple[str, str] | None = None  # URL and token, while the database runs
-        self._effects: dict[int, dict[str, Any]] = {}  # of the faults that `heal` ended, by number
         self._daemon = Daemon(
             LaunchRequest(name=None, spec=spec, folder=str(folder.absolute()), password=password)
         )
@@ -130,8 +130,11 @@ class Database:
 
     def heal(self) -> None:
         """Heal all active faults, including those injected over HTTP, and wait for all nodes."""
-        for healed in self._request("DELETE", "/faults"):
-            self._effects[healed["number"]] = healed["effect"]
+        self._request("DELETE", "/faults")
+
+    def reset_dead_connections(self) -> None:
+        """Reset the connections that `half-open` has left dead, which `heal` does not do."""
+        self._request("DELETE", "/dead-connections")
 
     @contextmanager
     def fault(self, name: str, **arguments: Any) -> Iterator[dict[str, Any]]:
@@ -140,13 +143,14 @@ class Database:
         `arguments` are those of the fault (see docs/faults.md); omitted ones are chosen at random.
         Yields a description of the injected fault, to which healing adds `effect`. Raises
         `UsageError` if the fault is unsupported, currently impossible, or given invalid arguments.
+        Warns if a `command` fault has matched nothing.
         """
         fault = self._request("POST", "/faults", {**arguments, "fault": name})
         try:
             yield fault["did"]
         finally:
-            effect = self._effects.pop(fault["number"], None)
-            if effect is None:
-                (healed,) = self._request("DELETE", f"/faults/{fault['number']}")
-                effect = healed["effect"]
-            fault["did"]["effect"] = effect
+            (healed,) = self._request("DELETE", f"/faults/{fault['number']}?healed=ok")
+            fault["did"]["effect"] = healed["effect"]
+            if "warning" in healed:
+                # Level 3 is the caller's `with` statement, above contextlib.
+                warnings.warn(f"{name}: {healed['warning']}", stacklevel=3)

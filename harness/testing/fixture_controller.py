@@ -10,7 +10,7 @@ from typing import Any
 from msgspec import structs
 
 from harness.environments.protocol import CanStart, ServesApplications
-from harness.errors import EnvironmentFailed
+from harness.errors import EnvironmentFailed, UsageError
 from harness.running.context import RunContext
 from harness.running.endpoint import POLL_S, update_endpoint
 from harness.running.phases import RecordingWorkload
@@ -38,6 +38,11 @@ class FixtureController(FaultController):
         return await super().status()
 
     async def inject(self, text: str, given: Mapping[str, Any], for_s: float | None) -> ActiveFault:
+        if text.split()[:1] == ["command"] and self._forwards_tls():
+            raise UsageError(
+                "the fault command cannot read encrypted commands, and the fixture does not "
+                "decrypt TLS; use servers without TLS, or `harness run --application`"
+            )
         active = await super().inject(text, given, for_s)
         await self._update_endpoint()  # the test continues sooner than the next poll
         return active
@@ -62,10 +67,13 @@ class FixtureController(FaultController):
         workload = make_workload(spec, run.env.nodes, run.target.describe())
         assert isinstance(workload, RecordingWorkload)
         variables = workload.variables(run)
-        # Without a recording, the proxy forwards the servers' own TLS instead of terminating it.
-        if run.spec.tls and not isinstance(run.env, CanStart):
+        if self._forwards_tls():
             variables["REDIS_URL"] = variables["REDIS_URL"].replace("redis://", "rediss://", 1)
         return variables
+
+    def _forwards_tls(self) -> bool:
+        """Return whether the servers use TLS. Without a recording, the proxy cannot decrypt it."""
+        return self._run.spec.tls and not isinstance(self._run.env, CanStart)
 
     async def _follow_primary(self) -> None:
         while True:

@@ -4,6 +4,8 @@
     GET /routing       the primaries and the client addresses
     POST /faults       {"fault": "kill primary", "for": "5s"}
     DELETE /faults     heal all faults, or one: /faults/1
+    DELETE /faults/1?healed=ok   the same, but return the earlier result if it is already healed
+    DELETE /dead-connections     reset the connections that `half-open` has left dead
     DELETE /           stop the database, and check the recorded commands
 
 Every request needs the header `Authorization: Bearer TOKEN`. A web page can make a browser send
@@ -69,7 +71,14 @@ class _Handlers:
         return await self._database.inject(text, given, for_s)
 
     async def heal(self, request: Request) -> Any:
-        return await self._database.heal(request.path_params.get("number"))
+        number = request.path_params.get("number")
+        if number is not None and request.query_params.get("healed") == "ok":
+            return [await self._database.ensure_healed(number)]
+        return await self._database.heal(number)
+
+    async def reset_dead(self, request: Request) -> Any:
+        await self._database.reset_dead_connections()
+        return {}
 
     async def end(self, request: Request) -> Any:
         self._end()
@@ -129,6 +138,7 @@ def application(database: FaultController, token: str, end: Callable[[], None]) 
         Route("/faults", handlers.endpoint(handlers.inject), methods=["POST"]),
         Route("/faults", handlers.endpoint(handlers.heal), methods=["DELETE"]),
         Route("/faults/{number:int}", handlers.endpoint(handlers.heal), methods=["DELETE"]),
+        Route("/dead-connections", handlers.endpoint(handlers.reset_dead), methods=["DELETE"]),
     ]
     guard = Middleware(TrustedHostMiddleware, allowed_hosts=HOSTS)
     return Starlette(routes=routes, middleware=[guard])

@@ -255,7 +255,7 @@ def test_a_released_matrix_file_can_be_passed_as_the_test_file():
         ("runs = 1\ntest-count = 2", "t.toml:2: test-count repeats runs"),
         ("nemesis = 'kill'\n[faults.slwo]", "t.toml:2: unknown fault 'slwo' (did you mean 'slow'?"),
         ("[faults.slow]\ndelay = 5", ":2: unknown parameter 'delay' (did you mean 'delay_ms'?)"),
-        ("[faults.slow]\nway = 'in'\ndelay-ms = 0", "t.toml:3: delay-ms: Expected `int` >= 1"),
+        ("[faults.slow]\nway = 'in'\ndelay-ms = 0", "t.toml:3: delay_ms must be an integer"),
         ("[tls]\nca = 'ca.pem'", "t.toml:1: tls takes a value, not a table"),
         ("workload = []", "t.toml:1: workload is empty"),
         ("faults = ['kill']", 't.toml:1: select faults with nemesis = ["kill", "slow"]'),

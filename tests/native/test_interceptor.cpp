@@ -215,6 +215,36 @@ TEST_CASE("a drop executes a prefix of the commands, and delivers a prefix of th
   }
 }
 
+TEST_CASE("a transaction loses one reply, wherever in it the rule starts") {
+  for (uint32_t seed = 0; seed < 400; seed++) {
+    CAPTURE(seed);
+    std::mt19937 rng(seed);
+    Scenario scenario;
+    const Args hit = {"SET", "hit:1", "v"};
+    std::string multi = seed % 2 ? "MULTI\r\n" : encode({{"MULTI"}});
+    std::string before = encode(random_commands(rng)) + multi + encode({hit});
+    size_t start = before.size() - rng() % (multi.size() + encode({hit}).size());
+    scenario.run(rng, before.substr(0, start), [] {});
+    size_t executed = scenario.server.executed.size();
+    scenario.add_rule(CommandAction::DROP_REPLY);
+    bool commits = seed % 3 != 0;
+    std::string rest = encode({hit, hit, {commits ? "EXEC" : "DISCARD"}});
+    scenario.run(rng, before.substr(start) + rest, [] {});
+    CHECK(scenario.server.executed.size() == executed + (commits ? 3 : 0));
+    CHECK(scenario.resets == size_t(commits));
+    CHECK(scenario.rules.active[0].affected == uint64_t(commits));
+  }
+}
+
+TEST_CASE("categories select the commands that write or read data") {
+  for (const char* name : {"set", "incrby", "evalsha", "blpop", "json.set"})
+    CHECK_MESSAGE((is_selected("@write", name) && !is_selected("@read", name)), name);
+  for (const char* name : {"get", "scan", "xread", "eval_ro"})
+    CHECK_MESSAGE((!is_selected("@write", name) && is_selected("@read", name)), name);
+  for (const char* name : {"hello", "multi", "exec", "publish", "psubscribe", "wait"})
+    CHECK_MESSAGE((!is_selected("@write", name) && !is_selected("@read", name)), name);
+}
+
 TEST_CASE("a delay changes no byte, even of traffic that is not RESP") {
   for (uint32_t seed = 0; seed < 400; seed++) {
     CAPTURE(seed);

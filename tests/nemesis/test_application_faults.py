@@ -59,6 +59,8 @@ def test_arguments(system: System[Any, Any], parameters: str, expected: dict[str
         ("command=GET|", "names without arguments"),
         ("command=Z*", "names without arguments"),
         ("action=error:victim=nobody", "nobody"),
+        ("command=@writes", "use @write or @read"),
+        ("error=oom", "did you mean 'OOM'"),
         ("action=explode", "explode"),
     ],
 )

@@ -11,6 +11,8 @@ from harness.cli.output.fault_details import example_parameters
 from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
 from harness.judging.baseline import KnownFailure
 from harness.nemesis import catalogue
+from harness.running.argument_errors import check_argument
+from harness.running.fault_arguments import parameter_types, parse_arguments
 from tests.stored.command_lines import resolve_command_line
 from tests.support.exploration import random_for, seeds
 
@@ -64,12 +66,13 @@ def test_any_text_survives_formatting_and_parsing(seed):
     ("nemesis", "message"),
     [
         ("slow:delay=5", "unknown argument 'delay'; the fault takes delay_ms, victim, way"),
-        ("slow:delay_ms=0", "Expected `int` >= 1"),
-        ("slow:delay_ms=1.5ms", "Expected `int`, got `float`"),
+        ("slow:delay_ms=0", "delay_ms must be an integer from 1.*, not 0"),
+        ("slow:delay_ms=1.5ms", "must be an integer .*, not 1.5"),
         ("slow:delay_ms=soon", "expected a duration"),
         ("slow:delay_ms=1:delay_ms=2", "delay_ms is set twice"),
         ("kill:victim=n9", "n9"),
-        ("partition:kind=nonsense", "Invalid enum value 'nonsense'"),
+        ("partition:kind=nonsense", "kind must be one of .*, not 'nonsense'"),
+        ("drop-reply", "did you mean `command action=drop-reply`"),
         ("partition:kind=bus", "partition-bus is not available"),
         ("delay_ms=5", "expected FAULT:NAME=VALUE"),
         ("all:delay_ms=5", "only a named fault takes parameters"),
@@ -84,6 +87,35 @@ def test_an_invalid_parameter_is_a_usage_error(tmp_path, nemesis, message):
 def test_the_example_of_a_fault_has_valid_parameters(fault):
     for name, value in example_parameters(fault).items():
         assert msgspec.convert(value, fault.parameters[name].type) == value
+
+
+@pytest.mark.parametrize("fault", catalogue.all_faults(), ids=lambda fault: fault.name)
+def test_a_value_of_the_wrong_type_is_rejected_with_the_accepted_values(fault):
+    for name, hint in parameter_types(fault).items():
+        with pytest.raises(UsageError, match=f"^{name} must be .+, not b'x'"):
+            check_argument(name, b"x", hint)
+
+
+@pytest.mark.parametrize(
+    ("fault", "name", "text", "message"),
+    [
+        ("command", "action", "drop_reply", "one of delay, .*, not .* mean 'drop-reply'"),
+        ("command", "percent", "0.5", "from 1 up to 100, not 0.5 .for half, write percent=50"),
+        ("half-open", "after", "alive", "one of dead, resume, not 'alive'"),
+        ("endpoint-move", "planned", "no", "true or false, not 'no' .did you mean false"),
+        ("terminate", "grace_ms", "1h", r"up to \d+, not 3600000 .the unit is milliseconds"),
+    ],
+)
+def test_a_mistyped_value_gets_a_suggestion(fault, name, text, message):
+    found = catalogue.fault(fault)
+    value = parse_arguments(fault, found, {name: text})[name]
+    with pytest.raises(UsageError, match=message):
+        check_argument(name, value, parameter_types(found)[name])
+
+
+def test_list_names_the_parameters_that_are_random(capsys):
+    assert run_command(["list", "faults", "command"]) == 0
+    assert "(action: chosen at random if omitted)" in capsys.readouterr().out
 
 
 def test_list_describes_a_fault_with_an_example_that_runs(tmp_path, capsys):

@@ -14,6 +14,7 @@ from harness.inputs.fault_parameters import format_nemesis, parameter_text
 from harness.nemesis import victims
 from harness.nemesis.definition import Definition
 from harness.nemesis.protocol import Fault
+from harness.running.argument_errors import describe_type
 
 EXAMPLE_NUMBER = 50  # clamped to the parameter's range
 
@@ -28,7 +29,7 @@ def describe_fault(fault: Fault, supported: str, run_options: list[str], width: 
     summary = (inspect.getdoc(type(fault)) or "").split("\n\n")[0]
     lines = wrap_help_text(f"{fault.name}: {summary}", width)
     rows = format_two_columns(_parameter_rows(fault), width)
-    lines += section("Parameters (chosen at random if omitted)", rows or ["  none"])
+    lines += section(_parameters_heading(fault), rows or ["  none"])
     if isinstance(fault, Definition):
         needs = [each.summary for each in fault.requires]
         lines += section("Requires", _bullets(needs, width) or ["  nothing"])
@@ -70,30 +71,23 @@ def _parameter_rows(fault: Fault) -> list[Row]:
         accepted = (
             "a name such as n2, or a role: primary, replica N or helper N (such as a Sentinel)"
             if hints[name] == victims.Name
-            else _describe_type(kind)
+            else describe_type(kind)
         )
         rows.append((name, f"{doc[:1].upper()}{doc[1:]}{doc and '. '}Takes {accepted}."))
     return rows
 
 
-def _describe_type(kind: types.Type) -> str:
-    match kind:
-        case types.IntType():
-            highest = kind.le if kind.lt is None else kind.lt - 1
-            lower = "" if kind.ge is None else f" from {kind.ge}"
-            return f"an integer{lower}" + ("" if highest is None else f" up to {highest}")
-        case types.LiteralType():
-            return f"one of {', '.join(map(str, kind.values))}"
-        case types.BoolType():
-            return "true or false"
-        case types.FloatType():
-            return "a number"
-        case types.StrType():
-            return "text"
-        case types.ListType():
-            return f"a list such as [1,2], in which each item is {_describe_type(kind.item_type)}"
-        case _:
-            return "a JSON value"
+def _parameters_heading(fault: Fault) -> str:
+    """Return a heading that names the parameters that are neither optional nor have a default."""
+    names = list(_parameter_types(fault))
+    fixed = set(getattr(fault.takes, "__optional_keys__", ()))
+    if isinstance(fault, Definition):
+        fixed |= {name for name, each in fault.parameters.items() if "(default" in each.doc}
+    chosen = [name for name in names if name not in fixed]
+    if not chosen:
+        return "Parameters"
+    subject = "" if chosen == names else f"{', '.join(chosen)}: "
+    return f"Parameters ({subject}chosen at random if omitted)"
 
 
 def example_parameters(fault: Fault) -> dict[str, Any]:

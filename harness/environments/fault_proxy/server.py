@@ -204,6 +204,9 @@ class Proxy:
         ]
         return [sum(count for count, _ in found), sum(answering for _, answering in found)]
 
+    async def do_reset_dead(self) -> None:
+        self.traffic.reset_dead()
+
     async def do_add_rule(self, **rule: Any) -> int:
         """Start a `command` fault with the fields of `CommandRule`, and return its id."""
         return self.traffic.add_rule(**rule)

@@ -57,6 +57,7 @@ void bind_proxy(nb::module_& m) {
       .def("silence", without_gil(&Traffic::silence), nb::arg("there"), nb::arg("silent"))
       .def("silence_applications", without_gil(&Traffic::silence_applications), nb::arg("there"),
            nb::arg("permanently"))
+      .def("reset_dead", without_gil(&Traffic::reset_dead))
       .def("add_rule", &add_rule, nb::arg("action"), nb::arg("node"), nb::arg("commands"),
            nb::arg("key"), nb::arg("error"), nb::arg("delay_ms"), nb::arg("count"),
            nb::arg("probability"))

@@ -464,7 +464,7 @@ class Connection final : private InterceptedConnection {
   void update_interest() {
     if (finished_) return;
     if (upstream_.is_done() && downstream_.is_done()) return finish(false);
-    // Nobody is left to wait for the bytes that these faults hold back.
+    // Once both peers have closed, the bytes that these faults hold back have no receiver.
     bool server_left = downstream_.ended || server_.state == Endpoint::GONE;
     if ((dead_ || severed_) && upstream_.ended && server_left) return finish(true);
     for (Endpoint* end : {&client_, &server_}) {

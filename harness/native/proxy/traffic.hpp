@@ -153,6 +153,14 @@ class Traffic {
     });
   }
 
+  // Resets both sockets of all connections that are blocked permanently.
+  void reset_dead() {
+    run_on_thread([&] {
+      for (auto& [number, each] : connections_)
+        if (each->is_dead()) each->reset();
+    });
+  }
+
   // Starts a `command` fault, and returns its id.
   uint64_t add_rule(CommandRule rule) {
     return run_on_thread([&] {

@@ -126,6 +126,18 @@ inline bool is_connection_command(const std::string& name) {
   return COMMANDS.count(name) > 0;
 }
 
+// Returns whether a command is the one that `selector` names, or belongs to its category. "@write"
+// has all commands that may change data, including scripts. "@read" has those that only read it.
+inline bool is_selected(const std::string& selector, const std::string& name) {
+  static const std::unordered_set<std::string> READ_NO_DATA = {
+      "acl",    "config", "echo",    "lastsave", "latency", "module", "monitor", "publish",
+      "pubsub", "script", "slowlog", "spublish", "time",    "wait",   "waitaof", "watch"};
+  if (selector == "@write") return !is_read_only(name);
+  if (selector != "@read") return selector == name;
+  return is_read_only(name) && !is_connection_command(name) && !name.ends_with("subscribe") &&
+         READ_NO_DATA.count(name) == 0;
+}
+
 enum class CommandAction : uint8_t { DELAY, DROP_REQUEST, DROP_REPLY, ERROR };
 // The names of the actions, in the same order. The recording and the Python code use them.
 constexpr std::string_view ACTION_NAMES[] = {"delay", "drop-request", "drop-reply", "error"};
@@ -135,7 +147,7 @@ struct CommandRule {
   uint64_t id = 0;
   CommandAction action = CommandAction::DELAY;
   std::string node;                   // the destination; empty for all
-  std::vector<std::string> commands;  // in lower case; empty for all but connection commands
+  std::vector<std::string> commands;  // for `is_selected`; empty for all but connection commands
   std::string key_pattern;            // a glob; empty for all commands, with or without keys
   std::string error;                  // the reply of ERROR, without the type byte and CRLF
   // DELAY: how long the request is held. Drops: how long the connection is silent before its reset.
@@ -146,8 +158,9 @@ struct CommandRule {
 
   bool matches(const std::string& destination, const std::vector<std::string>& args) const {
     if (!node.empty() && node != destination) return false;
+    auto selects = [&](const std::string& each) { return is_selected(each, args[0]); };
     if (commands.empty() ? is_connection_command(args[0])
-                         : std::find(commands.begin(), commands.end(), args[0]) == commands.end())
+                         : std::none_of(commands.begin(), commands.end(), selects))
       return false;
     if (key_pattern.empty()) return true;
     std::vector<size_t> keys = key_indexes(args);
@@ -163,12 +176,25 @@ struct CommandRules {
   std::mt19937_64 rng;
 
   // Returns the first rule that acts on a command, or nullptr, and updates the rules' counters.
-  const CommandRule* select(const std::string& destination, const std::vector<std::string>& args) {
+  // A command that is `queued` in a transaction loses its reply only at EXEC; see `count_deferred`.
+  const CommandRule* select(const std::string& destination, const std::vector<std::string>& args,
+                            bool queued = false) {
     for (CommandRule& rule : active) {
       if (!rule.matches(destination, args)) continue;
       rule.matched++;
       if (rule.affected == rule.max_affected) continue;
       if (static_cast<double>(rng() >> 11) * 0x1p-53 >= rule.probability) continue;
+      if (!queued || rule.action != CommandAction::DROP_REPLY) rule.affected++;
+      return &rule;
+    }
+    return nullptr;
+  }
+
+  // Counts a transaction whose reply is dropped as one affected command, and returns the rule.
+  // Returns nullptr if the rule was removed or has reached its limit since `select` returned it.
+  const CommandRule* count_deferred(uint64_t id) {
+    for (CommandRule& rule : active) {
+      if (rule.id != id || rule.affected == rule.max_affected) continue;
       rule.affected++;
       return &rule;
     }

@@ -70,7 +70,6 @@ class CommandInterceptor {
   void on_request(std::string_view chunk) {
     if (dropped_by_) return;
     if (out_of_sync_ || !inspects_requests()) {
-      in_multi_ = false;
       skip(requests_, chunk);
       return connection_.forward_requests(chunk);
     }
@@ -136,9 +135,9 @@ class CommandInterceptor {
   std::string output_;           // the bytes to forward, of the current call
   std::deque<Marker> markers_;
   uint64_t marker_count_ = 0;
-  // The rule that has broken the connection, and the rule that will drop the reply to EXEC.
-  std::optional<CommandRule> dropped_by_, drop_at_exec_;
-  bool in_multi_ = false, awaits_discard_ = false, severed_ = false;
+  std::optional<CommandRule> dropped_by_;  // the rule that has broken the connection
+  std::optional<uint64_t> drop_at_exec_;   // the id of the rule that will drop the reply to EXEC
+  bool awaits_discard_ = false, severed_ = false;
   bool out_of_sync_ = false;  // the traffic is not RESP, so no further command is intercepted
 
   bool inspects_requests() const { return !rules_.active.empty() || !request_.empty(); }
@@ -168,26 +167,19 @@ class CommandInterceptor {
       return;
     }
     const std::string& name = args[0] = to_lower(args[0]);
-    bool ends_multi = name == "exec" || name == "discard" || name == "reset";
-    std::optional<CommandRule> deferred;
-    if (ends_multi) deferred = std::exchange(drop_at_exec_, std::nullopt);
-    const CommandRule* rule = deferred && name == "exec" && is_active(*deferred)
-                                  ? &*deferred
-                                  : rules_.select(node_, args);
-    in_multi_ = name == "multi" || (in_multi_ && !ends_multi);
+    bool queued = requests_.is_in_transaction();
+    const CommandRule* rule = nullptr;
+    if (drop_at_exec_ && name == "exec") rule = rules_.count_deferred(*drop_at_exec_);
+    if (!queued) drop_at_exec_.reset();
+    if (rule == nullptr) rule = rules_.select(node_, args, queued);
     if (rule == nullptr) {
       output_ += request;
-    } else if (rule->action == CommandAction::DROP_REPLY && in_multi_) {
-      drop_at_exec_ = *rule;  // a queued command is executed only by EXEC
+    } else if (rule->action == CommandAction::DROP_REPLY && queued) {
+      drop_at_exec_ = rule->id;  // a queued command is executed only by EXEC
       output_ += request;
     } else {
       apply(*rule, name, request);
     }
-  }
-
-  bool is_active(const CommandRule& rule) const {
-    return std::any_of(rules_.active.begin(), rules_.active.end(),
-                       [&](const CommandRule& each) { return each.id == rule.id; });
   }
 
   void apply(const CommandRule& rule, const std::string& name, const std::string& request) {

@@ -24,6 +24,7 @@ from harness.nemesis.availability import APPLICATIONS
 from harness.nemesis.definition import Definition, Injection, Parameter, integer
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Traits
 from harness.nemesis.system import System
+from harness.registry import did_you_mean
 
 Action = Literal["delay", "drop-request", "drop-reply", "error"]
 # The errors with which a server refuses to execute a command, in the words that client libraries
@@ -40,6 +41,7 @@ ERRORS: Final = {
     "TRYAGAIN": "Multiple keys request during rehashing of slot",
     "CLUSTERDOWN": "The cluster is down",
 }
+CATEGORIES: Final = ("@write", "@read")  # see `is_selected` in command_rule.hpp
 DEFAULT_ERROR: Final = "LOADING"
 DEFAULT_DELAY_MS: Final = 1000
 MAX_TEXT: Final = 500  # the arguments must fit into a history line
@@ -60,7 +62,8 @@ class CommandFault(Definition):
         ),
         "command": Parameter(
             Annotated[str, Meta(max_length=MAX_TEXT)],
-            "command names, separated by `|` (default: all but connection and transaction control)",
+            "command names, `@write` or `@read`, separated by `|` (default: all but connection and "
+            "transaction control)",
             optional=True,
         ),
         "key": Parameter(
@@ -110,13 +113,21 @@ class CommandFault(Definition):
         if "delay_ms" in given and action == "error":
             raise UsageError("delay_ms has no effect with action=error; omit it")
         if str(given.get("error", DEFAULT_ERROR)) not in ERRORS:
-            raise UsageError(f"error must be one of {', '.join(ERRORS)}, not {given['error']!r}")
+            raise UsageError(
+                f"error must be one of {', '.join(ERRORS)}, not {given['error']!r}"
+                + did_you_mean(str(given["error"]).upper(), ERRORS)
+            )
         names = str(given.get("command", "GET")).split("|")
         if any(name.split() != [name] or {*name} & {*",*?"} for name in names):
             raise UsageError(
-                "command must be names without arguments, separated by |, such as SET|INCR, not "
+                "command must be names without arguments, separated by |, such as SET|DEL, not "
                 f"{given['command']!r}"
             )
+        for name in names:
+            if name.startswith("@") and name.lower() not in CATEGORIES:
+                raise UsageError(
+                    f"unknown command category {name!r}; use {' or '.join(CATEGORIES)}"
+                )
 
     async def inject(
         self, system: System[ProxiesApplications, Database], arguments: Arguments
