@@ -7,6 +7,7 @@ affected version, and with the fixed version or setting. A report counts as dete
 run exits with 1 because the expected check names the symptom, and the second run exits with 0.
 
 The script needs Node.js, and installs each version with pip or npm into a separate folder.
+The report redis-py-3560 also needs root, for `--env netns`.
 """
 
 from __future__ import annotations

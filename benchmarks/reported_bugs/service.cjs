@@ -15,10 +15,10 @@ function countError(error) {
   lastError = error.message;
 }
 
-/** Make a call ten times per second, as independent requests to a service would. */
-function serve(event, call) {
+/** Make a call at regular intervals, as independent requests to a service would. */
+function serve(event, call, intervalMs = 100) {
   let number = 0;
-  setInterval(() => call(++number).then(() => count(event), countError), 100);
+  setInterval(() => call(++number).then(() => count(event), countError), intervalMs);
   setInterval(() => {
     console.log(JSON.stringify(counts), lastError);
     for (const each in counts) counts[each] = 0;
