@@ -39,6 +39,7 @@ def check_recording(tape, *, empty=True, **recording_options):
     recording = tape.recording(**recording_options)
     ops = list(recording.operations)
     ops += events.operations(replace(recording.seen, empty=empty), None, 0, tape.time + 1)
+    ops += events.operations(recording.activity, None, 0, tape.time + 1)
     history = History()
     for index, op in enumerate(ops):
         op.index = index
