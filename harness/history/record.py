@@ -358,6 +358,16 @@ class ApplicationResult(msgspec.Struct, kw_only=True):
         """The result in a few words, such as `application failed`."""
         return f"{self.subject} {self.result}"
 
+    @property
+    def description(self) -> str:
+        """The label as users see it; see `describe_result`."""
+        return f"{self.subject} {describe_result(self.result)}"
+
+
+def describe_result(result: str) -> str:
+    """Return an application's result as users see it, because `stopped` suggests a crash."""
+    return "passed (ran until --for ended)" if result == "stopped" else result
+
 
 class Results(msgspec.Struct, kw_only=True):
     """The content of results.json.

@@ -11,7 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.record import ApplicationResult, Results, Verdict
+from harness.history.record import ApplicationResult, Results, Verdict, describe_result
 from harness.history.sentences import format_count
 from harness.judging.headline import MAX_HEADLINE_CHARS
 from harness.spec import APPLICATION, Spec
@@ -39,9 +39,19 @@ def with_application_result(results: Results, spec: Spec) -> Results:
     return replace(
         results,
         application=result,
-        headline=f"{(results.headline or results.why).removesuffix('.')}. {sentence}",
+        headline=_join_headlines(results, result, sentence),
         warnings=[*results.warnings, *result.possible],
     )
+
+
+def _join_headlines(results: Results, application: ApplicationResult, sentence: str) -> str:
+    """Join the sentences on the database and the application, the worse result first."""
+    database = (results.headline or results.why).removesuffix(".")
+    if worst([results.valid, application.valid]) == results.valid:
+        return f"{database}. {sentence}"
+    if results.valid is True:
+        database = f"The database is valid: {_continue_sentence(database)}"
+    return f"{sentence}. {database}"
 
 
 def _result_of(checks: Mapping[str, Verdict], spec: Spec) -> ApplicationResult:
@@ -98,14 +108,18 @@ def _outcome_clause(subject: str, valid: Valid, *, was_stopped: bool) -> str:
     if valid == UNKNOWN:
         return f"The {subject}'s result is unknown"
     if valid and was_stopped:
-        return f"The {subject} ran until it was stopped and failed no check"
+        return f"The {subject} passed every check and ran until --for ended"
     return f"The {subject} {result_name(valid)}"
 
 
 def _short_reason(check: Verdict) -> str:
     reason = (check.why if check.judged else check.headline or check.why).removesuffix(".")
-    # The reason continues a sentence. A word in capitals, such as READONLY, stays as it is.
-    return reason[:1].lower() + reason[1:] if reason.partition(" ")[0].istitle() else reason
+    return _continue_sentence(reason)
+
+
+def _continue_sentence(text: str) -> str:
+    """Lowercase the first letter, unless the first word is in capitals, such as READONLY."""
+    return text[:1].lower() + text[1:] if text.partition(" ")[0].istitle() else text
 
 
 def _fit_headline(start: str, reasons: Sequence[str]) -> str:
@@ -120,6 +134,16 @@ def _fit_headline(start: str, reasons: Sequence[str]) -> str:
 def possible_of(check: Verdict) -> list[str]:
     """Return a check's findings that lack proof."""
     return list(check.evidence.get("possible", ())) if check.of_application else []
+
+
+def finding_of(check: Verdict) -> str:
+    """Return a check's reason, for outputs that show the check's result next to it."""
+    return check.why.removeprefix("possible: ") if check.of_application else check.why
+
+
+def further_possible_of(check: Verdict) -> list[str]:
+    """Return the findings without proof that the check's reason does not already state."""
+    return [text for text in possible_of(check) if text not in check.why]
 
 
 def guide_of(check: Verdict) -> str:
@@ -139,5 +163,5 @@ def format_result_counts(runs_by_label: Mapping[str, int]) -> str:
     by_subject: dict[str, list[str]] = {}
     for label, count in sorted(runs_by_label.items()):
         subject, _, result = label.rpartition(" ")
-        by_subject.setdefault(subject, []).append(f"{result} in {count:,}")
+        by_subject.setdefault(subject, []).append(f"{describe_result(result)} in {count:,}")
     return "".join(f"; {subject} {', '.join(counts)}" for subject, counts in by_subject.items())

@@ -115,8 +115,11 @@ def _explaining_promotion(
         ]
         # The history does not show which of these failovers or restarts caused the violation.
         if len(new_terms) > 1:
-            times = f"{len(new_terms)} failovers or restarts"
-            return Cause(f"after {times} of the primary", new_terms[0][0])
+            was_replaced = promotions.other_primary(acked_by, begin) is not None or any(
+                new != acked_by for _, new in new_terms
+            )
+            kinds = "failovers or restarts" if was_replaced else "restarts"
+            return Cause(f"after {len(new_terms)} {kinds} of the primary", new_terms[0][0])
         # The same node restarted. The fault that restarted it is the more informative cause.
         if new_terms and new_terms[0][1] == acked_by:
             return None

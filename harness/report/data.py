@@ -23,7 +23,13 @@ from harness.history.names import key_names
 from harness.history.operations import Op
 from harness.history.record import ApplicationResult, Results, RunRecord, Scope, Verdict
 from harness.history.recorded import Recorded
-from harness.judging.application_result import SHARED_CHECKS, check_result, guide_of, possible_of
+from harness.judging.application_result import (
+    SHARED_CHECKS,
+    check_result,
+    finding_of,
+    further_possible_of,
+    guide_of,
+)
 from harness.judging.headline import with_headlines
 from harness.judging.impact import summarize_impact
 from harness.judging.violation_time import violation_interval
@@ -50,7 +56,7 @@ class ClaimRow(msgspec.Struct, kw_only=True):
         evidence: The details that the check reported, as (label, text).
         tables: The details that are shown as tables, by label.
         result: For a check of the application: see `check_result`.
-        possible: The findings without proof.
+        possible: The findings without proof, other than the one in `why`.
         guide: The section of the manual on the findings.
     """
 
@@ -202,7 +208,7 @@ def _with_application(report: Document, results: Results) -> Document:
 
 
 def _claim_row(name: str, claim: Verdict, *, has_application: bool = False) -> ClaimRow:
-    possible, evidence, result = possible_of(claim), claim.evidence, ""
+    possible, evidence, result = further_possible_of(claim), claim.evidence, ""
     if claim.of_application or (name in SHARED_CHECKS and has_application):
         result = check_result(name, claim)
         evidence = {k: v for k, v in evidence.items() if k not in ("possible", "guide")}
@@ -210,7 +216,7 @@ def _claim_row(name: str, claim: Verdict, *, has_application: bool = False) -> C
         name=name,
         verdict=VERDICT_NAMES[claim.valid],
         judged=claim.judged,
-        why=claim.why,
+        why=finding_of(claim),
         evidence=evidence_rows(evidence),
         tables=evidence_tables(evidence),
         result=result,

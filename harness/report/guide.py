@@ -20,10 +20,15 @@ _BLOCK: Final = re.compile(r"^```[^\n]*\n(.*?)^```$|((?:^(?!```)[^\n]+\n?)+)", r
 
 
 class Block(msgspec.Struct, frozen=True):
-    """A paragraph, with code in backticks, or preformatted text."""
+    """A paragraph, preformatted text, or a table. Code in paragraphs and cells is in backticks.
+
+    Attributes:
+        rows: The cells of a table, with the header first. A table has no `text`.
+    """
 
     text: str
     preformatted: bool = False
+    rows: list[list[str]] = []
 
 
 class GuideSection(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,11 +63,16 @@ def _anchor(heading: str) -> str:
     return re.sub(r"[^a-z0-9 -]", "", heading.lower()).replace(" ", "-")
 
 
+def _cells(row: str) -> list[str]:
+    return [cell.strip().replace("\\|", "|") for cell in re.split(r"(?<!\\)\|", row)[1:-1]]
+
+
 def _text_blocks(markdown: str) -> list[Block]:
     """Convert a paragraph, list or table to blocks without comments, emphasis and links."""
     text = re.sub(r"<!--.*?-->|\*\*|^#+ ", "", markdown, flags=re.S)
     text = re.sub(r"\[([^\]]+)\]\([^)]*\)", r"\1", text).strip()
     if text.startswith("|"):
-        return [Block(text, True)]
+        header, _, *body = text.splitlines()
+        return [Block("", rows=[_cells(line) for line in (header, *body)])]
     items = re.split(r"\n(?=- |\d+\. )", text)
     return [Block(" ".join(item.split())) for item in items if item]

@@ -47,7 +47,7 @@ def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: b
     mark = f"{row.verdict} (allowed)" if row.passes else f"**{row.verdict}**"
     mark = row.verdict if row.verdict == "valid" else mark
     if (application := row.application) is not None:
-        label = application.label
+        label = application.description
         if application.valid is not True:
             is_allowed = row.passes or not application.required
             label = f"**{label}**{' (allowed)' if is_allowed else ''}"

@@ -86,7 +86,7 @@ def test_failed_application_is_shown_everywhere_but_fails_ci_only_on_request(run
     assert out.split()[0] == "valid"
     assert "; application failed" in out.splitlines()[0]
     for text in (out, Path("s.md").read_text(), checked.run.report.read_text()):
-        assert "The application failed: 7 jobs waited" in text
+        assert "application failed: 7 jobs waited" in text
         assert "exit code 1" in text
         assert (GUIDE in text) != (text is out and form == "--quiet")
     assert ("(allowed)" in Path("s.md").read_text()) != required
@@ -101,6 +101,48 @@ def test_failed_application_is_shown_everywhere_but_fails_ci_only_on_request(run
     assert "<queue>" not in page
     assert 'href="#guide-exit-codes"' in page
     assert 'id="guide-exit-codes"' in page
+
+
+@pytest.mark.parametrize("form", ["", "--quiet"])
+def test_failure_precedes_the_valid_database_in_the_headline_and_report(run, form):
+    _, out, (checked,) = run(form, FAILED)
+    assert out.index("7 jobs waited") < out.index("The database is valid: no violations")
+    assert out.splitlines()[0].count("application failed") == 1
+    page = checked.run.report.read_text()
+    header = page[page.index('<header class="head"') : page.index("</header>")]
+    assert header.index("application failed") < header.index("database valid")
+    assert "tag valid" not in header
+    assert "<h1>The application failed" in header
+    assert "<title>application failed" in page
+
+
+def test_service_that_ran_until_the_end_is_shown_as_passed(run):
+    service = {**PASSED, "application": exit_check(9, stopped=True)}
+    code, out, stored = run("--for 9s --quiet --runs 2 --summary s.md", service, service)
+    assert code == 0
+    assert out.splitlines()[0].endswith("; application passed (ran until --for ended)")
+    for text in (out, Path("s.md").read_text(), stored[0].run.report.read_text()):
+        assert "application passed" in text
+        assert "application stopped" not in text
+
+
+def test_possible_finding_is_stated_once(run):
+    first, second = "possible: q1 stalled", "possible: q2 stalled"
+    _, out, (checked,) = run("", {**PASSED, "stalled": client_check(True, first, first, second)})
+    assert f"possible  stalled: q1 stalled (see {GUIDE})" in out
+    assert f"warning   {second}" in out
+    page = checked.run.report.read_text()
+    section = page[page.index('<h2 id="application"') :].partition("</section>")[0]
+    for text in (out, section):
+        assert (text.count("q1 stalled"), text.count("q2 stalled")) == (1, 1)
+
+
+def test_report_renders_a_table_of_the_manual(run):
+    _, _, (checked,) = run("", FAILED)
+    quoted = checked.run.report.read_text().partition("From the manual")[2]
+    quoted = quoted.partition("</details>")[0]
+    assert "<th>" in quoted
+    assert "|---" not in quoted
 
 
 def test_json_has_both_results_and_explains_the_exit_code(run):

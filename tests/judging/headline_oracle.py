@@ -13,7 +13,7 @@ from itertools import product
 from harness.history.events import Primaries
 
 CAUSE_PATTERN = re.compile(
-    r"(?P<way>[Aa]fter|[Ww]hile) (?:(?P<count>\d+) failovers or restarts of the primary"
+    r"(?P<way>[Aa]fter|[Ww]hile) (?:(?P<count>\d+) (?:failovers or )?restarts of the primary"
     r"|(?P<node>n\d) was (?P<fault>promoted|killed|paused|partitioned from n\d))"
 )
 ANY_CAUSE_PATTERN = re.compile(r"^(After|While) |\d (after|while) ")

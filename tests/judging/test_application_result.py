@@ -5,6 +5,7 @@ import itertools
 import msgspec
 import pytest
 
+from harness.cli.output.verdict import headline_sentences
 from harness.history import History
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
@@ -33,12 +34,17 @@ REQUIRED = Spec(application="app", application_must_pass=True)
         (60, {"code": 1, "runs": 9, "failed": 1, "stopped": True}, "failed", 1),
     ],
 )  # fmt: skip
-def test_only_a_program_that_exited_passes_or_fails(repeat_s, ended, result, code):
+def test_result_follows_from_how_the_program_ended(repeat_s, ended, result, code):
     results = results_of(REQUIRED, True, application=exit_check(repeat_s, **ended))
     assert (results.valid, results.application.result, results.exit_code) == (True, result, code)
-    assert ("passed" in results.headline) == (result == "passed")
+    assert ("passed" in results.headline) == (code == 0)
     may_hang = result == "stopped" and "runs" in ended
     assert ["last run hung" in each for each in results.warnings] == [True] * may_hang
+
+
+def test_output_of_a_stopped_program_is_labelled_or_omitted():
+    assert exit_check(stopped=True, output=["error"]).why.endswith("; last output: error")
+    assert "error" not in exit_check(60, stopped=True, output=["error"]).why
 
 
 def test_exit_code_for_every_combination_of_results_and_options():
@@ -76,7 +82,15 @@ def test_result_is_the_worst_check_and_the_headline_names_its_symptom(seed):
     application = results.application
     found = [check.valid for check in checks.values()]
     assert application.valid == next(each for each in (False, UNKNOWN, True) if each in found)
-    assert results.headline == f"About the database. {application.headline}"
+    severity = [True, UNKNOWN, False].index
+    if severity(application.valid) <= severity(results.valid):
+        sentences = ["About the database", application.headline]
+    elif results.valid is True:
+        sentences = [application.headline, "The database is valid: about the database"]
+    else:
+        sentences = [application.headline, "About the database"]
+    assert results.headline == ". ".join(sentences)
+    assert headline_sentences(results) == sentences
     assert len(application.headline) < MAX_HEADLINE_CHARS
     if application.valid is not True:
         worst = [name for name, check in checks.items() if check.valid == application.valid]

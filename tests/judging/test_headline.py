@@ -202,6 +202,17 @@ def test_headline_names_the_value_of_the_first_counterexample() -> None:
     assert first["value"] == [["append", "7/0", 1], ["append", "7/2", 5]], "key names must agree"
 
 
+def test_restarts_of_one_primary_are_not_called_failovers() -> None:
+    rows = [WRITTEN, Row("read", "ok", ["x", None], ["x", None], 9000, 9001, node="n1")]
+    recorded = overlapping(rows)
+    for op in recorded.history:
+        op.node = op.node if op.type == "ok" else None
+    terms = [(0, "n1"), (1000, None), (2000, "n1"), (5000, None), (6000, "n1")]
+    changes = [(ms * MS, "s1", node) for ms, node in terms]
+    found = check_history(with_events(recorded, (9500, Primaries(changes=changes))))
+    assert "after 2 restarts of the primary" in (found.headline or "")
+
+
 @pytest.mark.parametrize(
     ("seen", "expected_text"),
     [(None, "after 2 failovers or restarts of the primary"), (4000, "after n3 was promoted")],

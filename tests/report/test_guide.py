@@ -29,6 +29,10 @@ run
 - one
 - two
 
+| Error | Fix |
+|---|---|
+| `a \\| b` | |
+
 ## Next
 
 Other.
@@ -42,7 +46,7 @@ def test_section_ends_at_the_next_heading_of_its_level(tmp_path, monkeypatch):
     assert section.title == "Stuck on READONLY"
     assert section.blocks == [
         Block("See this and `that`."), Block("# not a heading\n\nrun\n", True), Block("Fix"),
-        Block("- one"), Block("- two"),
+        Block("- one"), Block("- two"), Block("", rows=[["Error", "Fix"], ["`a | b`", ""]]),
     ]  # fmt: skip
 
 

@@ -39,23 +39,24 @@ class ExitCode:
 
     def _verdict(self, ended: ApplicationEnded) -> Verdict:
         output = " | ".join(ended.output[-QUOTED_OUTPUT_LINES:])
-        quoted = f": {output}" if output else ""
+        last = f"; last output: {output}" if output else ""
+        why = _describe_exit(ended) + (f": {output}" if output else "")
         evidence = msgspec.to_builtins(ended)
         valid: Valid = True
         headline = None
         if ended.code:
             valid = False
             runs = f" in {ended.failed} of {ended.runs} runs" if ended.runs > 1 else ""
-            last = f"; last output: {output}" if output else ""
             headline = f"{_describe_exit_code(ended.code)}{runs}{last}"
         elif ended.code is None and not self._repeats:
-            valid = UNKNOWN
+            valid, why = UNKNOWN, _describe_exit(ended) + last
             evidence["guide"] = GUIDE
             headline = (
                 f"it was still running after {ended.seconds:g} s and may have hung; if it is a "
                 "service, pass --for instead of --time-limit"
             )
-        elif ended.code is None:
+        elif ended.code is None:  # the output does not explain a planned stop
+            why = f"the application ran for {ended.seconds:g} s, until the harness stopped it"
             evidence["unfinished"] = True
         elif ended.unfinished_s > max(
             HANG_FACTOR * ended.longest_s, ended.longest_s + HANG_MARGIN_S
@@ -66,7 +67,7 @@ class ExitCode:
             )
             evidence |= {"unfinished": True, "possible": [possible], "guide": GUIDE}
         return Verdict(
-            valid=valid, why=_describe_exit(ended) + quoted, evidence=evidence, judged=False,
+            valid=valid, why=why, evidence=evidence, judged=False,
             headline=headline, of_application=True,
         )  # fmt: skip
 

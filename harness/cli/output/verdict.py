@@ -16,7 +16,10 @@ from harness.inputs.fault_parameters import format_nemesis
 from harness.judging.application_result import (
     TIME_TO_RECOVER,
     check_result,
+    finding_of,
+    further_possible_of,
     guide_of,
+    possible_of,
     result_name,
     with_guide,
 )
@@ -76,10 +79,11 @@ def print_verdict(
     ):
         for text in texts:
             echo(f"  {label:8}  {text}")
-    print_checks(_checks_to_list(results, record))
+    checks = _checks_to_list(results, record)
+    print_checks(checks)
     for note in _exit_code_notes(results):
         echo(f"  note      {note}")
-    for warning in results.warnings:
+    for warning in _other_warnings(results, checks):
         echo(f"  warning   {warning}")
     for label, text in links(folder, record).items():
         echo(f"{label:8}{text}")
@@ -102,9 +106,10 @@ def _print_for_terminal(
         "random", _random_choices(record)
     )
     anomalies = [] if verbose else _anomaly_lines(checks)
+    warnings = _other_warnings(results, checks if verbose else {})
     notes = [
         *_labelled_paragraphs("program", _application_lines(results, record)),
-        *_labelled_paragraphs(Styled("warning", "yellow"), results.warnings),
+        *_labelled_paragraphs(Styled("warning", "yellow"), warnings),
         *_labelled_paragraphs("known", known),
         *_labelled_paragraphs("note", _exit_code_notes(results)),
     ]
@@ -133,6 +138,17 @@ def _print_for_terminal(
     screen.show(tested, anomalies, notes, failures, [()], link_lines, replay, end)
 
 
+def _other_warnings(results: Results, printed: Mapping[str, Verdict]) -> list[str]:
+    """Return the warnings, without the possible findings that a printed check already states."""
+    stated = {
+        with_guide(text, check)
+        for check in printed.values()
+        for text in possible_of(check)
+        if text not in further_possible_of(check)
+    }
+    return [warning for warning in results.warnings if warning not in stated]
+
+
 def colour_of(runs: Iterable[Results]) -> str:
     """Return the colour of the worst result, so that a failed application is never green."""
     found = [each.valid for run in runs for each in (run, run.application) if each is not None]
@@ -144,7 +160,10 @@ def headline_sentences(results: Results) -> list[str]:
     headline = results.headline or results.why
     if results.application is None:
         return [headline]
-    start = results.application.headline.partition(": ")[0]
+    own = results.application.headline
+    if headline.startswith(f"{own}. "):
+        return [own, headline.removeprefix(f"{own}. ")]
+    start = own.partition(": ")[0]
     first, found, rest = headline.partition(f". {start}")
     return [first, start + rest] if found else [headline]
 
@@ -183,8 +202,8 @@ def _check_title(check_id: str, check: Verdict) -> str:
 def _check_paragraph(check_id: str, check: Verdict) -> list[Line]:
     status = _check_status(check_id, check)
     heading = Styled(f"{_check_title(check_id, check)} [{check_id}]", bold=True)
-    lines = paragraph(Styled(status, STATUSES[status]), heading, check.why)
-    guide = guide_of(check) if check.valid is not True else ""
+    lines = paragraph(Styled(status, STATUSES[status]), heading, finding_of(check))
+    guide = guide_of(check)
     return lines + (copyable_line("", f"see {guide}") if guide else [])
 
 
@@ -233,8 +252,9 @@ def print_checks(checks: Mapping[str, Verdict]) -> None:
 
 
 def _reason(check: Verdict) -> str:
-    """Return why a check has its result. A warning cites the manual for a possible problem."""
-    return check.why if check.valid is True else with_guide(check.why, check)
+    """Return why a check has its result, and the section of the manual if that is a finding."""
+    is_finding = check.valid is not True or further_possible_of(check) != possible_of(check)
+    return with_guide(finding_of(check), check) if is_finding else check.why
 
 
 def print_brief_verdict(results: Results, record: RunRecord, *, wrap: bool = False) -> None:
@@ -246,6 +266,9 @@ def print_brief_verdict(results: Results, record: RunRecord, *, wrap: bool = Fal
         and (application is None or (application.valid is True and not application.possible))
     )
     reason = f": {results.headline}" if results.headline and not is_clean else ""
+    if application is not None:  # the line already ends with the application's label
+        repeated = f": The {application.label}: "
+        reason = f": {reason.removeprefix(repeated)}" if reason.startswith(repeated) else reason
     if wrap:
         word = VERDICT_NAMES[results.valid]
         label = Styled(word, colour_of([results]), bold=True)
@@ -278,7 +301,7 @@ def _describe_run(results: Results, record: RunRecord) -> str:
         f"{spec.system} {spec.workload}{driver}, faults {faults}, seed {spec.seed}"
         + (f", {record.target.version}" if record.target.version else "")
         + (" (expected to be invalid)" if spec.expect == "invalid" else "")
-        + (f"; {results.application.label}" if results.application else "")
+        + (f"; {results.application.description}" if results.application else "")
     )
 
 
