@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections import defaultdict
+from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 import pytest
@@ -432,6 +432,7 @@ def apply(data, line):
         "SREM": lambda: tuple(sorted({*data} - {*value})),
         "RPUSH": lambda: (*data, *value),
         "LPOP": lambda: data[1:],
+        "REMOVE": lambda: tuple(sorted((Counter(data) - Counter(value)).elements())),
     }[name]()
 
 
@@ -493,15 +494,18 @@ def test_a_state_that_requires_the_loss_of_a_confirmed_write_is_invalid(tmp_path
         for line in replicated:
             final[line.split()[1]] = apply(final[line.split()[1]], line)
         # The values that result if each unconfirmed write either takes effect or does not.
-        possible = {}
+        possible, on_old_primary = {}, final.copy()
         for line, is_confirmed in lost:
             key = line.split()[1]
             before = possible.get(key, {final[key]})
-            possible[key] = {apply(each, line) for each in before}
+            # A pop removes the element that it returned. An empty pop is only a read.
+            effect = f"REMOVE l {''.join(on_old_primary[key][:1])}" if "POP" in line else line
+            on_old_primary[key] = apply(on_old_primary[key], line)
+            possible[key] = {apply(each, effect) for each in before}
             possible[key] |= set() if is_confirmed else before
         for read in READS:
             run.send(read, NEW)
-        if any(final[key] not in values for key, values in possible.items()):
+        if any(sorted(final[key]) not in map(sorted, values) for key, values in possible.items()):
             violations += 1
             assert False in validity(run.check(**WAIT)), (seed, replicated, lost)
     assert violations > 30
