@@ -650,10 +650,12 @@ class _ShardReplay:
             if done[first - 1].f != "read" and not may_be_lost(done[first - 1]):
                 break
             first -= 1
-        if first in (start, len(done)):
+        if may_be_lost is None or first == start:
             return starts
         tolerated = (each._replace(term=first, cut=max(each.cut, first)) for each in starts)
-        return [*dict.fromkeys(tolerated), *starts]
+        # Next come the last few operations, since a fault may begin long before its effect.
+        last = _CutSearchStart(max(start, len(done) - CUTS_NEAR_FAULT), len(done), CUTS_NEAR_FAULT)
+        return [*dict.fromkeys(tolerated), last, *starts]
 
     def _replies_fit_current_state(
         self, operations: Sequence[AppOperation], until: int, *, searches: bool = False

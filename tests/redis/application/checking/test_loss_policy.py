@@ -487,7 +487,8 @@ def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path):
 
 def test_a_state_that_requires_the_loss_of_a_confirmed_write_is_invalid(tmp_path):
     violations = 0
-    for seed in seeds(150):
+    # With seed 5441, the cut at the start of the fault fits the first key but not the others.
+    for seed in [*seeds(150), 5441]:
         rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin")
         replicated, lost = repetitive_history(run, rng, [0, 0, None, 2])
         final = defaultdict(tuple)
