@@ -11,7 +11,7 @@ from redis.retry import Retry
 
 pairs = (each.rsplit(":", 1) for each in os.environ["REDIS_SENTINELS"].split(","))
 addresses = [(host, int(port)) for host, port in pairs]
-login = {"password": os.environ.get("REDIS_PASSWORD")}
+login: dict[str, Any] = {"password": os.environ.get("REDIS_PASSWORD")}
 sentinel: Any = redis.Sentinel(addresses, sentinel_kwargs=login, **login)
 # With OSError, the client also retries refused connections, and not only those that time out.
 retry = Retry(ConstantBackoff(0.25), 60, (redis.ConnectionError, redis.TimeoutError, OSError))

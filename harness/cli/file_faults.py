@@ -14,9 +14,9 @@ from harness.inputs.fault_parameters import (
 )
 from harness.inputs.toml_file import KeyPath, TomlFile
 from harness.nemesis import catalogue
+from harness.nemesis.argument_errors import check_argument
 from harness.nemesis.user_command import parse_command
 from harness.registry import did_you_mean, load
-from harness.running.argument_errors import check_argument
 from harness.running.fault_arguments import parameter_types, parse_arguments
 
 FAULTS: Final = "faults"

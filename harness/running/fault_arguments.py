@@ -13,10 +13,10 @@ import msgspec
 from harness.errors import UsageError
 from harness.inputs.quantities import parse_duration_s
 from harness.nemesis import victims
+from harness.nemesis.argument_errors import check_argument
 from harness.nemesis.definition import Definition
 from harness.nemesis.protocol import Arguments, DrawContext, Fault
 from harness.nemesis.system import System
-from harness.running.argument_errors import check_argument
 from harness.spec import Spec
 
 # Matches `replica` or `helper` (an auxiliary process, such as a Sentinel) without a number, which

@@ -12,9 +12,9 @@ import msgspec.inspect as types
 from harness.cli.help import Row, format_two_columns, section, wrap_help_text
 from harness.inputs.fault_parameters import format_nemesis, parameter_text
 from harness.nemesis import victims
+from harness.nemesis.argument_errors import describe_type
 from harness.nemesis.definition import Definition
 from harness.nemesis.protocol import Fault
-from harness.running.argument_errors import describe_type
 
 EXAMPLE_NUMBER = 50  # clamped to the parameter's range
 

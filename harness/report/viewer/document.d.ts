@@ -397,7 +397,7 @@ declare namespace data {
    *     evidence: The details that the check reported, as (label, text).
    *     tables: The details that are shown as tables, by label.
    *     result: For a check of the application: see `check_result`.
-   *     possible: The findings without proof.
+   *     possible: The findings without proof, other than the one in `why`.
    *     guide: The section of the manual on the findings.
    */
   interface ClaimRow {
@@ -877,10 +877,14 @@ declare namespace data {
   }
 
   /**
-   * A paragraph, with code in backticks, or preformatted text.
+   * A paragraph, preformatted text, or a table. Code in paragraphs and cells is in backticks.
+   *
+   * Attributes:
+   *     rows: The cells of a table, with the header first. A table has no `text`.
    */
   interface Block {
     text: string;
     preformatted: boolean;
+    rows: Array<Array<string>>;
   }
 }
