@@ -298,8 +298,9 @@ def long_poll(rng: random.Random, seconds: float) -> None:
 
     def work() -> None:
         with closing(Database(timeout_s=6)) as database:
-            for _ in ticks(seconds):
-                database.call(command("blpop", JOBS, 5))
+            # Frequent failovers interrupt every poll, so do not retry until a poll completes.
+            for _ in ticks(seconds, 0.1):
+                database.try_call(command("blpop", JOBS, 5))
 
     concurrently(partial(produce, seconds, rng.choice((0.5, 2))), work)
 
