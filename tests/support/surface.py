@@ -175,6 +175,9 @@ def surface_line(name: str) -> str:
         if last not in _public_members(parent):
             raise AttributeError(f"{name} is gone")
         member = inspect.getattr_static(parent, last, None)
+        # Loading a workload replaces some methods of its base class with redirecting descriptors.
+        if type(member).__module__ == "harness.compat.direct_calls":
+            member = getattr(parent, last)
         has_default = isinstance(member, bool | int | str)
         protocol = getattr(parent, "_is_protocol", False) and not has_default
         call = ""

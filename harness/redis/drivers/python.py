@@ -144,7 +144,8 @@ async def main(name: str) -> None:
         call, construction = await connect()
     except ImportError as e:
         sys.exit(f"{e}; install the driver with `pip install {package}`")
-    print(json.dumps({"client": construction}), file=output, flush=True)
+    output.write(json.dumps({"client": construction}) + "\n")
+    output.flush()
     lines = asyncio.StreamReader()
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
