@@ -46,10 +46,11 @@ class ControlPath:
         # Removed while in use, so that concurrent queries never share a connection.
         connection = self._connections.pop(node, None)
         try:
+            if connection is None or not connection.is_open:
+                address = self._env.control_address(node)
+                connection = RedisConnection(address, self._credentials, timeout_s)
             async with asyncio.timeout(timeout_s):
-                if connection is None or not connection.is_open:
-                    address = self._env.control_address(node)
-                    connection = RedisConnection(address, self._credentials, timeout_s)
+                if not connection.is_open:
                     await connection.open()
                 received = await connection.calls(*commands)
                 if error := next((r for r in received if isinstance(r, Exception)), None):

@@ -69,6 +69,10 @@ class _NamedSSLConnection(SSLConnection):
     def __init__(self, name: str, **options: Any) -> None:
         super().__init__(**options)
         self._name = name
+        # Loading the trusted certificates takes about 0.1 s of CPU. redis-py would load them while
+        # connecting, where that time counts against the server's timeout.
+        with contextlib.suppress(OSError):  # connecting reports an unusable certificate file
+            self.ssl_context.get()
 
     def _connection_arguments(self) -> Any:
         return {**super()._connection_arguments(), "server_hostname": self._name}
