@@ -64,6 +64,7 @@ def wait_until_restored(ssh: SshHosts, before: dict[str, object], seconds: float
     return time.monotonic() - began
 
 
+@pytest.mark.soak  # takes minutes; `test_docker.py` runs the reference on separate hosts in CI
 @pytest.mark.usefixtures("clean")
 def test_memorydb_stays_linearizable_on_hosts(ssh: SshHosts, tmp_path: Path) -> None:
     """Partitions must distinguish the processes of one host.
