@@ -25,6 +25,8 @@ from harness.redis.application.checking.symptoms.recovery import (
 MIN_REPEATS: Final = 2
 # Failures that mean that the client uses the wrong node.
 _WRONG_NODE: Final = frozenset({"ASK", "MOVED", "READONLY", "REDIRECT", REFUSED})
+# Errors about an object that the application may have deleted on purpose, even during a fault.
+_MAY_BE_INTENDED: Final = frozenset({"NOGROUP", "Function not found"})
 
 
 class StuckOnError(ClientCheck):
@@ -111,7 +113,7 @@ def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
     )
     is_from_fault = used_to_work and recovery.fault_between(worked, since) is not None
     proven = is_from_fault and streak.repeats >= MIN_REPEATS and lasted >= MIN_GRACE_NS
-    return symptom(sentence, since, lasted, proven=proven)
+    return symptom(sentence, since, lasted, proven=proven and streak.code not in _MAY_BE_INTENDED)
 
 
 def _unobserved_refusals(activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:

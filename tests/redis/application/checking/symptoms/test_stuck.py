@@ -23,9 +23,11 @@ ERRORS = [
     ("EVAL x 0", b"-ERR Error running script: @user_script:1: -READONLY You can't\r\n", "READONLY"),
     ("GET a", MOVED, "MOVED"),
     (f"EVALSHA {SHA} 0", NOSCRIPT, "NOSCRIPT"),
-    ("FCALL f 0", b"-ERR Function not found\r\n", "Function not found"),
     ("GET a", b"!16\r\nNOAUTH required.\r\n", "NOAUTH"),
-    ("XREADGROUP GROUP g c STREAMS s >", b"-NOGROUP No such key\r\n", "NOGROUP"),
+]
+DELETED_OBJECT_ERRORS = [
+    ("FCALL f 0", b"-ERR Function not found\r\n"),
+    ("XREADGROUP GROUP g c STREAMS s >", b"-NOGROUP No such key\r\n"),
 ]
 
 
@@ -37,6 +39,13 @@ def after_failover(folder, command="SET a 1"):
     run.fault("endpoint-move", 2)
     run.promote(2, "n2")
     return run, connection
+
+
+@pytest.mark.parametrize(("command", "error"), DELETED_OBJECT_ERRORS)
+def test_an_object_that_may_have_been_deleted_on_purpose_is_a_warning(tmp_path, command, error):
+    run, connection = after_failover(tmp_path, command)
+    run.calls(every(0.1, 2.1, 8), connection, command, error)
+    assert outcome(run.verdicts(8)["stuck"]) == "possible"
 
 
 @pytest.mark.parametrize(("command", "error", "code"), ERRORS)
