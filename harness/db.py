@@ -32,6 +32,7 @@ from harness.history.events import Digests, EventPayload, LogEntry, NodeRole
 from harness.history.record import Promise, TargetInfo
 from harness.host import Address
 from harness.inputs.credentials import Credentials
+from harness.inputs.description import Description
 from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.topology import Shard, Topology
 
@@ -58,6 +59,9 @@ class TargetOptions:
         timeout_s: The timeout of one operation.
         bug: The deliberate bug to enable; one of `Features.bugs`.
         given: The addresses in --nodes, before `Database.nodes_behind` expanded them.
+        without: The commands that must not be sent, in upper case (--without).
+        answers_as: The product and version that the server imitates (--answers-as).
+        description: The table `[database]` of the test file, for the targets that it configures.
     """
 
     binary: str | None = None
@@ -67,6 +71,9 @@ class TargetOptions:
     timeout_s: float = 1.0
     bug: str | None = None
     given: Sequence[Address] = ()
+    without: Sequence[str] = ()
+    answers_as: str | None = None
+    description: Description | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -81,6 +88,10 @@ class Features:
         depends_on: The parts of the environment on which correctness may depend.
         clock_error_ms: The largest error of a node's clock when no fault changes it.
         client_discovery: Clients find the primary by querying servers, so --clients does not apply.
+        consistency: The consistency model that the database claims: `linearizable`, or an isolation
+            level. If it is empty, linearizability is checked.
+        any_node: Every node accepts every operation, although the database has a leader.
+        min_lease_ms: The shortest TTL that the database grants for a lock.
 
         alarms: Log messages that indicate a crash.
         damage: Log messages that indicate corrupt data, which only a disk fault explains.
@@ -124,6 +135,9 @@ class Features:
     depends_on: frozenset[Disturbance] = frozenset({"links", "processes", "disks", "roles"})
     clock_error_ms: int = 10
     client_discovery: bool = False
+    consistency: str = ""
+    any_node: bool = False
+    min_lease_ms: int = 0
 
     alarms: Sequence[str] = ()
     damage: Sequence[str] = ()
@@ -364,6 +378,8 @@ class Database:
             version=self.version,
             options=dict(self.options.options),
             clock_error_ms=self.features.clock_error_ms,
+            consistency=self.features.consistency,
+            min_lease_ms=self.features.min_lease_ms,
         )
 
     def probes(self, run: ProbeContext) -> Probes:
@@ -595,6 +611,23 @@ class ChangesMembers(MovesSlots):
     async def join(self, node: str, shard: str | None) -> str:
         """Start a removed node as a replica of `shard`, or with None as the primary of a new shard
         without slots. Return the shard."""
+
+
+class Reconfigurable(Operations):
+    """A consensus group whose members can be removed and added while it runs.
+
+    A change that raises may still take effect. The harness then repeats the call, so both methods
+    must be idempotent.
+    """
+
+    @abstractmethod
+    async def remove_member(self, node: str) -> None:
+        """Remove a node, which may be running and may be the leader. Return only when the removal
+        is committed, because the harness then kills the node and erases its data."""
+
+    @abstractmethod
+    async def add_member(self, node: str) -> None:
+        """Add a node that was removed, killed and erased as a new member, and start it."""
 
 
 class MovesReplicas(Operations):

@@ -61,6 +61,8 @@ FLAGS = {
     "application": "application",
     "repeat_s": "for",
     "driver": "driver",
+    "answers_as": "answers-as",
+    "consistency": "consistency",
 }
 
 
@@ -120,7 +122,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         storm: Start and heal faults independently instead of in cycles.
         timeout_s: The timeout of an operation; None for a random timeout per client.
         clients: With `stubborn`, half the clients stay with a primary until it fails. With
-            `following`, all switch to the newest primary. None chooses by the target's guarantees.
+            `following`, all switch to the newest primary. With `any`, each client stays on one node
+            in any role. None chooses by the target's guarantees.
         program: The command template that starts a node (--command); None for the target's own.
         place: The deployment options, which environments declare through entry points.
         env_options: The options that the environment's class declares (--env-option).
@@ -147,6 +150,9 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         may_lose: Glob patterns of an application's keys whose writes may be lost.
         must_keep: Glob patterns of keys whose writes must not be lost, regardless of `may_lose`
             and `max_loss_s`.
+        without: Commands that must not be sent, although the server replies to them.
+        answers_as: The product and version that the server imitates, such as `redis-7.0`.
+        consistency: The consistency model to check; None for the model that the target claims.
     """
 
     target: str = "redis"
@@ -160,7 +166,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     time_limit_s: float = 30.0
     interval_s: float | None = None
     timeout_s: float | None = None
-    clients: Literal["stubborn", "following"] | None = None
+    clients: Literal["stubborn", "following", "any"] | None = None
     seed: int = 0
     binary: str | None = None
     first_port: int | None = None
@@ -199,6 +205,9 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     application_must_pass: bool = False
     may_lose: tuple[str, ...] = ()
     must_keep: tuple[str, ...] = ()
+    without: tuple[str, ...] = ()
+    answers_as: str | None = None
+    consistency: str | None = None
 
     def __post_init__(self) -> None:
         if isinstance(self.nodes, str):
@@ -210,6 +219,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             workload=self.workload or default_workload(self.application, self.driver),
         )
         self._parse_nemesis()
+        commands = (" ".join(name.upper().split()) for name in ",".join(self.without).split(","))
+        self._overwrite_fields(without=tuple(dict.fromkeys(filter(None, commands))))
         if self.application is not None:
             self._apply_application_time_limit()
         self._validate()
@@ -455,6 +466,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         for name in ("storm", "beyond_tolerance", "tls", "keep_values", "application_must_pass"):
             if getattr(self, name):
                 args.append(f"--{name.replace('_', '-')}")
+        if self.without:
+            args += ["--without", ",".join(self.without)]
         for pattern in self.may_lose:
             args += ["--may-lose", pattern]
         for pattern in self.must_keep:

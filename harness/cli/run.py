@@ -32,6 +32,7 @@ from harness.cli.parameters import (
     warn_if_repeated,
 )
 from harness.cli.server_options import (
+    ANSWERS_AS_OPTION,
     BINARY_OPTION,
     ENVIRONMENT_OPTION,
     FAULT_COMMAND_OPTION,
@@ -42,6 +43,7 @@ from harness.cli.server_options import (
     TLS_CERT_OPTION,
     TLS_OPTION,
     USER_OPTION,
+    WITHOUT_OPTION,
     deployment_options,
 )
 from harness.errors import UsageError
@@ -81,8 +83,8 @@ GROUPS = {
     "--must-keep --keep-values",
     "Faults": "--interval --rest --storm --plan --beyond-tolerance --fault-command "
     "--fault-commands",
-    "Thresholds": "--max-loss --max-unavailable --max-recovery --max-p99 --require-ok "
-    "--require-fault",
+    "Thresholds": "--consistency --max-loss --max-unavailable --max-recovery --max-p99 "
+    "--require-ok --require-fault",
     "Repetition and debugging": "--runs --until-invalid --trace",
     **SERVER_GROUPS,
     **OUTPUT_GROUPS,
@@ -270,11 +272,18 @@ def require_single_value(
 )
 @click.option(
     "--clients",
-    type=click.Choice(["stubborn", "following"]),
+    type=click.Choice(["stubborn", "following", "any"]),
     default=None,
     help="How clients react to a failover. `stubborn`: half of them stay connected to the old "
-    "primary until it fails. `following`: all switch to the newest primary.  [default: stubborn "
-    "if the target guarantees that a stale primary rejects requests, otherwise following]",
+    "primary until it fails. `following`: all switch to the newest primary. `any`: each stays on "
+    "one node, whatever its role.  [default: depends on the target's guarantees]",
+)
+@click.option(
+    "--consistency",
+    default=None,
+    metavar="MODEL",
+    help="Consistency model to check: linearizable, or for transactions an isolation level such "
+    "as snapshot-isolation.  [default: the model that the target claims, otherwise linearizable]",
 )
 @click.option(
     "--seed",
@@ -326,6 +335,8 @@ def require_single_value(
     help="Port of the first node. The other nodes use the following ports.  [default: any free "
     "ports]",
 )
+@WITHOUT_OPTION
+@ANSWERS_AS_OPTION
 @USER_OPTION
 @PASSWORD_OPTION
 @TLS_OPTION

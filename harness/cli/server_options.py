@@ -12,7 +12,7 @@ from harness.inputs.deployment_options import DECLARED_OPTIONS
 from harness.inputs.env_options import Option
 
 SERVER_GROUPS = {
-    "Servers": "--option --binary --command --port --bug",
+    "Servers": "--option --binary --command --without --answers-as --port --bug",
     "Authentication and TLS": "--user --password --tls --tls-ca --tls-cert",
     "Environments": " ".join(
         ["--env", *(option.flag for option in DECLARED_OPTIONS), "--env-option"]
@@ -50,6 +50,20 @@ BINARY_OPTION = click.option(
     default=None,
     metavar="PATH",
     help="Server executable to start. Use it to test another version of redis-server, for example.",
+)
+WITHOUT_OPTION = click.option(
+    "--without",
+    multiple=True,
+    metavar="COMMANDS",
+    help="Redis commands that the server accepts but does not implement, such as WATCH,XADD. The "
+    "harness does not send them. Commands that the server rejects are detected automatically.",
+)
+ANSWERS_AS_OPTION = click.option(
+    "--answers-as",
+    default=None,
+    metavar="VERSION",
+    help="Version of Redis or Valkey whose replies the server must match, such as redis-7.0.  "
+    "[default: the version that the server reports]",
 )
 USER_OPTION = click.option(
     "--user", "username", default=None, metavar="USER", help="ACL user to log in as."

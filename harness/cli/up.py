@@ -19,6 +19,7 @@ from harness.cli.completion import name_completer
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Command, Time
 from harness.cli.server_options import (
+    ANSWERS_AS_OPTION,
     BINARY_OPTION,
     ENVIRONMENT_OPTION,
     FAULT_COMMAND_OPTION,
@@ -29,6 +30,7 @@ from harness.cli.server_options import (
     TLS_CERT_OPTION,
     TLS_OPTION,
     USER_OPTION,
+    WITHOUT_OPTION,
     deployment_options,
 )
 from harness.errors import HarnessError
@@ -94,6 +96,8 @@ SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN
     metavar="'PROGRAM …'",
     help="Command that starts your own server; see `harness run --help`.",
 )
+@WITHOUT_OPTION
+@ANSWERS_AS_OPTION
 @USER_OPTION
 @PASSWORD_OPTION
 @TLS_OPTION

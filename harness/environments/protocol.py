@@ -268,6 +268,28 @@ class HasNamedPorts(CanStart, Protocol):
         ...
 
 
+class CommandResult(NamedTuple):
+    """The exit code and output of a command that `CanExecute.execute` ran."""
+
+    code: int
+    stdout: str
+    stderr: str
+
+
+@runtime_checkable
+class CanExecute(CanStart, Protocol):
+    """An environment that runs administrative programs, such as initdb, where a node runs."""
+
+    async def execute(self, spec: ProcessSpec, *, timeout_s: float) -> CommandResult:
+        """Run `spec.argv` to completion, on the host and in the data directory of `spec.name`.
+
+        That process need not be running. The program can reach the process' own listening address.
+        No argument is interpreted by a shell. Raises `EnvironmentFailed` if the program cannot be
+        started, or if it times out, in which case it is killed.
+        """
+        ...
+
+
 @runtime_checkable
 class CanAnnounce(CanStart, Protocol):
     """An environment for servers that announce their own address to their peers.

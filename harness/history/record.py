@@ -75,6 +75,8 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         clock_error_ms: The largest error of a node's clock when no fault changes it.
+        consistency: The consistency model that the database claims; see `Features.consistency`.
+        min_lease_ms: The shortest TTL that the database grants for a lock.
     """
 
     target: str
@@ -82,6 +84,8 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     binary: str | None = None
     options: dict[str, str] = {}
     clock_error_ms: int = 10
+    consistency: str = ""
+    min_lease_ms: int = 0
 
 
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):

@@ -143,6 +143,8 @@ def _create_database(resolved: Resolved, env: Environment) -> Database:
             timeout_s=spec.timeout_s or 1.0,
             bug=spec.bug,
             given=_given_addresses(spec),
+            without=spec.without,
+            answers_as=spec.answers_as,
         ),
     )
     if spec.clients is not None and target.features.client_discovery:

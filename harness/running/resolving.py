@@ -354,6 +354,8 @@ def make_workload(
             replicas_of=replicas_of,
             moving=moving,
             leaderless=leaderless,
+            consistency=spec.consistency or info.consistency,
+            target=info,
         )
     )
     return result

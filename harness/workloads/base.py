@@ -27,6 +27,7 @@ from harness.generators import (
     phases,
 )
 from harness.history.operations import Op, Pair
+from harness.history.record import TargetInfo
 from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder
 from harness.workloads.values import Values
@@ -53,6 +54,9 @@ class WorkloadOptions:
         replicas_of: Returns the number of replicas for some keys; None if there is one shard.
         moving: Whether a requested fault migrates slots.
         leaderless: Whether every node accepts every operation.
+        consistency: The consistency model to check; empty for linearizability.
+        target: The description of the database. Before the servers have started, it lacks the
+            facts that they report.
     """
 
     nodes: tuple[str, ...]
@@ -71,6 +75,8 @@ class WorkloadOptions:
     replicas_of: Callable[[Sequence[str]], int] | None = None
     moving: bool = False
     leaderless: bool = False
+    consistency: str = ""
+    target: TargetInfo = field(default_factory=lambda: TargetInfo(target="", version=""))
 
     def reads_or(self, percent: int) -> int:
         """Return the configured percentage of reads, or `percent` if none is configured."""
