@@ -23,6 +23,8 @@ class ClientOptions:
         credentials: The user name, password and TLS files from the command line.
         options: The values of --option.
         readonly: Whether the workload chose the node, to read from it in any role.
+        workload: The name of the workload.
+        parameters: The workload's settings that a client needs, such as `lease_ms`, as JSON data.
     """
 
     node: str
@@ -31,6 +33,8 @@ class ClientOptions:
     credentials: Credentials = field(default_factory=Credentials)
     options: Mapping[str, str] = field(default_factory=dict)
     readonly: bool = False
+    workload: str = ""
+    parameters: Mapping[str, Any] = field(default_factory=dict)
 
 
 class Client:

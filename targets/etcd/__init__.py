@@ -1,0 +1,1 @@
+"""The target `etcd`, built only on the names that `harness` exports."""

@@ -1,0 +1,168 @@
+"""Starts an etcd cluster, finds its leader and changes its members."""
+
+from __future__ import annotations
+
+import asyncio
+import importlib.util
+import math
+import os
+import shutil
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, cast
+
+import harness
+from harness import EnvironmentFailed, UsageError
+from harness.environments.protocol import CanStart, HasNamedPorts, Remote
+from harness.hunting import Hunting, HuntScenario
+from targets.etcd.admin import PROBE_KEY, EtcdProbes, request, request_all
+from targets.etcd.clients import LockClient, RegisterClient, SetClient, TransactionClient
+
+INSTALL_SERVER = "run `apt install etcd-server`, or pass --binary"
+INSTALL_LIBRARY = "run `pip install '.[etcd]'` in the source directory of the harness"
+SHORT_RUN_FLAGS = {
+    "heartbeat-interval": "50",
+    "election-timeout": "500",
+    "pre-vote": "true",  # the default since etcd 3.5
+    "strict-reconfig-check": "false",  # it rejects membership changes for 5 s after a reconnect
+}
+RESERVED = ("name", "data-dir", "wal-dir", "config-file", "initial-cluster")
+
+
+class Etcd(harness.Database):
+    """An etcd cluster, with linearizable or serializable reads."""
+
+    name = "etcd"
+    ports = ("client", "peer")
+    announce = True
+    clients: Mapping[str, type[harness.Client]] = {
+        "register": RegisterClient,
+        "set": SetClient,
+        "lock": LockClient,
+        "list-append": TransactionClient,
+        "rw-register": TransactionClient,
+    }
+    settings: Mapping[str, str] = {
+        "reads": "linearizable (the default), or serializable, which may be stale",
+        "NAME": "any flag of etcd and its value, except names, addresses and directories",
+    }
+    features = harness.Features(
+        consistency="linearizable",
+        any_node=True,
+        hands_over=True,
+        alarms=("panic: ", "fatal error: "),
+        damage=("crc mismatch",),
+        ping_request=b"GET /version HTTP/1.0\r\n\r\n",
+    )
+    hunting = Hunting(
+        workloads=tuple(clients),
+        trials=[HuntScenario(nemesis=n) for n in ("partition,kill", "pause", "membership")],
+        domains={"snapshot-count": ("10", "100"), "pre-vote": ("false",)},
+    )
+
+    def __init__(self, env: harness.Environment, options: harness.TargetOptions) -> None:
+        if env.simulated:
+            raise UsageError("target etcd cannot be simulated; use --env local")
+        super().__init__(env, options)
+        self._flags = {**SHORT_RUN_FLAGS, **options.options}
+        if self._flags.pop("reads", "linearizable") not in ("linearizable", "serializable"):
+            raise UsageError("--option reads must be linearizable or serializable")
+        for flag in options.options:
+            if flag.startswith(RESERVED) or flag.endswith("-urls"):
+                raise UsageError(f"--option {flag}: the harness sets names, URLs and directories")
+        if not self._flags["election-timeout"].isdecimal():
+            raise UsageError("--option election-timeout must be a number of milliseconds")
+        election_ms = int(self._flags["election-timeout"])
+        self.features = replace(
+            self.features,
+            failover_ms=2 * election_ms,
+            min_lease_ms=1000 * math.ceil(1.5 * election_ms / 1000),
+        )
+        self._program = self._find_program() if isinstance(env, CanStart) else ""
+        self._joined: dict[str, Sequence[str]] = {}  # for each added node, the members at that time
+
+    @staticmethod
+    def installed() -> Iterator[tuple[str, bool, str]]:
+        server, library = shutil.which("etcd"), importlib.util.find_spec("aetcd")
+        yield "etcd", bool(server), server or INSTALL_SERVER
+        yield "aetcd", bool(library), "etcd's client library" if library else INSTALL_LIBRARY
+
+    def _find_program(self) -> str:
+        given = self.options.binary
+        if isinstance(self.env, Remote):
+            return self.env.program("etcd", given)
+        if found := shutil.which(given or "etcd"):
+            return os.path.abspath(found)
+        raise UsageError(f"cannot find {given or 'etcd'}: {INSTALL_SERVER}")
+
+    def _url(self, node: str, port: str = "peer", *, listen: bool = False) -> str:
+        env = cast(HasNamedPorts, self.env)
+        announced = env.address(node, seen_from=node, port=port)
+        return "http://{}:{}".format(*env.control_address(node, port) if listen else announced)
+
+    def process(self, node: str) -> harness.ProcessSpec:
+        members = self._joined.get(node, self.env.nodes)
+        flags = self._flags | {
+            "name": node,
+            "data-dir": "etcd",
+            "listen-client-urls": self._url(node, "client", listen=True),
+            "listen-peer-urls": self._url(node, listen=True),
+            "advertise-client-urls": self._url(node, "client"),
+            "initial-advertise-peer-urls": self._url(node),
+            "initial-cluster": ",".join(f"{each}={self._url(each)}" for each in members),
+            "initial-cluster-state": "existing" if node in self._joined else "new",
+        }
+        argv = [self._program, *(f"--{flag}={value}" for flag, value in flags.items())]
+        return harness.ProcessSpec(name=node, node=node, argv=argv, env={"NO_PROXY": "*"})
+
+    async def start(self) -> None:
+        try:
+            importlib.import_module("aetcd")
+        except ImportError as e:
+            raise UsageError(f"target etcd needs the library aetcd: {INSTALL_LIBRARY}") from e
+        await super().start()
+        self.version = (await request(self.env, self.env.nodes[0], "maintenance/status"))["version"]
+
+    async def ready(self, node: str) -> bool:
+        return bool(await request(self.env, node, "kv/range", key=PROBE_KEY))
+
+    async def leaders(self) -> Sequence[str]:
+        status = await request_all(self.env, "maintenance/status", 0.5)
+        found = [node for node, s in status.items() if s.get("leader") == s["header"]["member_id"]]
+        return sorted(found, key=lambda node: -int(status[node]["raftTerm"]))
+
+    def probes(self, run: Any) -> harness.Probes:
+        return EtcdProbes(run)
+
+    async def _members(self, besides: str) -> tuple[str, dict[str, str]]:
+        """Return another node that reaches a quorum, and the committed members' IDs by node."""
+        # Listing members is a local read. A linearizable read first brings the nodes up to date.
+        current = (await request_all(self.env, "kv/range", 1, key=PROBE_KEY)).keys() - {besides}
+        if not current:
+            raise EnvironmentFailed("no member reaches a quorum")
+        members = (await request(self.env, min(current), "cluster/member/list"))["members"]
+        nodes = {self._url(node): node for node in self.env.nodes}
+        return min(current), {nodes[each["peerURLs"][0]]: each["ID"] for each in members}
+
+    async def remove_member(self, node: str) -> None:
+        via, members = await self._members(node)
+        if node in members:
+            await request(self.env, via, "cluster/member/remove", ID=members[node])
+
+    async def add_member(self, node: str) -> None:
+        via, members = await self._members(node)
+        if node not in members:
+            await request(self.env, via, "cluster/member/add", peerURLs=[self._url(node)])
+        self._joined[node] = list(members | {node: ""})
+        if await self.env.state(node) == "dead":
+            await self.restart(node)
+
+    async def promote(self, node: str) -> dict[str, Any]:
+        if not (leaders := await self.leaders()):
+            raise EnvironmentFailed("no member is the leader")
+        member = (await request(self.env, node, "maintenance/status"))["header"]["member_id"]
+        await request(self.env, leaders[0], "maintenance/transfer-leadership", targetID=member)
+        return {"old": leaders[0], "new": node, "old_offset": None, "new_offset": None}
+
+    async def repoint(self, nodes: Sequence[str]) -> list[str]:
+        return []  # followers find the leader themselves
