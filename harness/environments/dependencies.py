@@ -11,6 +11,8 @@ import sysconfig
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from harness.errors import UsageError
+
 PACKAGES = "/opt/harness"  # the location of the package and its dependencies in an image
 _LIBRARY = re.compile(r"(?:=> )?(/\S+) \(0x")
 # Dependencies that no server imports.
@@ -30,6 +32,17 @@ _SKIPPED_STDLIB_FOLDERS = frozenset(
     }
 )
 Files = dict[str, Path]  # destination path -> local file
+
+
+def require_binary(program: Path, advice: str) -> Path:
+    """Return `program`. Raises `UsageError` for a script, whose dependencies are unknown."""
+    with program.open("rb") as file:
+        if file.read(2) == b"#!":
+            raise UsageError(
+                f"{program} is a script, so the harness cannot find the files that it needs; "
+                f"{advice}"
+            )
+    return program
 
 
 def server_files(binary: Path) -> Files:

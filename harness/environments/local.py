@@ -15,6 +15,7 @@ from collections.abc import Sequence
 from itertools import product
 
 from harness.environments.fault_proxy.control import ProxyControl
+from harness.environments.local_command import LocalCommand
 from harness.environments.nodes import CLIENT, node_names
 from harness.environments.ports import (
     LOOPBACK,
@@ -24,7 +25,7 @@ from harness.environments.ports import (
 )
 from harness.environments.preload.disk_clock_faults import Preloading
 from harness.environments.processes import ProcessManager
-from harness.environments.protocol import EnvironmentOptions, ProcessSpec
+from harness.environments.protocol import CommandResult, EnvironmentOptions, ProcessSpec
 from harness.environments.real import RealTimeEnvironment
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
@@ -56,15 +57,19 @@ class LocalProcesses(RealTimeEnvironment, Preloading):
     async def damage(self, process: str, part: float) -> str | None:
         return self._process_manager.damage(process, part)
 
-    async def _spawn(self, spec: ProcessSpec, *prefix: str) -> None:
-        """Start a process, and register it with the fault proxy, which kills it at exit.
+    def _prefix(self, process: str) -> Sequence[str]:
+        """Return the command that wraps the programs of a process, such as nsenter."""
+        return ()
 
-        Args:
-            prefix: A command that wraps the process's command line, such as nsenter.
-        """
+    async def execute(self, spec: ProcessSpec, *, timeout_s: float) -> CommandResult:
+        command = LocalCommand(spec, self.data_dir(spec.name), self._prefix(spec.name), self.proxy)
+        return await command.run(timeout_s)
+
+    async def start(self, spec: ProcessSpec) -> None:
+        """Start a process, and register it with the fault proxy, which kills it at exit."""
         async with self.proxy.starting():
             spec = self.preloaded(spec, os.environ.get("LD_PRELOAD", ""))
-            await self._process_manager.start(spec, *prefix)
+            await self._process_manager.start(spec, *self._prefix(spec.name))
             pid, marker = (
                 self._process_manager.pid(spec.name),
                 self._process_manager.marker(spec.name),
@@ -192,7 +197,7 @@ class LocalEnvironment(LocalProcesses):
         return LOOPBACK, self._ports[process, port]
 
     async def start(self, spec: ProcessSpec) -> None:
-        await self._spawn(spec)
+        await super().start(spec)
         self._survivors.pop(spec.name, None)
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:

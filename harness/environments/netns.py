@@ -15,6 +15,7 @@ import os
 import re
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -24,7 +25,7 @@ from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.network.kernel import Location
 from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
 from harness.environments.plugins import executable
-from harness.environments.protocol import EnvironmentOptions, ProcessSpec
+from harness.environments.protocol import EnvironmentOptions
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import LocalShell, require_programs
 from harness.errors import EnvironmentFailed, UsageError
@@ -131,8 +132,8 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
     def _listen_address(self, process: str, port: str) -> Address:
         return self._addresses[process], port_number(self._port_names, port)
 
-    async def start(self, spec: ProcessSpec) -> None:
-        await self._spawn(spec, "nsenter", f"--net=/run/netns/{self._namespace(spec.name)}", "--")
+    def _prefix(self, process: str) -> Sequence[str]:
+        return "nsenter", f"--net=/run/netns/{self._namespace(process)}", "--"
 
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         await self._kill_tree(process)

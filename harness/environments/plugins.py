@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple, Protocol
 
 from harness import registry
+from harness.environments.protocol import Environment, Remote
 from harness.errors import UsageError
 from harness.host import Address
 from harness.inputs.credentials import Credentials
@@ -103,6 +104,22 @@ def executable(kind: str) -> Executable:
         return Executable(kind, partial(_find_on_path, kind))
     found: Executable = registry.load(EXECUTABLES, kind)
     return found
+
+
+def find_program(env: Environment, name: str, given: str | None = None) -> str:
+    """Return the path at which the nodes of an environment find a program. Raises `UsageError`.
+
+    Call this for each program before the environment opens, which is when programs are copied to a
+    Docker image or to SSH hosts.
+
+    Args:
+        name: The program's name on the PATH, or its path.
+        given: The path that the user passed instead, as with --binary.
+    """
+    if isinstance(env, Remote):
+        # `Remote.program` reserves the name `python` for the harness's own interpreter.
+        return env.program(*(("python3", given or name) if name == "python" else (name, given)))
+    return str(executable(name).find(given))
 
 
 def _find_on_path(name: str, given: str | None) -> Path:

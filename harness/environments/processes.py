@@ -21,6 +21,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
+from harness.environments.commands import require_command_line, start_error
 from harness.environments.ports import listening_pids
 from harness.environments.preload.control import STATE_DIR
 from harness.environments.process_tree import (
@@ -31,7 +32,6 @@ from harness.environments.process_tree import (
     status,
 )
 from harness.environments.protocol import Exit, ProcessSpec, damaged_bit, newest_segment
-from harness.errors import EnvironmentFailed
 
 _PR_SET_PDEATHSIG = 1
 POLL_S = 0.02
@@ -40,7 +40,7 @@ KILL_TIMEOUT_S = 10.0
 LOG_FLUSH_S = 0.05  # time for a descendant such as `tee` to copy a dead server's last output
 
 
-def _prepare_child(parent: int, marker: int) -> Callable[[], None]:
+def prepare_child(parent: int, marker: int) -> Callable[[], None]:
     """Return the function that a child process runs between fork and exec.
 
     The function sets RLIMIT_LOCKS to `marker`, by which `ProcessTree` recognizes descendants. It
@@ -142,10 +142,7 @@ class ProcessManager:
 
     async def start(self, spec: ProcessSpec, *prefix: str) -> None:
         """Start a process, wrapped in the command `prefix`. Raises `EnvironmentFailed`."""
-        if not spec.argv:
-            raise EnvironmentFailed(
-                f"{spec.name} has no command line, so it cannot run as a real process"
-            )
+        require_command_line(spec)
         # The record of the previous exit includes the log's length, so it must be complete before
         # the new process appends to the log.
         await self._await_exit_recorded(spec.name)
@@ -165,10 +162,10 @@ class ProcessManager:
                     cwd=folder,
                     env={**os.environ, **spec.env},
                     start_new_session=True,
-                    preexec_fn=_prepare_child(os.getpid(), marker),
+                    preexec_fn=prepare_child(os.getpid(), marker),
                 )
         except OSError as e:
-            raise EnvironmentFailed(f"{spec.name}: cannot run {spec.argv[0]}: {e.strerror}") from e
+            raise start_error(spec, e.strerror) from e
         self._track_log(spec.name, logs / f"{spec.name}.log")
         running = self._running[spec.name] = _ServerInstance(spec, process, marker)
         running.watcher = asyncio.create_task(self._watch(running))
@@ -197,7 +194,7 @@ class ProcessManager:
         running.server_pid, running.exited = running.process.pid, True
         if not running.killed and running.tree.members():
             await asyncio.sleep(LOG_FLUSH_S)
-        await _kill_and_wait(running.tree)
+        await kill_and_wait(running.tree)
         running.gone = True
 
     async def _await_exit_recorded(self, process: str) -> None:
@@ -252,7 +249,7 @@ class ProcessManager:
         # A server that has already crashed must not count as killed by the harness.
         if running.server_pid is None or status(running.server_pid) is not None:
             running.killed = True
-        await _kill_and_wait(running.tree)
+        await kill_and_wait(running.tree)
         if running.watcher is not None:
             await asyncio.shield(running.watcher)
 
@@ -302,7 +299,7 @@ class ProcessManager:
         await asyncio.gather(*map(self._kill, self._running.values()), return_exceptions=True)
 
 
-async def _kill_and_wait(tree: ProcessTree) -> None:
+async def kill_and_wait(tree: ProcessTree) -> None:
     """SIGKILL all members of a tree, and wait until they have released their files and ports."""
     deadline = time.monotonic() + KILL_TIMEOUT_S
     for pid in tree.signal(signal.SIGKILL):
@@ -361,6 +358,7 @@ def write_files(folder: Path, spec: ProcessSpec) -> None:
     """Write the files of a `ProcessSpec`, readable only by their owner."""
     for name, content in spec.files.items():
         file = folder / name
+        file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         file.touch(mode=0o600)
         file.write_bytes(content)
 

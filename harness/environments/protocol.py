@@ -283,9 +283,15 @@ class CanExecute(CanStart, Protocol):
     async def execute(self, spec: ProcessSpec, *, timeout_s: float) -> CommandResult:
         """Run `spec.argv` to completion, on the host and in the data directory of `spec.name`.
 
-        That process need not be running. The program can reach the process' own listening address.
-        No argument is interpreted by a shell. Raises `EnvironmentFailed` if the program cannot be
-        started, or if it times out, in which case it is killed.
+        That process need not be running. The program reaches every process at the address that
+        `spec.name` uses, and partitions or a kill of that process may affect it. No argument is
+        interpreted by a shell. The result has the last MiB of each output stream.
+
+        Disk and clock faults do not apply to the program. Files that it writes before the process
+        first starts, or after a wipe, count as synced.
+
+        Raises `EnvironmentFailed` if the program cannot be started or times out. The program and
+        its descendants are killed when the call ends for any reason.
         """
         ...
 

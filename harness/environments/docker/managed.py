@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
+import itertools
 import os
 import secrets
 import shutil
 import sys
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from harness.environments.dependencies import PACKAGES, package_files, server_files
-from harness.environments.docker import image
+from harness.environments.commands import require_command_line
+from harness.environments.dependencies import PACKAGES, package_files, require_binary, server_files
+from harness.environments.docker import command, image
 from harness.environments.docker.base import ContainerEnvironment
 from harness.environments.docker.engine import (
     OWNER_LABEL,
@@ -30,13 +34,14 @@ from harness.environments.network import tcp
 from harness.environments.nodes import CLIENT_PORT_NUMBER, port_number
 from harness.environments.plugins import executable
 from harness.environments.processes import count_lines, tail, write_files
-from harness.environments.protocol import EnvironmentOptions, ProcessSpec
+from harness.environments.protocol import CommandResult, EnvironmentOptions, ProcessSpec
 from harness.environments.shell import LocalShell, root_prefix
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
 NETWORK_ATTEMPTS = 5  # a concurrent run may take the subnet first
+IMAGE_ADVICE = "pass --image with an image that contains this program"
 
 
 class DockerEnvironment(ContainerEnvironment):
@@ -57,8 +62,11 @@ class DockerEnvironment(ContainerEnvironment):
             self._client = connect()
         self._run_id = secrets.token_hex(5)
         self._user_image = options.place.image
-        # The server executable to put in the image; None to put this Python package in it.
-        self._server: Path | None = None
+        self._programs: set[Path] = set()  # the executables to put in the image
+        self._needs_package = False  # whether the image needs Python and this package
+        self._spare_addresses: Iterator[str] = iter(())  # for the containers of `execute`
+        self._server_variables: dict[str, Collection[str]] = {}  # variable names, by process
+        self._image_variables: dict[str, str] = {}
         self._image = ""
         self._process_names: dict[str, str] = {}  # by container id
         # By process: the logs of the containers that it had before it was restarted.
@@ -78,19 +86,27 @@ class DockerEnvironment(ContainerEnvironment):
         if self._user_image is not None:
             return given or ("python3" if kind == "python" else executable(kind).name)
         if kind == "python":
+            self._needs_package = True
             return str(Path(sys.executable).resolve())
-        self._server = executable(kind).find(given)
-        return str(self._server)
+        try:
+            found = executable(kind).find(given)
+        except UsageError as e:
+            raise UsageError(f"{e}; or {IMAGE_ADVICE}") from e
+        self._programs.add(require_binary(found, IMAGE_ADVICE))
+        return str(found)
 
     async def open(self) -> None:
         await self.open_helpers()
         await self.delete_data_at_exit()
         await self.guard.register("containers", clean_command("remove", self._run_id))
         self._image = await in_thread(self._ensure_image)
+        config = (await in_thread(self._client.api.inspect_image, self._image))["Config"] or {}
+        self._image_variables = dict(each.partition("=")[::2] for each in config.get("Env") or ())
         subnet = await in_thread(self._create_network)
         hosts = iter(ipaddress.ip_network(subnet).hosts())
         next(hosts)  # skip the gateway's address
         self._addresses = {process: str(next(hosts)) for process in self.processes}
+        self._spare_addresses = itertools.cycle(map(str, hosts))
         await self.network.detect_delay_support(LocalShell(*root_prefix()), sys.executable)
         for process in self.processes:
             await self.link(process)
@@ -100,10 +116,11 @@ class DockerEnvironment(ContainerEnvironment):
     def _ensure_image(self) -> str:
         if self._user_image is not None:
             return image.resolve(self._client, self._user_image)
-        if self._server is not None:
-            return image.build_if_missing(self._client, server_files(self._server))
+        files = {name: path for each in self._programs for name, path in server_files(each).items()}
+        if files and not self._needs_package:
+            return image.build_if_missing(self._client, files)
         changes = [f"ENV PYTHONPATH={PACKAGES}", "ENV PYTHONDONTWRITEBYTECODE=1"]
-        return image.build_if_missing(self._client, package_files(), changes)
+        return image.build_if_missing(self._client, files | package_files(), changes)
 
     def _create_network(self) -> str:
         """Create the run's network, and return its subnet.
@@ -143,17 +160,37 @@ class DockerEnvironment(ContainerEnvironment):
     async def wipe(self, process: str) -> None:
         shutil.rmtree(self._run_dir / "data" / process, ignore_errors=True)
 
+    async def execute(self, spec: ProcessSpec, *, timeout_s: float) -> CommandResult:
+        require_command_line(spec)
+        write_files(Path(self.data_dir(spec.name)), spec)
+        container = self._containers.get(spec.name)
+        if container is not None and await state_of(container) == "running":
+            variables = self._without_server_variables(spec)
+            return await command.execute_in_running(container, spec, variables, timeout_s)
+        # The node may start meanwhile, so its name and address must stay free.
+        name, address = f"command-{secrets.token_hex(4)}", next(self._spare_addresses)
+        container = await in_thread(self._create_container, spec, name, address)
+        return await command.execute_as_container(container, spec, timeout_s)
+
+    def _without_server_variables(self, spec: ProcessSpec) -> list[str]:
+        """Return the variables for `docker exec`, where a name without a value unsets it.
+
+        The program would otherwise inherit the server's variables, such as LD_PRELOAD.
+        """
+        wanted = {**self._image_variables, **spec.env}
+        names = sorted({*self._server_variables[spec.name], *spec.env})
+        return [f"{name}={wanted[name]}" if name in wanted else name for name in names]
+
     async def start(self, spec: ProcessSpec) -> None:
-        if not spec.argv:
-            raise EnvironmentFailed(
-                f"{spec.name} has no command line, so it cannot run as a real process"
-            )
+        require_command_line(spec)
         write_files(Path(self.data_dir(spec.name)), spec)
         old = self._containers.pop(spec.name, None)
         if old is not None:
             self._earlier_logs[spec.name] = await self._whole_log(spec.name, old)
-            await in_thread(old.remove, force=True)
-        container = await in_thread(self._create_container, self.preloaded(spec))
+            await in_thread(old.remove, force=True, v=True)
+        started, address = self.preloaded(spec), self._addresses[spec.name]
+        container = await in_thread(self._create_container, started, spec.name, address)
+        self._server_variables[spec.name] = started.env.keys()
         self._containers[spec.name] = container
         self._process_names[container.id] = spec.name
         try:
@@ -162,22 +199,29 @@ class DockerEnvironment(ContainerEnvironment):
             if "executable file not found" not in str(e) and "no such file" not in str(e):
                 raise
             raise UsageError(
-                f"the Docker image cannot run {spec.argv[0]}: {e}; pass --image with an image that "
-                "contains this program"
+                f"the Docker image cannot run {spec.argv[0]}: {e}; {IMAGE_ADVICE}"
             ) from e
         if await state_of(container) == "running":
-            await self._register_location(spec.name, (self._addresses[spec.name],))
+            try:
+                await self._register_location(spec.name, (address,))
+            except EnvironmentFailed:
+                # If the server has exited, the caller reports its log, which has the reason.
+                with contextlib.suppress(EnvironmentFailed):
+                    await in_thread(container.wait, timeout=2)
+                if await state_of(container) != "dead":
+                    raise
         await self.proxy.refuse(spec.name, refuse=False)
 
-    def _create_container(self, spec: ProcessSpec) -> Any:
+    def _create_container(self, spec: ProcessSpec, name: str, address: str) -> Any:
         import docker
 
         data = str(self._run_dir / "data")
         return self._client.containers.create(
             self._image,
-            entrypoint=[spec.argv[0]],
-            command=list(spec.argv[1:]),
-            name=f"harness-{self._run_id}-{spec.name}",
+            entrypoint=[str(spec.argv[0])],
+            command=[*map(str, spec.argv[1:])],
+            healthcheck={"test": ["NONE"]},  # an image's check expects its default port
+            name=f"harness-{self._run_id}-{name}",
             hostname=spec.name,
             labels={RUN_LABEL: self._run_id, OWNER_LABEL: owner_id(), PROCESS_LABEL: spec.name},
             environment=dict(spec.env),
@@ -190,7 +234,7 @@ class DockerEnvironment(ContainerEnvironment):
             network=self._docker_network.name,
             networking_config={
                 self._docker_network.name: docker.types.EndpointConfig(
-                    self._client.api._version, ipv4_address=self._addresses[spec.name]
+                    self._client.api._version, ipv4_address=address
                 )
             },
         )

@@ -52,6 +52,9 @@ class Proxy:
         self.traffic = Traffic(seed)
         self.flows: dict[Pair, Flow] = {}
         self.links: dict[Pair, Link] = {}
+        # The links from processes to their own shared ports, by process and port name. No fault
+        # affects these links.
+        self.loopbacks: dict[tuple[str, str], Link] = {}
         self.ports: dict[str, list[Port]] = {}  # by destination process
         self.retired: list[Port] = []  # former ports, which refuse connections permanently
         self.port_names: dict[str, None] = {CLIENT: None}
@@ -105,6 +108,8 @@ class Proxy:
         """
         for source in sources:
             self._add_link((source, sink), port_name, (host, port))
+        flows = Flow(self.traffic.flow()), Flow(self.traffic.flow())
+        self.loopbacks[sink, port_name] = Link(self.traffic, *flows, (host, port))
         refusals = RefusalRecorder(self.traffic, sink, shared=True) if outside else None
         return await self._open_port(
             sink, partial(self._accept_on_shared_port, sink, port_name, outside), refusals
@@ -128,7 +133,9 @@ class Proxy:
             await asyncio.sleep(CALLER_POLL_S)
             source = identify_caller(*ends, self.guarded, self.trees.values())
         link = self.links.get(link_end_names((source or application_host, sink), port_name))
-        if link is None:
+        if source == sink:
+            await self.loopbacks[sink, port_name].accept(sock)
+        elif link is None:
             sock.close()
         elif source:
             await link.accept(sock)

@@ -14,7 +14,7 @@ import secrets
 import shlex
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -28,6 +28,7 @@ from harness.inputs.deployment_options import Place
 CONNECT_TIMEOUT_S = 8.0
 UPLOAD_TIMEOUT_S = 60.0  # without any progress
 KEEPALIVE_S = 5
+SPARE_SHELLS = 6  # OpenSSH allows 10 channels on a connection by default
 PASSWORD = "HARNESS_SSH_PASSWORD"
 
 
@@ -50,9 +51,23 @@ class HostConnection:
         self._place = place
         self._client: Any = None
         self._proxy_command: ProxyCommand | None = None
-        self._threads = ThreadPoolExecutor(max_workers=4, thread_name_prefix=f"ssh-{login.name}")
+        self._threads = ThreadPoolExecutor(
+            max_workers=4 + SPARE_SHELLS, thread_name_prefix=f"ssh-{login.name}"
+        )
         self.user = RemoteShell(self, "exec sh")
         self.root = self.user
+        self._spare: asyncio.LifoQueue[RemoteShell] = asyncio.LifoQueue()
+        for _ in range(SPARE_SHELLS):  # a shell opens its channel on first use
+            self._spare.put_nowait(RemoteShell(self, "exec sh"))
+
+    @contextlib.asynccontextmanager
+    async def spare_shell(self) -> AsyncIterator[RemoteShell]:
+        """Borrow a shell for a slow script, which would delay heartbeats and faults in `user`."""
+        shell = await self._spare.get()
+        try:
+            yield shell
+        finally:
+            self._spare.put_nowait(shell)
 
     async def in_thread(self, call: Any, *args: Any) -> Any:
         return await asyncio.get_running_loop().run_in_executor(self._threads, call, *args)
@@ -196,16 +211,20 @@ class RemoteShell:
         self._lock = threading.Lock()
 
     async def run(self, script: str) -> str:
-        out, code, error = await self._connection.in_thread(self._run_blocking, script)
+        out, code, error = await self.capture(script, SCRIPT_TIMEOUT_S)
         if code != 0:
             lines = (error or out).strip().splitlines() or ["no error output"]
             raise EnvironmentFailed(
                 f"host {self._connection.login.name}: exit code {code}: {lines[0][:200]}"
             )
-        return str(out)
+        return out
 
-    def _run_blocking(self, script: str) -> tuple[str, int, str]:
-        """Run a script, blocking, and return its stdout, exit code and stderr."""
+    async def capture(self, script: str, timeout_s: float) -> tuple[str, int, str]:
+        """Run a script, and return its stdout, exit code and stderr."""
+        out, code, error = await self._connection.in_thread(self._run_blocking, script, timeout_s)
+        return out, code, error
+
+    def _run_blocking(self, script: str, timeout_s: float) -> tuple[str, int, str]:
         import paramiko
 
         name, mark = self._connection.login.name, secrets.token_hex(12)
@@ -222,7 +241,7 @@ class RemoteShell:
                 channel = self._channel
                 channel.settimeout(1.0)
                 channel.sendall(text.encode())
-                deadline = time.monotonic() + SCRIPT_TIMEOUT_S
+                deadline = time.monotonic() + timeout_s
                 out, code = _read_until(channel.recv, rf"\n{mark} (\d+)\n", deadline)
                 error, _ = _read_until(channel.recv_stderr, rf"({mark})\n", deadline)
             except (paramiko.SSHException, OSError, EOFError, TimeoutError) as e:
@@ -250,6 +269,4 @@ def _read_until(receive: Callable[[int], bytes], end: str, deadline: float) -> t
         if ended is not None:
             return found[: ended.start()], ended[1]
         if time.monotonic() > deadline:
-            raise TimeoutError(
-                f"the command on the SSH host timed out after {SCRIPT_TIMEOUT_S:g} s"
-            )
+            raise TimeoutError("the command on the SSH host timed out")

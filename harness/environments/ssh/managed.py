@@ -12,15 +12,17 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from harness.environments.commands import require_command_line
+from harness.environments.dependencies import require_binary
 from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.nodes import node_names
 from harness.environments.plugins import executable
 from harness.environments.preload.disk_clock_faults import Preloading
 from harness.environments.processes import is_expected, tail
-from harness.environments.protocol import EnvironmentOptions, Exit, ProcessSpec
+from harness.environments.protocol import CommandResult, EnvironmentOptions, Exit, ProcessSpec
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import Shell
-from harness.environments.ssh import packages, scripts
+from harness.environments.ssh import command, packages, scripts
 from harness.environments.ssh.host_checks import look_at
 from harness.environments.ssh.hosts import Hosts, run_concurrently
 from harness.errors import EnvironmentFailed, UsageError
@@ -52,7 +54,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
         self.processes: dict[str, str] = {node: node for node in self.nodes}
         self._first_port = options.first_port
         self._upload = options.place.upload
-        self._server: Path | None = None  # the local server program to upload
+        self._uploads: dict[Path, str] = {}  # the path on the hosts of each local program
         self._program: str | None = None  # the server's path on the hosts
         self._version_in: Callable[[str], str] | None = None
         self._versions: dict[str, str] = {}  # the server's version, by node
@@ -77,11 +79,13 @@ class SshEnvironment(OnRealNetwork, Preloading):
             self._uploads_package = True
             return f"{folder}/venv/bin/python"
         server = executable(kind)
-        self._version_in = server.version_in
+        path = given or server.name
         if self._upload:
-            self._server = server.find(given)
-        self._program = f"{folder}/server" if self._upload else given or server.name
-        return self._program
+            local = require_binary(server.find(given), "install it on the hosts, and omit --upload")
+            path = self._uploads.setdefault(local, f"{folder}/server{len(self._uploads) or ''}")
+        if server.version_in is not None:
+            self._program, self._version_in = path, server.version_in
+        return path
 
     def version_at(self, process: str) -> str:
         return self._versions.get(self.processes[process], "")
@@ -98,17 +102,12 @@ class SshEnvironment(OnRealNetwork, Preloading):
         await self.open_helpers()
         await self._hosts.open()
         await run_concurrently(partial(self._assign_ports, node) for node in self.nodes)
-        if self._server is not None:
-            archive = await asyncio.to_thread(packages.server_archive, self._server)
-            name = self._server.name
-            await self._on_all_hosts(
-                lambda host, folder: packages.install_server(host, archive, folder, name)
-            )
+        for local, launcher in self._uploads.items():
+            archive = await asyncio.to_thread(packages.server_archive, local)
+            await self._on_all_hosts(packages.install_server, archive, launcher, local.name)
         if self._uploads_package:
             archive = await asyncio.to_thread(packages.package_archive)
-            await self._on_all_hosts(
-                lambda host, folder: packages.install_package(host, archive, folder)
-            )
+            await self._on_all_hosts(packages.install_package, archive, self._hosts.folder)
         await run_concurrently(partial(self._query_version, node) for node in self.nodes)
         for process in self.processes:
             await self._register_location(process)
@@ -116,9 +115,9 @@ class SshEnvironment(OnRealNetwork, Preloading):
         await self.install_library()
         self._polling = asyncio.create_task(self._poll_forever())
 
-    async def _on_all_hosts(self, install: Any) -> None:
+    async def _on_all_hosts(self, install: Any, *arguments: object) -> None:
         hosts = self._hosts.by_node.values()
-        await run_concurrently(partial(install, host, self._hosts.folder) for host in hosts)
+        await run_concurrently(partial(install, host, *arguments) for host in hosts)
 
     async def _query_version(self, node: str) -> None:
         if self._program is not None and self._version_in is not None:
@@ -175,11 +174,14 @@ class SshEnvironment(OnRealNetwork, Preloading):
     async def _run_on_host(self, process: str, script: str) -> str:
         return await self._hosts.by_node[self.processes[process]].user.run(script)
 
+    async def execute(self, spec: ProcessSpec, *, timeout_s: float) -> CommandResult:
+        require_command_line(spec)
+        host = self._hosts.by_node[self.processes[spec.name]]
+        return await command.execute(host, self._hosts.folder, spec, timeout_s)
+
     async def start(self, spec: ProcessSpec) -> None:
-        if not spec.argv:
-            raise EnvironmentFailed(
-                f"{spec.name} has no command line, so it cannot run as a real process"
-            )
+        require_command_line(spec)
+        spec = self.preloaded(spec)
         if self._states.get(spec.name) == "dead" and spec.name not in self._exited:
             await self._run_on_host(spec.name, scripts.await_exit(self._hosts.folder, spec.name))
             # Record the exit now, because the new start erases the exit code.
@@ -196,7 +198,7 @@ class SshEnvironment(OnRealNetwork, Preloading):
                 self._hosts.folder,
                 spec.name,
                 spec.argv,
-                self.preloaded(spec).env,
+                spec.env,
                 spec.files,
                 self._start_counts[spec.name],
             ),

@@ -38,15 +38,19 @@ def _create_archive(files: dict[str, Path]) -> bytes:
     return file.getvalue()
 
 
-async def install_server(host: HostConnection, archive: bytes, folder: str, name: str) -> None:
-    """Unpack a server on a host, and create the launcher script `folder`/server."""
-    await host.upload(archive, f"{folder}/server.tar.gz")
-    await host.user.run(
-        f"set -e\nmkdir {folder}/lib\ntar -xzf {folder}/server.tar.gz -C {folder}/lib\n"
-        f"loader=$(ls {folder}/lib/ld-* | head -n 1)\n"
-        f"printf '#!/bin/sh\\nexec %s --library-path %s %s \"$@\"\\n' $loader {folder}/lib "
-        f"{folder}/lib/{shlex.quote(name)} > {folder}/server\nchmod +x {folder}/server\n"
+async def install_server(host: HostConnection, archive: bytes, launcher: str, name: str) -> None:
+    """Unpack the program `name` on a host, and create the script `launcher` that runs it."""
+    files = f"{launcher}.files"
+    await host.upload(archive, f"{launcher}.tar.gz")
+    listing = await host.user.run(
+        f"set -e\nmkdir {files}\ntar -xzf {launcher}.tar.gz -C {files}\nls {files}\n"
     )
+    argv = [f"{files}/{name}"]
+    loaders = [each for each in listing.splitlines() if each.startswith("ld-") and each != name]
+    if loaders:  # a static binary has none
+        argv = [f"{files}/{loaders[0]}", "--library-path", files, *argv]
+    text = shlex.quote(f'#!/bin/sh\nexec {shlex.join(argv)} "$@"\n')
+    await host.user.run(f"printf %s {text} > {launcher} && chmod +x {launcher}\n")
 
 
 async def install_package(host: HostConnection, archive: bytes, folder: str) -> None:

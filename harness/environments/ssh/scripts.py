@@ -15,12 +15,16 @@ Each run has a folder on each host, with these files:
 from __future__ import annotations
 
 import base64
+import os
 import shlex
 from collections.abc import Mapping, Sequence
 
+from harness.environments.commands import MAX_OUTPUT_BYTES
 from harness.environments.network.shaping import stop_script
 from harness.environments.process_tree import new_marker
+from harness.environments.protocol import ProcessSpec
 from harness.environments.ssh.process_tree import FUNCTIONS, set_marker
+from harness.errors import EnvironmentFailed
 
 HEARTBEAT_INTERVAL_S = 1.0
 HEARTBEAT_TIMEOUT_S = 30
@@ -168,19 +172,72 @@ def start(
         number: How often the process has been started, including this start.
     """
     base, data = f"{folder}/{process}", f"{folder}/data/{process}"
-    exports = "".join(f"export {name}={shlex.quote(value)}\n" for name, value in env.items())
     marker = new_marker()
-    command = f"{set_marker(marker)}{exports}cd {data}\nexec {shlex.join(argv)}\n"
+    command = f"{set_marker(marker)}{_exports(env)}cd {data}\nexec {_quoted(argv)}\n"
     lines = [f"{abort_if_cleaned_up(folder)}set -e", "umask 077"]
     lines += [f"mkdir -p {data}", f"rm -f {base}.pid {base}.code", f"echo {marker} > {base}.marker"]
-    lines += [_write_file(f"{data}/{name}", content) for name, content in files.items()]
+    lines += _write_files(data, files)
     lines += [
-        _write_file(f"{base}.sh", command.encode()),
+        _write_file(f"{base}.sh", os.fsencode(command)),
         _write_file(f"{base}.keep", _exit_recorder_script(base, number, marker).encode()),
         f"setsid sh {base}.keep >> {base}.log 2>&1 </dev/null &",
         _wait_until(f"-s {base}.pid", "the process did not start"),
     ]
     return "\n".join(lines) + "\n"
+
+
+def execute(folder: str, name: str, spec: ProcessSpec) -> str:
+    """Return a script that runs a program to completion, and then kills its descendants.
+
+    The script prints the end of the program's output, and then a newline and the exit code. It
+    fails only if the program cannot be started.
+
+    Args:
+        name: A unique name, under which `signal` and the host's watchdog find the program.
+    """
+    base, data, marker = f"{folder}/{name}", f"{folder}/data/{spec.name}", new_marker()
+    command = (
+        f"exec 2>&5 4>&- 5>&-\n{set_marker(marker)}echo $$ > {base}.pid\n{_exports(spec.env)}"
+        f"command -v -- {_quoted(spec.argv[:1])} >/dev/null || exit\n"
+        f": > {base}.found\nexec {_quoted(spec.argv)}\n"
+    )
+    run = f"sh {base}.sh; echo $? > {base}.exit; tree_signal KILL 0 {marker}"
+    limit = f"tail -c {MAX_OUTPUT_BYTES}"
+    lines = [
+        f"{abort_if_cleaned_up(folder)}{FUNCTIONS}set -e\numask 077\nmkdir -p {data}\ncd {data}",
+        f"trap 'rm -f {base}.*' EXIT\necho {marker} > {base}.marker",
+        *_write_files(data, spec.files),
+        _write_file(f"{base}.sh", os.fsencode(command)),
+        # Descriptors 4 and 5 carry the program's stdout and stderr, without this shell's messages.
+        f"set +e\n{{ {{ {run}; }} 5>&1 >&4 2>/dev/null | {limit} >&2; }} 4>&1 | {limit}",
+        f"[ -e {base}.found ] || {{ echo no such executable file >&2; exit 1; }}",
+        f"read code < {base}.exit && printf '\\n%s' $code",
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def _quoted(argv: Sequence[str]) -> str:
+    return shlex.join(map(str, argv))
+
+
+def _exports(env: Mapping[str, str]) -> str:
+    """Return a script that sets environment variables. Raises `EnvironmentFailed`."""
+    for name in env:
+        if not (name.isascii() and name.isidentifier()):  # quoting cannot protect a name
+            raise EnvironmentFailed(
+                f"cannot set the environment variable {name!r} on an SSH host; use only letters, "
+                "digits and underscores in its name"
+            )
+    return "".join(f"export {name}={_quoted([value])}\n" for name, value in env.items())
+
+
+def _write_files(data: str, files: Mapping[str, bytes]) -> list[str]:
+    """Return the commands that write `ProcessSpec.files` to a data directory."""
+    folders = {os.path.dirname(f"{data}/{name}") for name in files} - {data}
+    return [
+        *(f"mkdir -p {shlex.quote(folder)}" for folder in sorted(folders)),
+        *(_write_file(f"{data}/{name}", content) for name, content in files.items()),
+    ]
 
 
 def _exit_recorder_script(base: str, number: int, marker: int) -> str:
@@ -280,4 +337,6 @@ def _wait_until(condition: str, message: str) -> str:
 
 
 def _write_file(path: str, content: bytes) -> str:
-    return f"base64 -d > {path} <<'BASE64'\n{base64.encodebytes(content).decode()}BASE64"
+    return (
+        f"base64 -d > {shlex.quote(path)} <<'BASE64'\n{base64.encodebytes(content).decode()}BASE64"
+    )
