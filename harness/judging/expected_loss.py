@@ -31,14 +31,20 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
         return
     if "waited" in results.claims and results.claims["waited"].valid is False:
         return
-    if results.tested is not None and results.tested.failovers and spec.is_recorded:
+    # The advice about failovers is wrong for a database that claims a consistency model.
+    lossy_failover = (
+        results.tested is not None
+        and results.tested.failovers
+        and not (spec.consistency or record.target.consistency)
+    )
+    if lossy_failover and spec.is_recorded:
         confirm = "" if spec.driver else "send WAIT after each write and pass --write-concern, or "
         yield (
             "data loss in a failover is expected if replication is asynchronous, as in Redis and "
             f"Valkey: {confirm}pass --may-lose or --max-loss to tolerate a limited loss; see "
             "docs/red-to-green.md"
         )
-    elif results.tested is not None and results.tested.failovers:
+    elif lossy_failover:
         limit = "--max-loss 2s" if "loss" in results.claims else "--workload set --max-loss 2s"
         yield (
             "data loss in a failover is expected if replication is asynchronous, as in Redis and "

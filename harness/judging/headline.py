@@ -110,7 +110,11 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
     if results.valid == UNKNOWN:
         inconclusive = (each.headline for each in claims.values() if each.headline)
         return next(inconclusive, INCONCLUSIVE)
-    clean = _valid_run_headline(results.tested, accepted_losses(results))
+    claimed = claims["consistency"].evidence if "consistency" in claims else {}
+    model = claimed.get("level") or (
+        f"{claimed['model']} consistency" if "model" in claimed else ""
+    )
+    clean = _valid_run_headline(results.tested, accepted_losses(results), model)
     # If writes are acknowledged with WAIT or WAITAOF, linearizability is measured but does not
     # decide the verdict.
     if {"acknowledged", "linearizable"} <= claims.keys() and claims["linearizable"].valid is False:
@@ -136,13 +140,15 @@ def accepted_losses(results: Results) -> str:
     return " and ".join(parts)
 
 
-def _valid_run_headline(tested: Scope | None, losses: str = "") -> str:
+def _valid_run_headline(tested: Scope | None, losses: str = "", model: str = "") -> str:
     """Return a headline such as `No violations in 14,587 operations under 8 network partitions`.
 
     Args:
         losses: The description of the lost writes that the user's options accept, if any.
+        model: The checked consistency model, if it is weaker than linearizability.
     """
     finding = f"{losses}; no other violations" if losses else "No violations"
+    finding += f" of {model}" if model else ""
     if tested is None:
         return f"{finding} found"
     clean = f"{finding} in {format_count(sum(tested.operations.values()), 'operation')}"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypedDict
+from typing import Any, TypedDict
 
 import msgspec
 from msgspec.structs import replace
@@ -11,11 +11,16 @@ from msgspec.structs import replace
 from harness.checkers.datatypes.bank import (
     NUMBER_FIELD,
     TRANSFERS_FIELD,
+    LedgerIsolation,
     LinearizableBank,
     ListedTransfers,
+    SnapshotBalances,
+    ledger_steps,
 )
+from harness.checkers.durability.commits import DurableCommits
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.durability.loss import LossInSeconds
+from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.operations import Op
@@ -64,7 +69,8 @@ class Bank(KeyedWorkload):
     """Checks that transfers and reads of all balances are linearizable.
 
     It follows that the total never changes, no balance is negative, and no transfer is lost or
-    applied twice.
+    applied twice. If the database claims an isolation level, that level and durability are checked
+    instead.
 
     A transfer also appends its number to a list, which reads return. If the source account has too
     little money, the transfer changes nothing and completes with the amount 0.
@@ -74,6 +80,7 @@ class Bank(KeyedWorkload):
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 10, "transfer": 10}
     independent_keys = True
+    weaker_models = tuple(LEVELS)
     results: Results = {
         "transfer": (_Transfer, 'the request, with the "balances" of both accounts afterwards'),
         "read": (
@@ -88,6 +95,10 @@ class Bank(KeyedWorkload):
     other_transfer = "transfer"
     append_action = "append"
 
+    @property
+    def parameters(self) -> Mapping[str, Any]:
+        return {"accounts": ACCOUNTS, "initial_balance": INITIAL_BALANCE}
+
     def generator(self) -> Generator:
         reads = self.options.reads_or(READS_PERCENT)
         return in_worker_groups(
@@ -99,6 +110,13 @@ class Bank(KeyedWorkload):
 
     def claims(self) -> dict[str, Checker]:
         initial = dict.fromkeys(range(ACCOUNTS), INITIAL_BALANCE)
+        if level := self.options.weaker_model:
+            return {
+                "consistency": LedgerIsolation(level),
+                "transfers": SnapshotBalances(initial, level),
+                "durable": DurableCommits(ledger_steps, "transfer "),
+                "loss": LossInSeconds(self),
+            }
         return {
             "linearizable": LinearizableBank(initial),
             "transfers": ListedTransfers(initial),

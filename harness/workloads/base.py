@@ -32,6 +32,9 @@ from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder
 from harness.workloads.values import Values
 
+# Equivalent for the workloads, because each operation stays within one key or group of keys.
+LINEARIZABLE_MODELS = ("linearizable", "strict-serializable")
+
 
 @dataclass(frozen=True, kw_only=True)
 class WorkloadOptions:
@@ -83,6 +86,11 @@ class WorkloadOptions:
         return percent if self.reads_percent is None else self.reads_percent
 
     @property
+    def weaker_model(self) -> str:
+        """The consistency model to check if it is weaker than linearizability, otherwise empty."""
+        return "" if self.consistency in LINEARIZABLE_MODELS else self.consistency
+
+    @property
     def exposes(self) -> bool:
         """Whether replies may show writes that the write concern has not confirmed yet."""
         return self.concern is not None and "fenced" not in self.promises
@@ -121,6 +129,8 @@ class Workload:
         least_timeout_s: The shortest timeout that its operations tolerate.
         independent_keys: Whether every value is [key, ...] with an integer key, and keys do not
             depend on each other. --client-processes requires this.
+        weaker_models: The values of `WorkloadOptions.weaker_model` that `claims` supports. A run
+            that claims another model is refused.
         used: The integer keys that need a final read, in order of first use.
         forms: For `apply`: the kinds or variants of operation that are not sent as one command.
     """
@@ -131,11 +141,17 @@ class Workload:
     depends_on: frozenset[Disturbance] = frozenset()
     least_timeout_s = 0.0
     independent_keys = False
+    weaker_models: Sequence[str] = ()
     forms: Mapping[str, str] = {}
 
     def __init__(self, options: WorkloadOptions | None = None) -> None:
         self.options = options or WorkloadOptions(nodes=(), concurrency=1)
         self.used: dict[int, None] = {}
+
+    @property
+    def parameters(self) -> Mapping[str, Any]:
+        """The settings that clients need, as JSON data; see `ClientOptions.parameters`."""
+        return {}
 
     def generator(self) -> Generator:
         """Return the unbounded operations to run while faults are injected."""

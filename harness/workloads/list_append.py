@@ -10,6 +10,7 @@ from harness.workloads.transactions import TransactionWorkload
 class ListAppend(TransactionWorkload):
     """Checks that the transactions on each group of lists are linearizable.
 
+    If the database claims an isolation level, that level and durability are checked instead.
     The workload also measures data loss and the strongest isolation level that held.
     """
 

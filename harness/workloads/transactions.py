@@ -5,14 +5,17 @@ Every value is written once, so that a read identifies the write that it observe
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Mapping
 from typing import Any, Literal
 
 import msgspec
 from msgspec.structs import replace
 
-from harness.checkers.datatypes.transactions import StrongestLevel
+from harness.checkers.datatypes.transactions import ClaimedLevel, StrongestLevel, grouped_steps
+from harness.checkers.durability.commits import DurableCommits
 from harness.checkers.durability.ledger import Effect
+from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
@@ -23,6 +26,10 @@ from harness.workloads.base import Workload, final_reads, in_worker_groups, is_l
 KEYS_PER_GROUP = 3
 WORKERS_PER_GROUP = 5
 OPERATIONS_PER_GROUP = 300  # so that a read of all lists fits into a line of the history
+# Under a model that allows stale reads, only a register's final read can prove data loss. Groups
+# must then be short-lived, so that lost writes are not all overwritten.
+OPERATIONS_PER_SHORT_GROUP = 25
+MAX_STEPS = 4
 READS_PERCENT = 40
 READ_ALL = [["r", k, None] for k in range(KEYS_PER_GROUP)]
 
@@ -76,6 +83,27 @@ class ReadsAndWrites(msgspec.Struct, frozen=True):
         return steps
 
 
+class MixedSteps(ReadsAndWrites, frozen=True):
+    """Generates transactions whose steps choose their keys independently.
+
+    Write skew needs a read of a key that the transaction does not write, and intermediate and
+    non-repeatable reads need two steps on one key. `ReadsAndWrites` generates neither.
+    """
+
+    def _write(self, ctx: Context) -> Op:
+        kinds = [
+            self.writes,
+            *ctx.rng.choices(("r", "r", self.writes), k=ctx.rng.randrange(MAX_STEPS)),
+        ]
+        ctx.rng.shuffle(kinds)
+        values = itertools.count(self.count + 1)
+        steps = [
+            [kind, ctx.rng.randrange(KEYS_PER_GROUP), None if kind == "r" else next(values)]
+            for kind in kinds
+        ]
+        return invocation(ctx, "txn", [self.group, steps])
+
+
 class TransactionWorkload(Workload):
     """The base of workloads whose transactions read and write a group of keys.
 
@@ -87,20 +115,31 @@ class TransactionWorkload(Workload):
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 5, "txn": 20}
     independent_keys = True
+    weaker_models = tuple(LEVELS)
 
     def generator(self) -> Generator:
         operations = self.options.values.cap_collection_size(OPERATIONS_PER_GROUP)
+        if self.options.weaker_model and self.writes == "w":
+            operations = min(operations, OPERATIONS_PER_SHORT_GROUP)
         return in_worker_groups(
             self.options.concurrency, WORKERS_PER_GROUP, self._group_generator, operations
         )
 
     def _group_generator(self, group: int) -> Generator:
-        return ReadsAndWrites(group, self.options.reads_or(READS_PERCENT), self.writes)
+        # Without a claim, a seed must generate the same history as in earlier releases.
+        kind = MixedSteps if self.options.consistency else ReadsAndWrites
+        return kind(group, self.options.reads_or(READS_PERCENT), self.writes)
 
     def final(self) -> Generator | None:
         return final_reads(sorted(self.used), READ_ALL)
 
     def claims(self) -> dict[str, Checker]:
+        if level := self.options.weaker_model:
+            return {
+                "consistency": ClaimedLevel(level),
+                "durable": DurableCommits(grouped_steps),
+                "isolation": StrongestLevel(level),
+            }
         return {
             "linearizable": Linearizable(Transactions(registers=range(KEYS_PER_GROUP))),
             "isolation": StrongestLevel(),

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from typing import Any
 
 from msgspec.structs import replace
 
 from harness.checkers.datatypes.set import SetAccounting
 from harness.checkers.findings import Findings
 from harness.checkers.isolation.checker import Levels
+from harness.checkers.isolation.levels import forbidden_anomalies
 from harness.checkers.linearizability.checker import check_columns, unknown_unless_write_observed
-from harness.checkers.verdict import Verdict
+from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import columns_of
 from harness.history.operations import NEMESIS, History, Op, Pair
 from harness.history.recorded import Recorded
@@ -24,6 +26,7 @@ TRANSFERS_FIELD = "transfers"  # field of a read: the numbers of the applied tra
 
 TRANSFERS_REORDERED = TYPES["transfers-reordered"]
 WRONG_BALANCE = TYPES["wrong-balance"]
+WRONG_FUNDS_CHECK = TYPES["wrong-funds-check"]
 
 
 class ListedTransfers:
@@ -46,12 +49,63 @@ class ListedTransfers:
         if verdict.valid is False:
             return verdict
         findings = Findings(recorded)
-        by_bank: dict[Hashable, list[Pair]] = {}
-        for p in recorded.primary_pairs:
-            by_bank.setdefault(p.invoke.value[0], []).append(p)
-        for bank, pairs in by_bank.items():
-            _TransferList(bank, pairs, findings).check(self._initial)
+        for ledger in _transfer_lists(recorded, findings):
+            ledger.check(self._initial)
         return findings.verdict(verdict.evidence) if findings else verdict
+
+
+class LedgerIsolation:
+    """Checks the lists of transfers against an isolation level, as a list-append history."""
+
+    def __init__(self, level: str) -> None:
+        self._level = level
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        pairs = [_as_list_append(p, p.invoke.value[0]) for p in recorded.primary_pairs]
+        verdict = Levels(pairs).verdict(self._level)
+        if verdict.valid is not True:
+            return verdict
+        # The lists alone often satisfy a stronger level, which the balances may violate.
+        why = f"the lists of transfers in {len(pairs):,} operations satisfy {self._level}"
+        return Verdict(valid=True, why=why, evidence={"level": self._level})
+
+
+class SnapshotBalances:
+    """Checks that each operation saw the balances that follow from a prefix of the transfers.
+
+    All transfers of a bank write its list, so a level that forbids lost updates serializes them.
+    Weaker levels allow wrong balances, which are then only reported.
+    """
+
+    def __init__(self, initial: Mapping[int, int], level: str) -> None:
+        self._initial = initial
+        self._level = level
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        judged = "lost-update" in forbidden_anomalies(self._level)
+        findings = Findings(recorded)
+        ledgers = [each for each in _transfer_lists(recorded, findings) if each.has_commits]
+        unordered = sum(not ledger.check_snapshots(self._initial) for ledger in ledgers)
+        if findings:
+            allowed = "" if judged else f"not snapshot-isolation, but allowed by {self._level}: "
+            return replace(findings.verdict({}, allowed), judged=judged)
+        if unordered or not ledgers:
+            why = "the reads do not show a single order of all acknowledged transfers"
+            return Verdict(valid=UNKNOWN, judged=judged, why=why)
+        why = f"the balances of {format_count(len(ledgers), 'bank')} match the listed transfers"
+        return Verdict(valid=True, judged=judged, why=why)
+
+
+def ledger_steps(pair: Pair) -> list[tuple[str, Hashable, Any]]:
+    """Return an operation's micro-operations on the list of transfers, whose key is the bank."""
+    return list(_as_list_append(pair, pair.invoke.value[0]).value)
+
+
+def _transfer_lists(recorded: Recorded, findings: Findings) -> Iterator[_TransferList]:
+    by_bank: dict[Hashable, list[Pair]] = {}
+    for p in recorded.primary_pairs:
+        by_bank.setdefault(p.invoke.value[0], []).append(p)
+    return (_TransferList(bank, pairs, findings) for bank, pairs in by_bank.items())
 
 
 class _TransferList:
@@ -90,8 +144,44 @@ class _TransferList:
         elif initial is not None:
             self._check_balances([self._by_number[number] for number in numbers], initial)
 
-    def _check_balances(self, transfers: Sequence[Pair], initial: Mapping[int, int]) -> None:
-        """Replay the transfers in their listed order, and compare every returned balance."""
+    @property
+    def has_commits(self) -> bool:
+        return any(p.type == "ok" for p in self._pairs)
+
+    def check_snapshots(self, initial: Mapping[int, int]) -> bool:
+        """Check balances and refusals, allowing stale reads. Return False if the reads do not
+        determine the order of the transfers."""
+        if self._longest is None:
+            return False
+        numbers = self._longest.value[1][TRANSFERS_FIELD]
+        completed = {n: p for n, p in self._by_number.items() if p.type == "ok"}
+        moved = {n for n, p in completed.items() if p.value[1]["amount"]}
+        lists = (p.value[1][TRANSFERS_FIELD] for p in self._reads)
+        if not moved <= {*numbers} <= self._by_number.keys() or any(
+            each != numbers[: len(each)] for each in lists
+        ):
+            return False
+        transfers = [self._by_number[number] for number in numbers]
+        states = self._check_balances(transfers, initial)
+        for p, after in zip(transfers, states[1:], strict=True):
+            if after[str(p.invoke.value[1]["from"])] < 0:
+                self._report_decision(p, refused=False)
+        for number, p in completed.items():
+            if number not in moved and not any(_explains_refusal(each, p) for each in states):
+                self._report_decision(p, refused=True)
+        return True
+
+    def _report_decision(self, pair: Pair, *, refused: bool) -> None:
+        rows = [(pair, _describe_operation(pair))]
+        self._findings.report(WRONG_FUNDS_CHECK, rows, key=self._bank, wrong=pair, refused=refused)
+
+    def _check_balances(
+        self, transfers: Sequence[Pair], initial: Mapping[int, int]
+    ) -> list[dict[str, int]]:
+        """Replay the transfers in their listed order, and compare every returned balance.
+
+        Return the balances after each prefix of the transfers.
+        """
         balances = {str(account): balance for account, balance in initial.items()}
         balances_after = [dict(balances)]
         for p in transfers:
@@ -106,6 +196,7 @@ class _TransferList:
         for read in self._reads:
             seen = {name: n for name, n in read.value[1].items() if name != TRANSFERS_FIELD}
             self._compare_balances(read, seen, balances_after[len(read.value[1][TRANSFERS_FIELD])])
+        return balances_after
 
     def _compare_balances(
         self, pair: Pair, seen: Mapping[str, int], expected: Mapping[str, int]
@@ -123,17 +214,22 @@ class _TransferList:
                 )
 
 
-def _as_list_append(pair: Pair) -> Pair:
+def _explains_refusal(balances: Mapping[str, int], transfer: Pair) -> bool:
+    """Return whether a transfer that moved nothing can have seen these balances."""
+    request = transfer.invoke.value[1]
+    seen = [balances[str(request[side])] for side in ("from", "to")]
+    return seen[0] < request["amount"] and list(transfer.value[1].get("balances", seen)) == seen
+
+
+def _as_list_append(pair: Pair, key: Hashable = TRANSFERS_FIELD) -> Pair:
     """Return a transfer or a read as a list-append transaction on the list of transfers."""
 
     def as_transaction(op: Op) -> Op:
         _, value = op.value
         if op.f == "read":
-            return replace(op, value=[["r", TRANSFERS_FIELD, value and value.get(TRANSFERS_FIELD)]])
+            return replace(op, value=[["r", key, value and value.get(TRANSFERS_FIELD)]])
         moved = value["amount"] > 0
-        return replace(
-            op, value=[["append", TRANSFERS_FIELD, value[NUMBER_FIELD]]] if moved else []
-        )
+        return replace(op, value=[["append", key, value[NUMBER_FIELD]]] if moved else [])
 
     return Pair(
         as_transaction(pair.invoke), None if pair.done is None else as_transaction(pair.done)

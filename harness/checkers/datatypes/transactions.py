@@ -1,21 +1,50 @@
-"""Measures the isolation level of a run's transactions."""
+"""Checks and measures the isolation level of a run's transactions."""
 
 from __future__ import annotations
 
+from collections.abc import Hashable
+from typing import Any
+
 from harness.checkers.isolation.checker import NO_COMMIT_REASON, Levels
+from harness.checkers.isolation.levels import implied_levels
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 
 STRONGEST_LEVEL = "strict-serializable"
+# The levels that databases commonly offer, the weakest first.
+COMMON_LEVELS = ("read-committed", "snapshot-isolation", "serializable", STRONGEST_LEVEL)
+
+
+def grouped_steps(pair: Pair) -> list[tuple[str, Hashable, Any]]:
+    """Return the micro-operations of a transaction, with keys of the form `group/key`."""
+    group, steps = pair.value
+    return [(kind, f"{group}/{key}", value) for kind, key, value in steps]
+
+
+class ClaimedLevel:
+    """Checks that the transactions on the primary satisfy an isolation level."""
+
+    def __init__(self, level: str) -> None:
+        self._level = level
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        return Levels(recorded.primary_pairs, grouped=True).verdict(self._level)
 
 
 class StrongestLevel:
     """Measures the strongest isolation level that held on the primary.
 
-    This does not decide the verdict: the check `linearizable` already requires the equivalent of
-    the strongest level. Each operation's value is [group, micro-operations], where a group is an
+    This does not decide the verdict: the check `linearizable` or `consistency` requires the
+    claimed level. Each operation's value is [group, micro-operations], where a group is an
     independent set of keys; see `harness.checkers.isolation`.
+
+    Args:
+        claimed: The claimed level. The reported anomaly separates it from the next common level.
     """
+
+    def __init__(self, claimed: str = STRONGEST_LEVEL) -> None:
+        self._stronger = [each for each in COMMON_LEVELS if each not in implied_levels(claimed)]
 
     def check(self, recorded: Recorded, /) -> Verdict:
         levels = Levels(recorded.primary_pairs, grouped=True)
@@ -30,6 +59,8 @@ class StrongestLevel:
                 why=f"the transactions satisfy {STRONGEST_LEVEL}",
                 evidence=evidence,
             )
-        why = levels.check_and_name(STRONGEST_LEVEL).why
-        description = limits.describe(STRONGEST_LEVEL)
+        violated = (each for each in self._stronger if {*limits.broken} & {*implied_levels(each)})
+        level = next(violated, STRONGEST_LEVEL)
+        why = levels.check_and_name(level).why
+        description = limits.describe(level)
         return Verdict(valid=False, judged=False, why=f"{description}; {why}", evidence=evidence)

@@ -1,0 +1,119 @@
+"""Checks that the final reads reflect every acknowledged commit.
+
+Most consistency models allow a read to be arbitrarily stale, so a database that discards commits
+can satisfy them. This check closes that gap by requiring the final reads to be current.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterable, Iterator
+from typing import Any
+
+from harness.checkers.findings import Findings
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.sentences import format_count
+from harness.violations import TYPES
+from harness.violations.wording import brief
+
+# Returns an operation's micro-operations: (`r`, `w` or `append`, key, value).
+StepsOf = Callable[[Pair], Iterable[tuple[str, Hashable, Any]]]
+
+
+class DurableCommits:
+    """Finds acknowledged writes that are missing from the final reads.
+
+    An append is lost if the final list lacks its element. A write to a register is lost if the
+    final value is older than the write; see `_KeyHistory.lost`. Values must be unique for each key.
+
+    Args:
+        label: A prefix for values in messages.
+    """
+
+    def __init__(self, steps_of: StepsOf, label: str = "") -> None:
+        self._steps_of = steps_of
+        self._label = label
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        keys = {key: each for key, each in self._by_key(recorded).items() if each.acknowledged}
+        findings, lost = Findings(recorded), set[int]()
+        for key, history in keys.items():
+            if history.final is None:
+                continue
+            read, final = history.final
+            for value, write in history.lost(final):
+                if write.invoke.index not in lost:
+                    lost.add(write.invoke.index)
+                    rows = [(write, f"wrote {self._label}{value}"), (read, f"read {brief(final)}")]
+                    findings.report(
+                        TYPES["commit-lost"], rows, key=key, value=value, first=write, wrong=read,
+                        lost=[write], label=self._label, final=final, is_list=history.is_list,
+                    )  # fmt: skip
+        commits = {p.invoke.index for each in keys.values() for p in each.acknowledged.values()}
+        evidence = {"acknowledged": len(commits)}
+        if findings:
+            # For registers the count is only a lower bound, which must not be shown as the total.
+            exact = all(each.is_list for each in keys.values())
+            return findings.verdict(evidence | ({"lost": len(lost)} if exact else {}))
+        if not commits:
+            return Verdict(valid=UNKNOWN, why="no write was acknowledged", evidence=evidence)
+        if unread := sum(each.final is None for each in keys.values()):
+            why = (
+                f"no final read succeeded for {format_count(unread, 'key')}, so it is unknown "
+                "whether commits were lost"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        why = f"the final reads account for {format_count(len(commits), 'acknowledged commit')}"
+        if not all(each.is_list for each in keys.values()):
+            why += "; they cannot show the loss of a write that was overwritten later"
+        return Verdict(valid=True, why=why, evidence=evidence)
+
+    def _by_key(self, recorded: Recorded) -> dict[Hashable, _KeyHistory]:
+        keys: dict[Hashable, _KeyHistory] = {}
+        start = recorded.final_index
+        for pair in (p for p in recorded.primary_pairs if p.type == "ok"):
+            seen: dict[Hashable, Any] = {}
+            for kind, key, value in self._steps_of(pair):
+                history = keys.get(key) or keys.setdefault(key, _KeyHistory())
+                if kind != "r":
+                    history.acknowledged[value] = pair
+                    history.is_list = kind == "append"
+                    if kind == "w" and key in seen:
+                        history.successors.setdefault(seen[key], []).append(value)
+                elif start is not None and pair.invoke.index >= start:
+                    history.final = pair, value
+                seen[key] = value
+        return keys
+
+
+class _KeyHistory:
+    """The successful operations on one list or register.
+
+    Attributes:
+        acknowledged: The writes, by value.
+        successors: For a register's value, the values that transactions wrote after seeing it.
+        final: The last final read, and the value that it returned.
+    """
+
+    def __init__(self) -> None:
+        self.acknowledged: dict[Any, Pair] = {}
+        self.successors: dict[Any, list[Any]] = {}
+        self.final: tuple[Pair, Any] | None = None
+        self.is_list = False
+
+    def lost(self, final: Any) -> Iterator[tuple[Any, Pair]]:
+        """Yield the lost values with their writes, given the final value of the key.
+
+        A register's final value is older than a write if it is the initial value, if the writer had
+        seen it, or if it was acknowledged before the write began.
+        """
+        if self.is_list or final is None:
+            retained = set(final or ())
+            yield from (each for each in self.acknowledged.items() if each[0] not in retained)
+            return
+        survivor = self.acknowledged[final].done if final in self.acknowledged else None
+        for value, write in self.acknowledged.items():
+            began_later = survivor is not None and survivor.index < write.invoke.index
+            if value != final and (began_later or value in self.successors.get(final, ())):
+                yield value, write
