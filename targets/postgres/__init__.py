@@ -1,0 +1,1 @@
+"""PostgreSQL with streaming replication, built only on the public interfaces of `harness`."""
