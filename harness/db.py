@@ -15,7 +15,7 @@ import contextlib
 import itertools
 from abc import ABC, abstractmethod
 from collections import Counter
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, Protocol
 
@@ -40,6 +40,7 @@ START_TIMEOUT_S: Final = 20.0
 QUERY_TIMEOUT_S: Final = 2.0  # for one call of `ready` or `leaders`
 POLL_S: Final = 0.05
 LEADERS_MAX_AGE_NS: Final = 250_000_000
+QUOTED_LOG_LINES: Final = 5
 
 # An aspect of the environment that a fault disturbs, and on which a database or a workload may
 # depend. `clock-rate` is the rate of monotonic clocks, which affects leases. `wall-clock` is the
@@ -91,9 +92,11 @@ class Features:
         consistency: The consistency model that the database claims: `linearizable`, or an isolation
             level. If it is empty, linearizability is checked.
         any_node: Every node accepts every operation, although the database has a leader.
-        min_lease_ms: The shortest TTL that the database grants for a lock.
+        min_lease_ms: The shortest TTL that the database grants for a lock. If it is set, leases may
+            expire late, but never early.
 
-        alarms: Log messages that indicate a crash.
+        alarms: Log messages that indicate a crash. They make a run unknown.
+        crash_patterns: Regular expressions for log lines that prove a crash, which is a violation.
         damage: Log messages that indicate corrupt data, which only a disk fault explains.
         broken_invariant: The prefix of the line that a process logs before it exits because one of
             its own invariants is violated. The rest of the line describes the violation.
@@ -140,6 +143,7 @@ class Features:
     min_lease_ms: int = 0
 
     alarms: Sequence[str] = ()
+    crash_patterns: Sequence[str] = ()
     damage: Sequence[str] = ()
     broken_invariant: str = ""
     marks_points: bool = False
@@ -170,7 +174,7 @@ class Features:
 
     def __post_init__(self) -> None:
         # A string is a sequence too, but its single characters would match almost every log.
-        for name in ("alarms", "damage"):
+        for name in ("alarms", "crash_patterns", "damage"):
             if isinstance(pattern := getattr(self, name), str) and pattern:
                 object.__setattr__(self, name, (pattern,))
 
@@ -195,6 +199,8 @@ class Database:
         clients: The `Client` class for each supported workload, by the workload's name.
         protocol: The plug-in that provides the clients instead, such as `redis`.
         features: Facts about the database; may be a property.
+        removed_members: The nodes that the fault `membership` has removed, and that are not ready
+            again yet; see `Reconfigurable`. The harness sets it.
     """
 
     name: str = "database"
@@ -204,6 +210,7 @@ class Database:
     clients: Mapping[str, type[Client]] = {}
     protocol: str = ""
     features: Features = Features()
+    removed_members: frozenset[str] = frozenset()
 
     _leaders: Sequence[str] = ()
     _polled_at: int | None = None  # None before the first poll and after `close`
@@ -239,7 +246,25 @@ class Database:
         """
         return ()
 
+    def is_definite(self, message: str, /) -> bool:
+        """Return whether an error message proves that the operation was not executed.
+
+        It applies to the Redis client and to --driver. A `Client` classifies its own exceptions.
+        """
+        return False
+
+    def why_unsupported(self, operations: type, /) -> str | None:
+        """Return why this configuration cannot perform a subclass of `Operations` whose methods the
+        class has, or None if it can. Faults that need the operations are refused before the run."""
+        return None
+
     # --- life cycle
+
+    @staticmethod
+    def installed() -> Iterable[tuple[str, bool, str]]:
+        """Return (name, whether it is installed, detail or advice) for each program and library
+        that the database needs. `harness doctor` prints them."""
+        return ()
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> Sequence[Address]:
@@ -256,7 +281,12 @@ class Database:
         await self.settle(START_TIMEOUT_S)
 
     async def restart(self, node: str, /) -> None:
-        """Start a process that is dead, in the role that it should have now."""
+        """Start a process that is dead, in the role that it should have now.
+
+        It must not wait for a quorum, because the other nodes may still be down.
+        """
+        if await self.env.state(node) != "dead":
+            return  # a second server would share the first one's files
         if isinstance(self.env, CanRevive) and not isinstance(self.env, CanStart):
             await self.env.revive(node)
         else:
@@ -264,33 +294,58 @@ class Database:
             await self.env.start(self.process(node))
 
     async def settle(self, timeout_s: float) -> None:
-        """Wait until every node is ready and a leader is known. Raises `EnvironmentFailed`."""
+        """Wait until every member is ready and a leader is known. Raises `EnvironmentFailed`."""
         deadline = self.env.now() + int(timeout_s * 1e9)
         while (problem := await self._not_ready_reason()) is not None:
             if self.env.now() > deadline:
-                raise EnvironmentFailed(f"{problem} after {timeout_s:.0f} s")
+                node, reason = problem
+                log = await self._quote_log(node)
+                raise EnvironmentFailed(f"{reason} after {timeout_s:.0f} s{log}")
             await asyncio.sleep(POLL_S)
 
-    async def _not_ready_reason(self) -> str | None:
-        """Return why the database is not ready yet, or None if it is ready.
+    async def _not_ready_reason(self) -> tuple[str, str] | None:
+        """Return a node whose log may help and why the database is not ready, or None if it is.
 
         Raises:
             EnvironmentFailed: A node has exited.
         """
-        for node in self.env.nodes:
+        members = self.current_members
+        for node in members:
             if await self.env.state(node) == "dead":
-                raise EnvironmentFailed(f"{node} exited: {await self.env.log_tail(node)}")
-        for node in self.env.nodes:
-            try:
-                async with asyncio.timeout(QUERY_TIMEOUT_S):
-                    if not await self.ready(node):
-                        return f"{node} is not ready"
-            except Exception as e:  # each driver has its own types for network errors
-                return f"{node} is not ready{_describe_error(e)}"
+                raise EnvironmentFailed(await self._describe_exit(node))
+        for node in members:
+            if reason := await self.why_not_ready(node):
+                return node, reason
         if self.leaderless:
             return None
         cause = await self._poll_leaders()
-        return None if self.topology().primaries else f"no node is the leader{cause}"
+        return None if self.topology().primaries else (members[0], f"no node is the leader{cause}")
+
+    async def why_not_ready(self, node: str) -> str | None:
+        """Call `ready` with a timeout. Return why the node cannot serve clients, or None."""
+        if await self.env.state(node) == "dead":
+            return await self._describe_exit(node)
+        try:
+            async with asyncio.timeout(QUERY_TIMEOUT_S):
+                return None if await self.ready(node) else f"{node} is not ready"
+        except Exception as e:  # each driver has its own types for network errors
+            return f"{node} is not ready{describe_error(e)}"
+
+    async def _describe_exit(self, node: str) -> str:
+        with contextlib.suppress(EnvironmentFailed):
+            await self.env.logs()  # waits until the exit is recorded
+        exits = [each for each in self.env.exits if each.process == node]
+        code = f" with code {exits[-1].code}" if exits and exits[-1].code_known else ""
+        return f"{node} exited{code}{await self._quote_log(node)}"
+
+    async def _quote_log(self, node: str) -> str:
+        """Return the end of a node's log as a message suffix, or "" if there is no log."""
+        with contextlib.suppress(EnvironmentFailed):
+            if isinstance(self.env, CanStart | CanRevive) and (
+                lines := await self.env.log_tail(node, QUOTED_LOG_LINES)
+            ):
+                return f"; the log of {node} ends with: {lines}"
+        return ""
 
     async def close(self) -> None:
         """Release this object's connections and tasks. The environment stops the processes."""
@@ -307,6 +362,11 @@ class Database:
         kind = type(self)
         return kind.leaders is Database.leaders and kind.topology is Database.topology
 
+    @property
+    def current_members(self) -> tuple[str, ...]:
+        """The nodes that are not in `removed_members`."""
+        return tuple(node for node in self.env.nodes if node not in self.removed_members)
+
     def topology(self) -> Topology:
         """Return the last known shards without blocking; before `start`, they have no primaries.
 
@@ -319,8 +379,9 @@ class Database:
         if stale and (self._polling is None or self._polling.done()):
             self._polling = asyncio.create_task(self._poll_leaders())
         # A second node that claims to be the leader indicates a split brain.
-        primary, stale_primary, *_ = *self._leaders, None, None
-        return Topology((Shard(nodes=self.env.nodes, primary=primary, rival=stale_primary),))
+        members = self.current_members
+        primary, stale_primary, *_ = *(n for n in self._leaders if n in members), None, None
+        return Topology((Shard(nodes=members, primary=primary, rival=stale_primary),))
 
     async def _poll_leaders(self) -> str:
         """Update the known leaders.
@@ -333,7 +394,7 @@ class Database:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
                 leaders, cause = list(await self.leaders()), ""
         except Exception as e:
-            cause = _describe_error(e)
+            cause = describe_error(e)
         if any(node not in self.env.nodes for node in leaders):
             leaders, cause = (), f" (leaders() must return node names, not {leaders!r:.60})"
         self._leaders = list(dict.fromkeys(leaders))  # several nodes may report the same leader
@@ -392,13 +453,13 @@ class Database:
         return ""
 
 
-def _describe_error(error: Exception) -> str:
-    """Format an exception from `ready` or `leaders` as a message suffix in parentheses.
+def describe_error(error: Exception) -> str:
+    """Format an exception from a database's method as a message suffix in parentheses.
 
     Unless the exception is a network error, the suffix includes the line of the user's code that
     raised it, if there is one.
     """
-    if isinstance(error, OSError):
+    if isinstance(error, OSError | EnvironmentFailed):
         return f" ({str(error) or 'no reply'})"
     return f" ({locate_user_error(error) or describe_exception(error)})"
 
@@ -413,6 +474,7 @@ class ProbeContext(Protocol):
     """
 
     env: Environment
+    target: Database
     keys: dict[str, None]
     undo: contextlib.AsyncExitStack
 
@@ -460,9 +522,16 @@ class Probes:
 
     async def roles(self) -> Sequence[NodeRole]:
         """Return the role that each node reports. Polled during the workload, except in
-        simulations.
+        simulations. By default, only the leaders in the topology have a known role.
         """
-        return ()
+        if self.run.target.leaderless:
+            return ()
+        shards = self.run.target.topology().shards
+        leaders = {node for shard in shards for node in (shard.primary, shard.rival)}
+        return [
+            NodeRole(since=0, node=node, role="primary" if node in leaders else None)
+            for node in self.run.env.nodes
+        ]
 
     async def lag(self) -> Mapping[str, int]:
         """Return how far each replica is behind its primary. Polled right after `roles`."""
@@ -616,8 +685,8 @@ class ChangesMembers(MovesSlots):
 class Reconfigurable(Operations):
     """A consensus group whose members can be removed and added while it runs.
 
-    A change that raises may still take effect. The harness then repeats the call, so both methods
-    must be idempotent.
+    A change that raises, or that the harness cancels, may still take effect. The harness then
+    repeats the call, so both methods must be idempotent. It changes one member at a time.
     """
 
     @abstractmethod
@@ -627,7 +696,8 @@ class Reconfigurable(Operations):
 
     @abstractmethod
     async def add_member(self, node: str) -> None:
-        """Add a node that was removed, killed and erased as a new member, and start it."""
+        """Add a node that was removed, killed and erased as a new member, and start it unless it
+        is running. The harness then waits for `ready`, and repeats the call if the node exits."""
 
 
 class MovesReplicas(Operations):

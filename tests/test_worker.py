@@ -35,7 +35,7 @@ def make_worker(kind: type[Client], name: str = "register", *, primary: str | No
     database = SimpleNamespace(
         clients={name: kind},
         options=TargetOptions(),
-        env=SimpleNamespace(address=lambda node, seen_from: (node, 1)),
+        env=SimpleNamespace(nodes=NODES, address=lambda node, seen_from: (node, 1)),
         topology=lambda: Topology((Shard(nodes=NODES, primary=primary),)),
     )
     return Worker(

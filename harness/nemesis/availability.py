@@ -46,6 +46,8 @@ def unavailable_reason(
     if capability is not None and not isinstance(target, capability[0]):
         kind, what = capability
         return f"target {target.name} {what}{_hint_for_capability('harness.targets', kind)}"
+    if capability is not None and (reason := target.why_unsupported(capability[0])):
+        return reason
     if len(env.nodes) < nodes:
         return f"it needs at least {nodes} nodes; increase --nodes"
     return None

@@ -459,7 +459,9 @@ def _applicable_shapes(chance: DrawContext, system: System[Any, Any]) -> list[st
 
 def _links_in_use(system: System[Any, Any], topology: Topology) -> set[tuple[str, str]]:
     bus = system.target.bus_links() if isinstance(system.target, HasBus) else set()
-    return bus | set(system.target.links(topology))
+    nodes = [node for shard in topology.shards for node in shard.nodes] if system.any_node else []
+    clients = grudges.blocked_links(grudges.split(system.env.client_hosts, nodes))
+    return bus | clients | set(system.target.links(topology))
 
 
 def _resolve_grudge(

@@ -22,6 +22,7 @@ class System(Generic[E_co, T_co]):
 
     Attributes:
         beyond_tolerance: Also inject faults that exceed the database's fault tolerance.
+        any_node: Clients use every node, and not only the primaries.
         grudges: The active grudges, by the number that `hold` returned.
         down: The processes that faults have killed.
         paused: The processes that faults have paused or disconnected.
@@ -30,6 +31,8 @@ class System(Generic[E_co, T_co]):
         keys: The keys that clients have used so far.
         failing: The processes whose disks are failing.
         moved: The nodes whose first address is dead.
+        departing: The members whose removal has begun, and that have not rejoined. They are also
+            in `down`, and only the fault `membership` may start them.
         shapes: For each link, the arguments of `Network.shape` that faults have set.
     """
 
@@ -45,6 +48,8 @@ class System(Generic[E_co, T_co]):
     failing: set[str] = field(default_factory=set)
     shapes: dict[tuple[str, str], dict[str, float]] = field(default_factory=dict)
     moved: set[str] = field(default_factory=set)
+    any_node: bool = False
+    departing: set[str] = field(default_factory=set)
 
     @property
     def helpers(self) -> list[str]:

@@ -1,6 +1,7 @@
 """Creates the workers of a run, and assigns each a client host, a timeout and a routing mode.
 
 A sticky worker stays with a primary until that primary fails; the others follow the newest primary.
+With `--clients any`, each worker stays on one node instead.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import Callable, Sequence
 from harness.history.operations import Op
 from harness.random_streams import stream
 from harness.running.assembly import RunParts
-from harness.running.worker import MAX_CONNECTING, ConnectLimit, Worker, WorkerOptions
+from harness.running.worker import MAX_CONNECTING, ConnectLimit, Worker, WorkerOptions, routing_of
 
 TIMEOUTS_S = (0.25, 0.4, 0.7, 1.0, 1.5, 2.5, 5.0)
 
@@ -26,6 +27,7 @@ class WorkerFactory:
     def __init__(self, parts: RunParts, keys_of: Callable[[Op], Sequence[str]]) -> None:
         self._parts = parts
         self._keys_of = keys_of
+        self._routing = routing_of(parts.spec, parts.target)
         self._limit = ConnectLimit()
         self._connected: dict[int, Worker] = {}  # connected in advance, and not yet in use
 
@@ -42,33 +44,38 @@ class WorkerFactory:
         for worker in self._connected.values():
             await worker.close()
 
+    def prefer_primaries(self) -> None:
+        """Route later workers to the primary, unless every node is known to serve them."""
+        target = self._parts.target
+        if self._routing == "any" and not (target.leaderless or target.features.any_node):
+            self._routing = "following"
+
     def of(self, worker: int) -> Worker:
         """Return the worker that was connected in advance, or else a new one."""
         if worker in self._connected:
             return self._connected.pop(worker)
-        parts, hosts = self._parts, self._parts.env.client_hosts
+        parts = self._parts
         options = WorkerOptions(
-            host=hosts[worker % len(hosts)],
+            host=self._host(worker),
             timeout_s=self._timeout_s(worker),
             keys_of=self._keys_of,
             prefix=parts.prefix,
-            leaderless=parts.target.leaderless,
+            leaderless=self._routing == "any",
             number=worker,
-            sticky=self._has_sticky_workers and worker % 4 > 1,
+            sticky=self._routing == "stubborn" and worker % 4 > 1,
             concern=parts.concern,
             limit=self._limit,
         )
         return parts.worker(parts.target, parts.workload, options)
 
-    @property
-    def _has_sticky_workers(self) -> bool:
-        """Whether half of the workers stay with their primary until it fails.
-
-        This is the default if the target guarantees that a stale primary rejects operations.
-        """
-        requested = self._parts.spec.clients
-        fenced = "fenced" in self._parts.target.features.promises
-        return requested == "stubborn" or (requested is None and fenced)
+    def _host(self, worker: int) -> str:
+        """Return the client host of a worker."""
+        env = self._parts.env
+        # With as many hosts as nodes, all clients of a node would share one host, and a partition
+        # between another host and the leader would block nothing.
+        spread = self._routing == "any" and not self._parts.target.leaderless
+        index = sum(divmod(worker, len(env.nodes))) if spread else worker
+        return env.client_hosts[index % len(env.client_hosts)]
 
     def _timeout_s(self, worker: int) -> float:
         """Return --timeout, or else a random timeout.

@@ -64,7 +64,7 @@ def _process_events(
         unexpected = exit is not None and not exit.expected
         crashes = find_crashes(
             process, log, code=code, exited=unexpected, restarted=after is not None,
-            damage=run.target.features.damage,
+            damage=run.target.features.damage, patterns=run.target.features.crash_patterns,
         )  # fmt: skip
         if unexpected:
             quote = next((each.quote for each in crashes if each.fatal), "")

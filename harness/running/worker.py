@@ -14,7 +14,7 @@ import copy
 import inspect
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, Literal
 
 import msgspec
 
@@ -26,12 +26,30 @@ from harness.history.operations import Op, OpType, wrong_reply
 from harness.host import Address
 from harness.inputs import user_errors as users_code
 from harness.points import sometimes
+from harness.spec import Spec
 from harness.topology import Shard, Topology, slot_of
-from harness.workloads.base import Workload
+from harness.workloads.base import LINEARIZABLE_MODELS, Workload
 
 MAX_CONNECTING: Final = 16  # limits the concurrent connection attempts per node
 # pause after an error; otherwise a dead node would fill the history with failures
 BACKOFF_S: Final = 0.02
+
+
+def routing_of(spec: Spec, database: Database) -> Literal["stubborn", "following", "any"]:
+    """Return the value of --clients, or its default for the database.
+
+    Only a client that stays on an isolated node can observe that node's stale replies. Clients
+    therefore stay by default wherever such a reply would be a violation.
+    """
+    features = database.features
+    if database.leaderless:
+        return "any"
+    if spec.clients is not None:
+        return spec.clients
+    if features.any_node:
+        return "any"
+    is_linearizable = (spec.consistency or features.consistency) in LINEARIZABLE_MODELS
+    return "stubborn" if is_linearizable or "fenced" in features.promises else "following"
 
 
 class ConnectLimit:
@@ -72,8 +90,8 @@ class WorkerOptions:
         timeout_s: The timeout for connecting, and separately for invoking.
         keys_of: Returns the keys by which an operation is routed.
         prefix: The prefix of the run's keys.
-        leaderless: Whether every node accepts every operation.
-        number: The index of the worker, which selects its node in a leaderless database.
+        leaderless: Whether the worker stays on one node, whatever the role of that node.
+        number: The index of the worker, which selects its node if `leaderless` is set.
         sticky: Whether the worker ignores failovers and slot migrations until an operation fails. A
             sticky worker also reads from a stale primary, if one is known.
         concern: The acknowledgements required for each write.
@@ -105,6 +123,10 @@ class Worker:
         self._database = database
         self._workload = workload
         self._options = options
+        # A fenced replica must not reply at all, and the check for that needs the role.
+        self._replicas_must_be_current = (
+            options.leaderless and "fenced" not in workload.options.promises
+        )
         self._clients: dict[tuple[str, bool], Client] = {}  # by node and readonly
         self._primaries: dict[str, str] = {}  # the last known primary of each shard
         # for a worker that ignores migrations until it gets an error: each slot's last known shard
@@ -112,8 +134,10 @@ class Worker:
 
     async def connect(self) -> None:
         """Connect ahead of the first operation. Errors are left for the operations to report."""
-        topology = self._database.topology()
-        nodes = [self._leaderless_node(shard) or shard.primary for shard in topology.shards]
+        nodes = [
+            self._assigned_node(shard) if self._options.leaderless else shard.primary
+            for shard in self._database.topology().shards
+        ]
         with contextlib.suppress(ConnectFailed):
             for node in filter(None, nodes):
                 await self._get_open_client(node, readonly=False)
@@ -143,6 +167,8 @@ class Worker:
             return await self._complete_after_error(op, node, client, e)
         done = self._validate_completion(op, done)
         done.node = node
+        if done.role == "replica" and op.node is None and self._replicas_must_be_current:
+            done.role = None  # the checkers would excuse the reply as a stale replica read
         # The reply cannot be recorded, so a write becomes indeterminate. A read had no effect.
         if len(encode(done)) > LINE_BYTES_MAX - 64:
             type: OpType = "fail" if op.f in self._workload.reads else "info"
@@ -176,6 +202,8 @@ class Worker:
             raise ConnectFailed("no shard has all keys of the operation")
         if op.node is not None:
             return _node_in_shard(op.node, shard, topology)
+        if self._options.leaderless:
+            return self._assigned_node(shard)
         stale = self._stale_primary(shard, op) if shard.rival else None
         if stale is not None:
             sometimes("a client read at a second node that claims to be the primary")
@@ -184,7 +212,6 @@ class Worker:
         if known is not None and known == shard.primary:
             return known
         node = known if self._options.sticky and known is not None else shard.primary or known
-        node = node or self._leaderless_node(shard)
         if node is None:
             raise ConnectFailed("no node claims to be the primary")
         if known is not None and known != node:
@@ -212,15 +239,15 @@ class Worker:
         """
         return shard.rival if self._options.sticky and op.f in self._workload.reads else None
 
-    def _leaderless_node(self, shard: Shard) -> str | None:
-        """Return this worker's node if the database has no leaders.
+    def _assigned_node(self, shard: Shard) -> str:
+        """Return the node of a worker that ignores roles.
 
         The worker keeps its node during faults, so that both sides of a partition receive
-        operations.
+        operations. It uses another node only while its own is not a member of the shard.
         """
-        if not self._options.leaderless:
-            return None
-        return shard.nodes[self._options.number % len(shard.nodes)]
+        number, nodes = self._options.number, self._database.env.nodes
+        own = nodes[number % len(nodes)]
+        return own if own in shard.nodes else shard.nodes[number % len(shard.nodes)]
 
     def _forget_route(self, op: Op, node: str | None) -> None:
         """After a failure at `node`, forget the cached primary and shard of the operation.
@@ -247,16 +274,26 @@ class Worker:
     def _new_client(self, node: str, readonly: bool) -> Client:
         """Return a client that is not open yet. Its `open` raises only `ConnectFailed`."""
         database = self._database
-        options = ClientOptions(
+        address = database.env.address(node, seen_from=self._options.host)
+        options = self._client_options(node, readonly)
+        return _GuardedClient(database.clients[self._workload.name], address, options)
+
+    def _client_options(self, node: str, readonly: bool) -> ClientOptions:
+        database = self._database
+        return ClientOptions(
             node=node,
             timeout_s=self._options.timeout_s,
             prefix=self._options.prefix,
             credentials=database.options.credentials,
             options=database.options.options,
             readonly=readonly,
+            workload=self._workload.name,
+            parameters=self._workload.parameters,
         )
-        address = database.env.address(node, seen_from=self._options.host)
-        return _GuardedClient(database.clients[self._workload.name], address, options)
+
+    def _client_name(self) -> str:
+        """Return the name of the client for error messages."""
+        return f"{self._database.clients[self._workload.name].__name__}.invoke()"
 
     def _is_open(self, client: Client) -> bool:
         return True  # a client is discarded after any error
@@ -277,7 +314,7 @@ class Worker:
         Raises `TypeError` if it is malformed; the interpreter records that as a crash of the
         client.
         """
-        who = f"{self._database.clients[self._workload.name].__name__}.invoke()"
+        who = self._client_name()
         if not isinstance(done, Op) or done.type not in ("ok", "fail", "info"):
             raise TypeError(f'{who} must return op.completed("ok", ...), not {done!r:.40}')
         done = msgspec.structs.replace(done, process=op.process, f=op.f)

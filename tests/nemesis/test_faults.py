@@ -202,6 +202,8 @@ class FakeTarget:
             self.refuses -= 1
             raise EnvironmentFailed("not yet")
 
+    def why_unsupported(self, operations) -> None: ...
+
     def tolerates(self, out, cut) -> bool:
         return True
 
