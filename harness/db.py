@@ -193,6 +193,8 @@ class Database:
     Attributes:
         name: The name in results and messages.
         version: The version in results.
+        executable: The server's program, if known. Hunts omit clock faults if it is a static or Go
+            binary.
         ports: The names of the ports on which each node listens. Clients use `client`.
         announce: The nodes send their own addresses to their peers, so each node needs one address
             that is valid for all of them.
@@ -205,6 +207,7 @@ class Database:
 
     name: str = "database"
     version: str = "unknown version"
+    executable: str = ""
     ports: Sequence[str] = ("client",)
     announce: bool = False
     clients: Mapping[str, type[Client]] = {}

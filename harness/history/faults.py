@@ -25,7 +25,7 @@ Tag = Literal[
     "kills",  # kills processes, which may explain a loss of data
     "restarts",  # only kills and restarts the nodes that the fault's start event names
     "down",  # the affected nodes stay down until the fault is healed
-    "paused",  # the node that the fault's start event names cannot reply until it is healed
+    "paused",  # the nodes that the fault's start event names cannot reply until it is healed
     "clock",  # changes a clock
     "holds-writes",  # a server delays write commands while the fault is active
     "hands-over",  # servers transfer a shard or slots, and may delay write commands meanwhile
@@ -65,11 +65,17 @@ def refute_pauses(events: Events, get_pairs: Callable[[], Sequence[Pair]]) -> Ev
     for began, ended in events.faults():
         if began.ended is None or ended is None or not has_tag(began.what.fault, "paused"):
             continue
-        pairs, node = get_pairs(), began.what.did.get("node")
+        pairs, did = get_pairs(), began.what.did
         first = bisect_left(pairs, began.index, key=lambda p: p.invoke.index)
         last = bisect_left(pairs, ended.index, key=lambda p: p.invoke.index)
-        if any(_node_replied_between(p, node, began.ended, ended.time) for p in pairs[first:last]):
-            effect = {**ended.what.effect, REPLIED: [node]}
+        during = pairs[first:last]
+        replied = [
+            node
+            for node in did.get("nodes") or [did.get("node")]
+            if any(_node_replied_between(p, node, began.ended, ended.time) for p in during)
+        ]
+        if replied:
+            effect = {**ended.what.effect, REPLIED: replied}
             what = replace(ended.what, effective=False, effect=effect)
             refuted[ended.index] = replace(ended, what=what)
     return Events(refuted.get(event.index, event) for event in events) if refuted else events

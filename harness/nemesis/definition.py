@@ -35,7 +35,7 @@ from harness.history.sentences import (
 )
 from harness.nemesis import victims
 from harness.nemesis.availability import Requirement
-from harness.nemesis.protocol import Arguments, DrawContext, Effect, Injected, Traits
+from harness.nemesis.protocol import Arguments, DrawContext, Effect, Fault, Injected, Traits
 from harness.nemesis.system import System
 
 Draw = Callable[[DrawContext, System[Any, Any]], Any]
@@ -51,12 +51,14 @@ class Parameter:
         doc: The meaning of the parameter, and the range of its random values.
         draw: Generates a random value. None if the fault's `draw` method chooses or omits it.
         optional: Whether the fault can be injected without this argument.
+        groups: Whether a victim may be one of `victims.GROUPS`.
     """
 
     type: Any
     doc: str
     draw: Draw | None = None
     optional: bool = False
+    groups: bool = False
 
 
 def integer(minimum: int, maximum: int | None = None) -> Any:
@@ -80,6 +82,12 @@ ANY_PROCESS = Parameter(
     victims.Name,
     "the affected node or auxiliary process",
     victims.choose_process_role,
+)
+ANY_PROCESSES = Parameter(
+    victims.Name,
+    "the affected node or auxiliary process, or the `majority` or `all` of the nodes",
+    victims.or_group(victims.choose_process_role),
+    groups=True,
 )
 ANY_NODE = Parameter(
     victims.Name,
@@ -113,6 +121,7 @@ class Definition:
         measures: The fields of the measured effect.
         effective_if: The condition under which an injection counts as effective.
         sentence: A template that describes an injection; see `fill_template`.
+        group_sentence: The template for an injection whose victim is one of `victims.GROUPS`.
         detail: A template for a further clause, which is omitted if `did` lacks one of its fields.
         example: The arguments that `harness list faults NAME` shows; None derives them.
     """
@@ -128,6 +137,7 @@ class Definition:
     measures: ClassVar[Sequence[str]] = ()
     effective_if: ClassVar[str]
     sentence: ClassVar[str]
+    group_sentence: ClassVar[str] = ""
     detail: ClassVar[str] = ""
     example: ClassVar[Mapping[str, Any] | None] = None
 
@@ -153,6 +163,10 @@ class Definition:
         }
         # Plans and histories list the victim first, even if it is chosen last.
         return {"victim": sampled.pop("victim"), **sampled} if "victim" in sampled else sampled
+
+    def variant(self, target: Database) -> Definition:
+        """Return the fault whose traits and parameters apply to a target."""
+        return self
 
     def narrowed(self, given: Arguments) -> Definition:
         """Return the fault whose random arguments are consistent with the `given` ones."""
@@ -189,7 +203,14 @@ class Definition:
         detail = ""
         with contextlib.suppress(KeyError):
             detail = fill_template(cls.detail, did)
-        return FaultSentence(fill_template(cls.sentence, did), detail)
+        is_group = "nodes" in did and "node" not in did
+        sentence = cls.group_sentence if is_group and cls.group_sentence else cls.sentence
+        return FaultSentence(fill_template(sentence, did), detail)
+
+
+def variant_of(fault: Fault, target: Database) -> Fault:
+    """Return `Definition.variant`, or the fault itself if it is not a `Definition`."""
+    return fault.variant(target) if isinstance(fault, Definition) else fault
 
 
 class _SentenceFormatter(string.Formatter):

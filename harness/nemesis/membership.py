@@ -4,26 +4,30 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Mapping
 from typing import Any
 
-from harness.db import ChangesMembers, Database, MovesReplicas
+from harness.db import ChangesMembers, Database, MovesReplicas, Reconfigurable
 from harness.environments.nodes import link_end_name
 from harness.environments.protocol import CanKill, Environment
 from harness.errors import EnvironmentFailed
+from harness.history.sentences import FaultSentence
 from harness.nemesis import victims
 from harness.nemesis.availability import KILLS, STARTS, target_has, target_is
-from harness.nemesis.definition import Definition, Injection, Parameter
+from harness.nemesis.definition import Definition, Injection, Parameter, fill_template
 from harness.nemesis.grudges import blocked_links
 from harness.nemesis.move_slots import POLL_S, MoveSlots, SlotMigration, resolve_migration
 from harness.nemesis.protocol import (
     Arguments,
     DrawContext,
     Effect,
+    Injected,
     Layer,
     Skipped,
     Traits,
     rolled_back_on_failure,
 )
+from harness.nemesis.reconfiguration import Reconfigure
 from harness.nemesis.system import System
 from harness.topology import SLOTS, Shard
 
@@ -107,9 +111,10 @@ class MoveReplica(Definition):
 
 
 class Membership(Definition):
-    """Remove a replica from its shard, and add it back when the fault is healed. If there are
-    several shards, the node may meanwhile become the primary of a new shard and receive slots.
-    Healing then migrates those slots to another shard and removes the new shard."""
+    """Remove a node from the cluster, and add it back when the fault is healed. A consensus group
+    removes a live member, which may be the leader, and takes only the parameter `victim`. Other
+    targets remove a replica. If there are several shards, that node may meanwhile become the
+    primary of a new shard and receive slots, which healing migrates to another shard."""
 
     name = "membership"
     traits = Traits(
@@ -125,19 +130,40 @@ class Membership(Definition):
         target_is("at least one replica", _has_replica, "no shard has a replica; increase --nodes"),
     )
     parameters = {
+        "victim": Parameter(victims.Name, "the node to remove; overrides `replica`", optional=True),
         **MoveSlots.parameters,
         "replica": Parameter(victims.Name, "the replica to remove"),
         "founds": Parameter(
             bool, "whether the removed node becomes the primary of a new shard and receives slots"
         ),
     }
-    records = ("node", "left", "founded", *MoveSlots.records)
+    records = ("node", "was_primary", "removed", "left", "founded", *MoveSlots.records)
     measures = ("node", "joined")
     effective_if = "the node rejoined its shard"
     sentence, detail = "{node} left {left}", "and formed the new shard {founded}"
 
+    def variant(self, target: Database) -> Definition:
+        if not isinstance(target, Reconfigurable):
+            return self
+        variant = Reconfigure()
+        variant.name = self.name
+        return variant
+
+    def available(self, target: Database, env: Environment) -> str | None:
+        return Definition.available(self.variant(target), target, env)
+
+    @classmethod
+    def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
+        if "removed" not in did:
+            return super().describe(did)
+        if did["removed"]:
+            return FaultSentence(fill_template("{victim} was removed from the cluster", did))
+        return FaultSentence(fill_template("the removal of {victim} was requested", did))
+
     def draw(self, chance: DrawContext, system: System[CanKill, ChangesMembers]) -> Arguments:
         """Choose a random replica, and whether it forms a new shard while it is away."""
+        if (variant := self.variant(system.target)) is not self:
+            return variant.draw(chance, system)
         topology = system.target.topology()
         shard, suffix = victims.choose_shard(chance.rng, topology)
         return {
@@ -148,8 +174,10 @@ class Membership(Definition):
 
     async def inject(
         self, system: System[CanKill, ChangesMembers], arguments: Arguments
-    ) -> DepartedNode:
-        node, home = _removable_replica(system, arguments["replica"])
+    ) -> Injected:
+        if (variant := self.variant(system.target)) is not self:
+            return await variant.inject(system, arguments)
+        node, home = _removable_replica(system, arguments.get("victim") or arguments["replica"])
         departed = DepartedNode(system, node, home.name, arguments)
         async with rolled_back_on_failure(departed):
             await departed.leave()

@@ -26,6 +26,9 @@ class Nemesis:
     It is the interpreter's last worker. The completions are always `info`, because a fault
     guarantees nothing. The value records what was done or measured. Faults are identified by
     number, so that several of one kind may overlap.
+
+    Attributes:
+        last_error: Why the most recent failed injection or healing failed.
     """
 
     def __init__(
@@ -36,6 +39,7 @@ class Nemesis:
         self._election_s = election_s
         self._faults = {f.name: f for f in faults}
         self._system = system
+        self.last_error = ""
         self._injected: dict[int, tuple[str, Injected]] = {}
 
     def add(self, fault: Fault) -> None:
@@ -55,7 +59,8 @@ class Nemesis:
                     else self._heal_fault(name, number)
                 )
         except (EnvironmentFailed, OSError, TimeoutError) as e:
-            return op.completed("info", error=error_reason(e)[:300])
+            self.last_error = error_reason(e)[:1000]
+            return op.completed("info", error=self.last_error[:300])
         return op.completed("info", value=events.encode_completion(what))
 
     async def _start_fault(self, name: str, number: int, arguments: dict[str, Any]) -> FaultBegan:

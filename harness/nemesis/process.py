@@ -20,7 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Awaitable, Iterable, Mapping
 from dataclasses import replace
 from typing import Annotated, Any
 
@@ -48,8 +48,7 @@ from harness.nemesis.availability import (
     target_is,
 )
 from harness.nemesis.definition import (
-    ANY_NODE,
-    ANY_PROCESS,
+    ANY_PROCESSES,
     CompletedFault,
     Definition,
     Injection,
@@ -62,6 +61,7 @@ from harness.nemesis.protocol import (
     Arguments,
     DrawContext,
     Effect,
+    Injected,
     Layer,
     NoPrimary,
     Skipped,
@@ -77,7 +77,63 @@ PAUSE_COUNT, MAX_PAUSE_MS, MAX_GAP_MS = 3, 7000, 2000
 PLANNED_FAILOVER_TIMEOUT_NS = 8 * 10**9
 
 
-class Kill(Definition):
+class ProcessFault(Definition):
+    """A fault that acts on one process, or on a group of nodes at the same time."""
+
+    parameters = {"victim": ANY_PROCESSES}
+    records = ("node", "nodes", "was_primary")
+
+    async def inject_into(self, system: System[Any, Any], node: str) -> Injected:
+        """Apply the fault to one process."""
+        raise NotImplementedError
+
+    async def inject(self, system: System[Any, Any], arguments: Arguments) -> Injected:
+        if arguments["victim"] not in victims.GROUPS:
+            return await self.inject_into(system, victims.resolve(arguments["victim"], system))
+        nodes = victims.resolve_group(arguments["victim"], system)
+        active: dict[str, Injected] = {}
+        effects: dict[str, Effect] = {}
+
+        async def inject_node(node: str) -> None:
+            active[node] = await self.inject_into(system, node)
+
+        async def heal_node(node: str) -> None:
+            effects[node] = await active[node].heal()
+            del active[node]
+
+        async def heal() -> Effect:
+            await _complete_all(map(heal_node, active))
+            return _combine_effects(effects)
+
+        group = Injection(_group_fields(system, nodes), heal)
+        async with rolled_back_on_failure(group):
+            await _complete_all(map(inject_node, nodes))
+        return group
+
+
+def _group_fields(system: System[Any, Any], nodes: list[str]) -> dict[str, Any]:
+    return {"nodes": nodes, "was_primary": any(map(system.target.topology().is_primary, nodes))}
+
+
+async def _complete_all(steps: Iterable[Awaitable[None]]) -> None:
+    """Run steps concurrently, and raise the first error only after all have ended."""
+    for result in await asyncio.gather(*steps, return_exceptions=True):
+        if result is not None:
+            raise result
+
+
+def _combine_effects(effects: Mapping[str, Effect]) -> Effect:
+    """Return the effect on a group, which counts only if every node was affected."""
+    measured: dict[str, Any] = {"nodes": sorted(effects)}
+    for node, effect in effects.items():
+        if REPLIED in effect.measured:
+            measured.setdefault(REPLIED, []).append(node)
+        if "outlived" in effect.measured:
+            measured["outlived"] = f"{node} still replies after the kill"
+    return Effect(all(effect.effective for effect in effects.values()), measured)
+
+
+class Kill(ProcessFault):
     """Kill a node or another process of the target (SIGKILL); restart it when the fault is
     healed."""
 
@@ -85,16 +141,13 @@ class Kill(Definition):
     traits = KILL_TRAITS
     tags = frozenset({"kills", "restarts", "down"})
     requires = (KILLS,)
-    parameters = {"victim": ANY_PROCESS}
-    records = ("node", "was_primary")
-    measures = ("node", "exit_code", "outlived")
+    measures = ("node", "nodes", "exit_code", "outlived")
     effective_if = "the process was confirmed dead after the kill"
     sentence = "{victim} was killed"
+    group_sentence = "{nodes:were} killed"
 
-    async def inject(
-        self, system: System[CanKill, Database], arguments: Arguments
-    ) -> KilledProcess:
-        killed = KilledProcess(system, victims.resolve(arguments["victim"], system))
+    async def inject_into(self, system: System[CanKill, Database], node: str) -> KilledProcess:
+        killed = KilledProcess(system, node)
         async with rolled_back_on_failure(killed):
             await killed.kill()
         return killed
@@ -137,15 +190,17 @@ class Restart(Definition):
     traits = KILL_TRAITS
     tags = frozenset({"kills", "restarts"})
     requires = (KILLS,)
-    parameters = {"victim": ANY_PROCESS}
-    records = ("node", "was_primary")
-    measures = ("node", "away_ms")
+    parameters, records = Kill.parameters, Kill.records
+    measures = ("node", "nodes", "away_ms", "outlived")
     effective_if = "the process was confirmed dead after the kill"
     sentence, detail = "{victim} was killed", "and restarted at once"
+    group_sentence = Kill.group_sentence
 
-    async def inject(
-        self, system: System[CanKill, Database], arguments: Arguments
-    ) -> CompletedFault:
+    async def inject(self, system: System[CanKill, Database], arguments: Arguments) -> Injected:
+        if arguments["victim"] in victims.GROUPS:  # all nodes must be dead before one restarts
+            killed = await Kill().inject(system, arguments)
+            async with rolled_back_on_failure(killed):
+                return CompletedFault(killed.did, await killed.heal())
         node = victims.resolve(arguments["victim"], system)
         did = victim_fields(system, node)
         await system.env.kill(node)
@@ -203,7 +258,7 @@ class PauseProbe:
         return Effect(effective, measured)
 
 
-class Pause(Definition):
+class Pause(ProcessFault):
     """Pause a process with SIGSTOP, and resume it with SIGCONT when the fault is healed. The
     process then handles its queued requests."""
 
@@ -211,14 +266,12 @@ class Pause(Definition):
     traits = PAUSE_TRAITS
     tags = frozenset({"lasting", "paused"})
     requires = (PAUSES,)
-    parameters = {"victim": ANY_PROCESS}
-    records = ("node", "was_primary")
-    measures = ("node", REPLIED)
+    measures = ("node", "nodes", REPLIED)
     effective_if = "the process was paused, and did not reply while paused"
     sentence = "{victim} was paused"
+    group_sentence = "{nodes:were} paused"
 
-    async def inject(self, system: System[CanPause, Database], arguments: Arguments) -> Injection:
-        node = victims.resolve(arguments["victim"], system)
+    async def inject_into(self, system: System[CanPause, Database], node: str) -> Injection:
         probe = PauseProbe(system)
 
         async def heal() -> Effect:
@@ -430,7 +483,14 @@ class PowerLoss(Definition):
     traits = replace(KILL_TRAITS, disturbs=frozenset({"processes", "disks"}), preloads=True)
     tags = frozenset({"kills", "restarts", "down"})
     requires = (environment_can(CanCutPower, "simulate power failures"),)
-    parameters = {"victim": ANY_NODE}
+    parameters = {
+        "victim": Parameter(
+            victims.Name,
+            "the affected node, or the `majority` or `all` of the nodes",
+            victims.or_group(victims.draw_node),
+            groups=True,
+        )
+    }
     records = ("nodes", "was_primary")
     measures = ("nodes", "lost_bytes", "lost_names", "bypassed")
     effective_if = "all processes on the affected hosts were confirmed dead"
@@ -442,6 +502,11 @@ class PowerLoss(Definition):
         This is the victim's host or, if the target cannot tolerate losing it, the first host whose
         loss is tolerated.
         """
+        if arguments["victim"] in victims.GROUPS:
+            hosts = victims.resolve_group(arguments["victim"], system)
+            if not system.tolerated(process for host in hosts for process in system.on(host)):
+                raise Skipped("losing these hosts would exceed the target's fault tolerance")
+            return hosts
         host = system.env.processes[victims.resolve(arguments["victim"], system)]
         tolerated = [h for h in system.hosts if system.tolerated(system.on(h))]
         if not tolerated:
@@ -453,7 +518,6 @@ class PowerLoss(Definition):
     ) -> Injection:
         hosts = self.hosts(system, arguments)
         nodes = [process for host in hosts for process in system.on(host)]
-        was_primary = any(primary in nodes for primary in system.target.topology().primaries)
         # A node that another fault has killed loses power too, but that fault restarts it.
         to_restart = [node for node in nodes if node not in system.down]
         discarded: dict[str, Any] = {}
@@ -466,7 +530,7 @@ class PowerLoss(Definition):
             await _restart_all(system, to_restart)
             return Effect(effective, {"nodes": restarted, **discarded})
 
-        outage = Injection({"nodes": nodes, "was_primary": was_primary}, heal)
+        outage = Injection(_group_fields(system, nodes), heal)
         async with rolled_back_on_failure(outage):
             system.down.update(nodes)
             lost = await system.env.power_off(hosts)

@@ -56,6 +56,7 @@ class Traits:
         preloads: Real processes must preload a library, so `all` omits the fault on real servers.
         partitions: The fault partitions the network so far that a second such fault would usually
             exceed the target's fault tolerance. The fuzzer does not combine two of these.
+        needs_quorum: Healing needs a quorum, so the overlapping faults are healed first.
     """
 
     layer: Layer
@@ -71,6 +72,7 @@ class Traits:
     widens: bool = False
     preloads: bool = False
     partitions: bool = False
+    needs_quorum: bool = False
 
     @property
     def known_to_disturb(self) -> frozenset[Disturbance]:

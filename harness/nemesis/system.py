@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
-from harness.db import Database
+from harness.db import Database, Reconfigurable
 from harness.environments.protocol import CanCutClients, CanPartition, Environment, Grudge, Network
 from harness.nemesis.grudges import blocked_links, join
 
@@ -55,6 +55,15 @@ class System(Generic[E_co, T_co]):
     def helpers(self) -> list[str]:
         """The auxiliary processes of the target: those that are not nodes."""
         return [p for p in self.env.processes if p not in self.env.nodes]
+
+    @property
+    def is_consensus_group(self) -> bool:
+        """Whether the nodes are expected to lose nothing when a majority of them stops."""
+        target = self.target
+        return len(self.env.nodes) >= 3 and (
+            target.features.consistency in ("linearizable", "strict-serializable")
+            or (isinstance(target, Reconfigurable) and not target.why_unsupported(Reconfigurable))
+        )
 
     @property
     def network(self) -> Network:

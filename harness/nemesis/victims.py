@@ -8,13 +8,14 @@ A victim is the name of a process, or one of these roles:
         those whose loss still allows an election are preferred; otherwise nothing would happen.
 
 Numbers beyond the last process wrap around. With several shards, a role names its shard: `primary
-of s2`.
+of s2`. Some faults also accept the groups `majority` and `all`; see `resolve_group`.
 """
 
 from __future__ import annotations
 
 import random
 import re
+from collections.abc import Callable
 from typing import Annotated, Any, TypedDict
 
 from msgspec import Meta
@@ -22,11 +23,13 @@ from msgspec import Meta
 from harness.db import Failover
 from harness.errors import UsageError
 from harness.nemesis.grudges import blocked_links
-from harness.nemesis.protocol import DrawContext, NoPrimary, Skipped
+from harness.nemesis.protocol import DrawContext, Layer, NoPrimary, Skipped
 from harness.nemesis.system import System
 from harness.topology import Shard, Topology
 
 AUXILIARY_PERCENT = 40  # the chance of choosing an auxiliary process as the victim, if there is one
+GROUPS = ("majority", "all")
+GROUP_PERCENT = 30  # the chance of choosing a group as the victim in a consensus database
 _ROLE = re.compile(r"(primary|replica ([1-9]\d*)|helper ([1-9]\d*))(?: of (\S+))?")
 
 
@@ -78,12 +81,46 @@ def choose_process_role(chance: DrawContext, system: System[Any, Any]) -> str:
     return draw_node(chance, system)
 
 
+def or_group(
+    draw: Callable[[DrawContext, System[Any, Any]], str],
+) -> Callable[[DrawContext, System[Any, Any]], str]:
+    """Extend a random choice of victims, so that a consensus group sometimes loses its quorum."""
+
+    def choose_victim(chance: DrawContext, system: System[Any, Any]) -> str:
+        # A role change that begins later would find no node to act on.
+        is_last = all(fault.traits.layer is Layer.PROCESSES for fault in chance.together[-1:])
+        fits = system.is_consensus_group and is_last and system.tolerated(system.env.nodes)
+        if fits and chance.rng.randrange(100) < GROUP_PERCENT:
+            return chance.rng.choice(GROUPS)
+        return draw(chance, system)
+
+    return choose_victim
+
+
+def resolve_group(group: str, system: System[Any, Any]) -> list[str]:
+    """Return all running nodes, or a majority of each shard that includes its primary.
+
+    Raises `Skipped` if no node is running, or if the target does not tolerate their loss.
+    """
+    nodes: list[str] = []
+    for shard in system.target.topology().shards:
+        up = [node for node in (shard.primary, *shard.replicas) if node in system.up]
+        nodes += up if group == "all" else up[: len(shard.nodes) // 2 + 1]
+    if not nodes:
+        raise Skipped("no node is running")
+    if not system.tolerated(nodes):
+        raise Skipped(f"losing {', '.join(nodes)} would exceed the target's fault tolerance")
+    return nodes
+
+
 def resolve(victim: str, system: System[Any, Any]) -> str:
     """Return the process that a victim's name or role refers to now. Raises `Skipped` if none."""
     if victim in system.env.processes:
         if victim in system.down | system.paused:
             raise Skipped(f"{victim} is already stopped")
         return victim
+    if victim in GROUPS:
+        raise Skipped(f"this fault acts on one process, so its victim cannot be {victim!r}")
     if victim.startswith("helper "):
         if not system.helpers:
             raise Skipped("the target has no auxiliary process")
@@ -109,8 +146,16 @@ def resolve(victim: str, system: System[Any, Any]) -> str:
 
 
 def primary_of(shard: Shard, system: System[Any, Any]) -> str | None:
-    """Return the node in the role `primary`; in a leaderless database, the shard's first node."""
-    return shard.primary or (shard.nodes[0] if system.target.leaderless else None)
+    """Return the node in the role `primary`, or None while an election is expected.
+
+    The shard's first node stands in if the database is leaderless, or if active faults may prevent
+    a consensus group from electing a leader.
+    """
+    if shard.primary is not None:
+        return shard.primary
+    is_disturbed = system.grudges or system.down or system.paused
+    stands_in = system.target.leaderless or (is_disturbed and system.is_consensus_group)
+    return shard.nodes[0] if stands_in else None
 
 
 def _can_elect_without(process: str, system: System[Any, Any]) -> bool:
@@ -161,7 +206,7 @@ def _select_by_role_number(processes: list[str], role: str) -> str:
 def check(victim: str, system: System[Any, Any]) -> None:
     """Raise `UsageError` if a victim is neither a valid role nor the name of a process."""
     found = _ROLE.fullmatch(victim)
-    if victim not in system.env.processes and found is None:
+    if victim not in (*system.env.processes, *GROUPS) and found is None:
         raise UsageError(
             f"unknown process {victim!r}; choose from: primary, 'replica 1', 'helper 1', "
             f"{', '.join(system.env.processes)}"

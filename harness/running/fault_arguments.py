@@ -14,7 +14,7 @@ from harness.errors import UsageError
 from harness.inputs.quantities import parse_duration_s
 from harness.nemesis import victims
 from harness.nemesis.argument_errors import check_argument
-from harness.nemesis.definition import Definition
+from harness.nemesis.definition import Definition, variant_of
 from harness.nemesis.protocol import Arguments, DrawContext, Fault
 from harness.nemesis.system import System
 from harness.spec import Spec
@@ -73,6 +73,14 @@ def parse_arguments(where: str, fault: Fault, given: Mapping[str, Any]) -> Argum
     return parsed
 
 
+def _require_group_support(fault: Fault, name: str, group: str) -> None:
+    parameter = fault.parameters.get(name) if isinstance(fault, Definition) else None
+    if parameter is None or not parameter.groups:
+        raise UsageError(
+            f"{name} must be one process; only kill, pause, restart and power accept {group!r}"
+        )
+
+
 def complete_arguments(
     where: str,
     fault: Fault,
@@ -88,6 +96,7 @@ def complete_arguments(
     Args:
         together: The faults that overlap with this one, which limit its random values.
     """
+    fault = variant_of(fault, system.target)
     names = set(getattr(fault.takes, "__annotations__", ()))
     for name in given:
         if name not in names:
@@ -106,6 +115,8 @@ def complete_arguments(
         for name, hint in parameter_types(fault).items():
             if name in given:
                 check_argument(name, given[name], hint)
+                if hint == victims.Name and given[name] in victims.GROUPS:
+                    _require_group_support(fault, name, given[name])
         if isinstance(fault, Definition):
             fault.validate_arguments(given)
         msgspec.convert(arguments, fault.takes)

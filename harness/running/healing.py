@@ -64,15 +64,18 @@ async def _end_faults(run: RunContext) -> None:
 
 async def _recover(run: RunContext) -> tuple[Settled, str | None]:
     """Heal the network, restart dead processes, and wait for the database to recover."""
-    began_at = run.env.now()
+    began_at, departing = run.env.now(), run.parts.system.departing
     try:
         if run.faults and isinstance(run.env, CanPartition | CanCutClients):
             await run.parts.system.network.heal()
         for process in run.env.processes if run.faults else ():
-            if await run.env.state(process) == "dead":
+            if process not in departing and await run.env.state(process) == "dead":
                 await run.target.restart(process)
     except EnvironmentFailed as e:
         return Settled(), str(e)
+    if departing:  # the members are unknown, so waiting for them would prove nothing
+        why = f"{min(departing)} did not rejoin the cluster: {run.nemesis.last_error}"
+        return Settled(unfinished=True), why
     timeout_s = run.spec.max_recovery_s or DEFAULT_RECOVERY_LIMIT_S
     settled, error = await await_recovery(run, began_at, timeout_s, run.tried)
     left = ", ".join(ended.fault for ended in run.nemesis.faults_to_heal())

@@ -9,7 +9,7 @@ all are healed. Faults that are named together occur in every cycle. `--nemesis 
 three kinds per cycle from a shuffled list, so that every kind occurs before any repeats. It first
 chooses a subset of the kinds that fits the time limit, because omitting some entirely finds more
 bugs than mixing all evenly (Groce et al., "Swarm Testing", ISSTA 2012). `storm` generates plans
-without cycles.
+without cycles. On a consensus group, named process faults take turns; see `_next_round`.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from harness.history.files import read_history
 from harness.history.migrations import reject_newer_format, upgrade_run_record
 from harness.history.record import FORMAT, Plan, PlannedFault, PlannedOperation
 from harness.inputs.files import to_utf8
+from harness.nemesis.definition import variant_of
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
 from harness.nemesis.selection import in_order, select_available_faults
@@ -83,6 +84,7 @@ def generate_plan(
     faults = select_available_faults(spec.nemesis, named, system.target, system.env)
     if not faults:
         return Plan()
+    faults = [variant_of(fault, system.target) for fault in faults]
     depends = depends_on | system.target.features.depends_on
     harmful = [f for f in faults if f.traits.disturbs & depends]
     if not harmful:
@@ -93,8 +95,10 @@ def generate_plan(
         )
     rng = stream(spec.seed, "faults")
     names = {f.name for f in harmful}
+    in_rounds = system.is_consensus_group and spec.nemesis != ALL
+    generate = _generate_rounds if in_rounds else _generate_cycles
     for _ in range(MAX_ATTEMPTS):
-        plan = (generate_storm_plan if spec.storm else _generate_cycles)(spec, system, faults, rng)
+        plan = (generate_storm_plan if spec.storm else generate)(spec, system, faults, rng)
         if names.intersection(plan.kinds):
             return plan
     raise UsageError(
@@ -166,6 +170,51 @@ def _generate_cycles(
         began_ms += _demotion_ms(spec, system, chosen)
         if one_cycle:
             break
+    return _to_plan(planned, kinds)
+
+
+def _generate_rounds(
+    spec: Spec, system: System[Any, Any], faults: Sequence[Fault], rng: random.Random
+) -> Plan:
+    """Generate the cycles for a consensus group, in rounds that inject each named fault once."""
+    limit_ms, interval_ms = round(spec.time_limit_s * 1000), round(spec.fault_interval_s * 1000)
+    cycles, lasts_ms = _next_round(faults, rng), 0
+    if spec.interval_s is None:
+        # The first round must fit even if elections and restarts delay it.
+        interval_ms = min(interval_ms, limit_ms // (2 * (len(faults) + len(cycles))))
+        lasts_ms = min(system.target.features.failover_ms, limit_ms // (6 * len(cycles)))
+    interval_ms = max(MIN_INTERVAL_MS, interval_ms)
+    # The fault-free period begins with an election.
+    rest_ms = interval_ms + lasts_ms if spec.rest_s is None else round(spec.rest_s * 1000)
+    timing = _CycleTiming(interval_ms, rest_ms, lasts_ms, brisk=False)
+    planned: list[PlannedFault] = []
+    began_ms = 0
+    while began_ms < limit_ms:
+        chosen, *cycles = cycles or _next_round(faults, rng)
+        context = DrawContext(rng=rng, together=chosen)
+        cycle, began_ms = _plan_cycle(chosen, began_ms, timing, limit_ms, context, system, spec)
+        planned += cycle
+    return _to_plan(planned, faults)
+
+
+def _next_round(faults: Sequence[Fault], rng: random.Random) -> list[list[Fault]]:
+    """Distribute faults over cycles, each of which has at most one process fault.
+
+    Two process faults would stop a majority of three nodes in every cycle, and leave no victim for
+    further faults. A membership change begins before the process fault half of the time.
+    """
+    stopping = [fault for fault in faults if fault.traits.layer is Layer.PROCESSES]
+    cycles = [[fault] for fault in rng.sample(stopping, len(stopping))] or [[]]
+    for fault in faults:
+        if fault.traits.layer is not Layer.PROCESSES:
+            rng.choice(cycles).append(fault)
+    change_at = Layer.PROCESSES + rng.choice((-0.5, 0.5))
+    for cycle in cycles:
+        cycle.sort(key=lambda fault: change_at if fault.traits.needs_quorum else fault.traits.layer)
+    return cycles
+
+
+def _to_plan(planned: Sequence[PlannedFault], kinds: Sequence[Fault]) -> Plan:
     included = {p.fault for p in planned}
     return Plan(
         faults=tuple(planned),
@@ -236,12 +285,14 @@ def _plan_cycle(
     ):
         near = system.target.features.takeover_ms + draw_context.rng.randint(*TAKEOVER_OFFSET_MS)
         until = now + max(MIN_INTERVAL_MS, near)
+    # Faults with equal end times are healed in the order in which they began.
+    early_ms = int(any(fault.traits.needs_quorum for fault in chosen))
     return [
         PlannedFault(
             at_s=at / 1000,
             fault=fault.name,
             arguments=arguments,
-            until_s=min(until, limit_ms) / 1000,
+            until_s=(min(until, limit_ms) - (0 if fault.traits.needs_quorum else early_ms)) / 1000,
         )
         for at, fault, arguments in begun
     ], until

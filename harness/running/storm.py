@@ -48,7 +48,7 @@ def generate_storm_plan(
         return [fault for fault, _, _ in active_by_name.values()]
 
     def end(fault: Fault, until_ms: int) -> None:
-        for other in [each for each in active() if each is not fault and _is_exclusive(fault)]:
+        for other in [each for each in active() if each is not fault and _heals_after(fault, each)]:
             end(other, until_ms - 1)
         _, at_ms, arguments = active_by_name.pop(fault.name)
         at_s, until_s = at_ms / 1000, max(at_ms + 1, until_ms) / 1000
@@ -71,7 +71,7 @@ def generate_storm_plan(
         if isinstance(fault, SlowToInject):
             now += fault.injection_ms(arguments, system.target)
     while active_by_name:
-        end(max(active(), key=_is_exclusive), limit_ms)
+        end(max(active(), key=lambda f: (f.traits.needs_quorum, _is_exclusive(f))), limit_ms)
     included = {each.fault for each in planned}
     return Plan(
         faults=tuple(sorted(planned, key=lambda each: each.at_s)),
@@ -85,6 +85,11 @@ def _is_exclusive(fault: Fault) -> bool:
     That applies to a process fault that does more than stop a process.
     """
     return fault.traits.layer is Layer.PROCESSES and fault.traits.disturbs != {"processes"}
+
+
+def _heals_after(fault: Fault, other: Fault) -> bool:
+    """Return whether healing `fault` first heals `other`."""
+    return (fault.traits.needs_quorum or _is_exclusive(fault)) and not other.traits.needs_quorum
 
 
 def _faults_conflict(one: Fault, other: Fault) -> bool:
