@@ -24,19 +24,44 @@ _old_imports.install()
 
 if TYPE_CHECKING:
     from harness.checkers.isolation import check as check_isolation
+    from harness.checkers.isolation.checker import Isolation
     from harness.checkers.linearizability import Linearizable
     from harness.checkers.linearizability import check as check_linearizable
     from harness.checkers.verdict import Checker
     from harness.client import Client, ClientOptions
     from harness.compat.targets import Target
-    from harness.db import Database, Features, Probes, TargetOptions
-    from harness.environments.protocol import Environment, EnvironmentOptions, ProcessSpec
+    from harness.db import (
+        Database,
+        Failover,
+        Features,
+        ProbeContext,
+        Probes,
+        Reconfigurable,
+        TargetOptions,
+    )
+    from harness.environments.plugins import find_program
+    from harness.environments.protocol import (
+        CanExecute,
+        CanKill,
+        CanStart,
+        CanWipe,
+        CommandResult,
+        Environment,
+        EnvironmentOptions,
+        HasNamedPorts,
+        ProcessSpec,
+        Remote,
+    )
     from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
     from harness.generators import Context, Generator, Step, invocation
+    from harness.history.events import Difference, ReplicasCompared
     from harness.history.files import read_history
     from harness.history.operations import History, Op
     from harness.history.record import Plan, PlannedFault, Results, RunRecord, TargetInfo, Verdict
     from harness.history.recorded import Recorded
+    from harness.host import Address
+    from harness.hunting import Hunting, HuntScenario, Weakness
+    from harness.inputs.credentials import Credentials
     from harness.models.base import Model
     from harness.nemesis.protocol import (
         DrawContext,
@@ -56,6 +81,7 @@ if TYPE_CHECKING:
     from harness.report.data import document
     from harness.results import Run, find_run, plan_run
     from harness.spec import Spec
+    from harness.topology import Shard, Topology
     from harness.workloads.base import Workload, WorkloadOptions
 
 # Maps each public name to its module and its name in that module. A public name must differ from
@@ -73,7 +99,10 @@ _EXPORTS: dict[str, tuple[str, str]] = {
             "harness.client": ("Client", "ClientOptions"),
             "harness.checkers.verdict": ("Checker",),
             "harness.redis.client": ("RedisConnection", "with_role"),
-            "harness.environments.protocol": ("Environment", "EnvironmentOptions", "ProcessSpec"),
+            "harness.environments.protocol": (
+                "CanExecute", "CanKill", "CanStart", "CanWipe", "CommandResult", "Environment",
+                "EnvironmentOptions", "HasNamedPorts", "ProcessSpec", "Remote",
+            ),
             "harness.errors": ("EnvironmentFailed", "HarnessError", "HistoryError", "UsageError"),
             "harness.generators": ("Context", "Generator", "Step", "invocation"),
             "harness.history.files": ("read_history",),
@@ -90,44 +119,72 @@ _EXPORTS: dict[str, tuple[str, str]] = {
             "harness.results": ("Run", "find_run", "plan_run"),
             "harness.spec": ("Spec",),
             "harness.compat.targets": ("Target",),
-            "harness.db": ("Database", "Features", "Probes", "TargetInfo", "TargetOptions"),
+            "harness.db": (
+                "Database", "Failover", "Features", "ProbeContext", "Probes", "Reconfigurable",
+                "TargetInfo", "TargetOptions",
+            ),
             "harness.workloads.base": ("Workload", "WorkloadOptions"),
+            "harness.hunting": ("HuntScenario", "Hunting", "Weakness"),
+            "harness.history.events": ("Difference", "ReplicasCompared"),
+            "harness.checkers.isolation.checker": ("Isolation",),
+            "harness.topology": ("Shard", "Topology"),
+            "harness.host": ("Address",),
+            "harness.inputs.credentials": ("Credentials",),
+            "harness.environments.plugins": ("find_program",),
         }.items()
         for name in names
     },
 }  # fmt: skip
 
 __all__ = [
+    "Address",
+    "CanExecute",
+    "CanKill",
+    "CanStart",
+    "CanWipe",
     "Checker",
     "Client",
     "ClientOptions",
+    "CommandResult",
     "Context",
+    "Credentials",
     "Database",
+    "Difference",
     "DrawContext",
     "Effect",
     "Environment",
     "EnvironmentFailed",
     "EnvironmentOptions",
+    "Failover",
     "Fault",
     "Features",
     "Generator",
     "HarnessError",
+    "HasNamedPorts",
     "History",
     "HistoryError",
+    "HuntScenario",
+    "Hunting",
     "Injected",
+    "Isolation",
     "Layer",
     "Linearizable",
     "Model",
     "Op",
     "Plan",
     "PlannedFault",
+    "ProbeContext",
     "Probes",
     "ProcessSpec",
+    "Reconfigurable",
     "Recorded",
     "RedisConnection",
+    "Remote",
+    "ReplicasCompared",
     "Results",
     "Run",
     "RunRecord",
+    "Shard",
     "Skipped",
     "Spec",
     "Step",
@@ -135,15 +192,18 @@ __all__ = [
     "Target",
     "TargetInfo",
     "TargetOptions",
+    "Topology",
     "Traits",
     "UsageError",
     "Verdict",
+    "Weakness",
     "Workload",
     "WorkloadOptions",
     "check_isolation",
     "check_linearizable",
     "document",
     "execute",
+    "find_program",
     "find_run",
     "invocation",
     "judge_run",

@@ -16,10 +16,12 @@ from harness.inputs.credentials import merge_credentials
 from harness.inputs.deployment_options import Place as Place  # re-exported for compatibility
 from harness.inputs.deployment_options import environment_of as environment_of
 from harness.inputs.deployment_options import named_node_count, node_naming_option
+from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis, parameter_text, parse_nemesis
 from harness.inputs.quantities import parse_duration_s, split_list
 
 DEFAULT_NODE_COUNT = 3
+DEFAULT_TARGET = "redis"
 ALL, NONE = "all", "none"  # Special values of --nemesis.
 # The default workload, and the workload that records a user's application.
 DEFAULT_WORKLOAD, APPLICATION = "register", "application"
@@ -153,9 +155,12 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         without: Commands that must not be sent, although the server replies to them.
         answers_as: The product and version that the server imitates, such as `redis-7.0`.
         consistency: The consistency model to check; None for the model that the target claims.
+        database: The cluster that a test file describes. It determines `target`.
+        client_program: The program that performs abstract operations. A `driver` moves here if the
+            target has no wire protocol that the harness can record.
     """
 
-    target: str = "redis"
+    target: str = DEFAULT_TARGET
     workload: str = ""
     nemesis: str = "none"
     environment: str = ""
@@ -208,8 +213,12 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     without: tuple[str, ...] = ()
     answers_as: str | None = None
     consistency: str | None = None
+    database: Description | None = None
+    client_program: str | None = None
 
     def __post_init__(self) -> None:
+        if self.database is not None:
+            self._apply_description(self.database)
         if isinstance(self.nodes, str):
             self._parse_nodes(self.nodes)
         if self.addresses is not None:
@@ -229,6 +238,14 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         """Set fields of this frozen struct during `__post_init__`."""
         for name, value in fields.items():
             msgspec.structs.force_setattr(self, name, value)
+
+    def _apply_description(self, description: Description) -> None:
+        """Select the target that runs a described cluster."""
+        if self.target not in (DEFAULT_TARGET, description.target) or self.program is not None:
+            raise UsageError(
+                f"{description.file} describes the database: remove --target and --command"
+            )
+        self._overwrite_fields(target=description.target)
 
     def _parse_nemesis(self) -> None:
         """Move parameters from `nemesis` to `fault_parameters`, and drop those of other faults."""
@@ -371,7 +388,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 "--for and --application-variable require --application",
             ),
             (
-                self.driver is None or self.application is None,
+                (self.driver or self.client_program) is None or self.application is None,
                 "--driver and --application cannot be combined: --driver runs a built-in workload, "
                 "and --application runs your own",
             ),
@@ -415,7 +432,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     @property
     def system(self) -> str:
         """The display name of the system under test."""
-        return system_name(self.target, self.program)
+        return system_name(self.target, self.program, self.database)
 
     @property
     def directory_name(self) -> str:
@@ -429,11 +446,11 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
 
     def command(self) -> str:
         """Return the command line that repeats this test. It never includes a password."""
+        system = ["--database", self.database.file] if self.database else ["--target", self.target]
         args = [
             "harness",
             "run",
-            "--target",
-            self.target,
+            *system,
             *([] if self.application is not None else ["--workload", self.workload]),
             "--nemesis",
             format_nemesis(self.nemesis, self.fault_parameters),
@@ -442,7 +459,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         ]
         if self.workload == APPLICATION and self.application is None:
             # This history was recorded from a database that `harness up` ran in the background.
-            args = ["harness", "up", "--target", self.target]
+            args = ["harness", "up", *system]
         defaults = Spec()
         # Omit the fields that were generated from the seed, since the seed reproduces them.
         randomized = self.world.drawn if self.world is not None else ()
@@ -466,6 +483,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         for name in ("storm", "beyond_tolerance", "tls", "keep_values", "application_must_pass"):
             if getattr(self, name):
                 args.append(f"--{name.replace('_', '-')}")
+        if self.client_program is not None:
+            args += ["--driver", self.client_program]
         if self.without:
             args += ["--without", ",".join(self.without)]
         for pattern in self.may_lose:
@@ -507,8 +526,10 @@ def default_server_port(target: str) -> int:
     return SENTINEL_PORT if target == "sentinel" else PORT
 
 
-def system_name(target: str, program: str | None) -> str:
-    """Return the file name of the program in --command, or else the name of the target."""
+def system_name(target: str, program: str | None, database: Description | None = None) -> str:
+    """Return the name of the described cluster, the program in --command, or the target."""
+    if database is not None:
+        return database.name
     return PurePath(program.split()[0]).name if program and program.strip() else target
 
 

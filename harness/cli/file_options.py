@@ -32,6 +32,7 @@ from harness.cli.file_faults import (
 )
 from harness.cli.parameters import Command
 from harness.errors import UsageError
+from harness.inputs.description_file import TABLE as DATABASE
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.toml_file import KeyPath, TomlFile
 from harness.printing import echo
@@ -54,6 +55,9 @@ REPLACES: Final = {
     "workload": APPLICATION_FLAGS,
     "workloads": APPLICATION_FLAGS,
     "driver": APPLICATION_FLAGS,
+    "target": ("--database",),
+    "targets": ("--database",),
+    "database": ("--target", "--command"),
     "repeat_s": ("--time-limit",),
     "plan": ("--nemesis",),
     "nemesis": ("--plan",),
@@ -131,7 +135,8 @@ class _Translator:
         typed = {**run.typed_options(click.Context(run), run_args)[1], **typed}
         settings = self._read_settings()
         self._drop_overridden(settings, typed)
-        self._select_faults(settings, typed)
+        if self._name != "up":  # there, `harness fault` selects the faults later
+            self._select_faults(settings, typed)
         own: list[str] = []
         for_runs: list[str] = []
         for setting in settings.values():
@@ -154,6 +159,8 @@ class _Translator:
         """Return the top-level keys by flag, overridden by those in the command's own table."""
         content = self._file.content
         shared = {k: v for k, v in content.items() if k not in (*COMMANDS, FAULTS)}
+        if isinstance(shared.get(DATABASE), dict):
+            shared[DATABASE] = str(self._file.path)  # --database reads the table from this file
         settings = self._read_table((), shared, (self._name, *COMMANDS))
         for name in COMMANDS:
             table = content.get(name, {})
@@ -207,7 +214,7 @@ class _Translator:
         if "--for" in settings and self._name != "hunt" and not has_application:
             self._report_ignored(settings.pop("--for").path, "there is no application to repeat")
         has_client = has_application or "driver" in typed or "--driver" in settings
-        if not has_client:
+        if not has_client and self._name != "up":
             # Without an application, none can fail. The key is not reported as ignored, because
             # `harness init` sets it for an application that the user adds later.
             settings.pop("--application-must-pass", None)

@@ -175,6 +175,7 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
     if password is not None:
         os.environ[PASSWORD_ENV_VAR] = password  # inherited by the worker processes
     read_faults(params)
+    chooses_workload = not params["workload"]
     read_application(params)
     spec = unresolved_spec(secrets.randbelow(2**31) if seed is None else seed, **params)
     changes: dict[str, Any] = {"concurrency": parse_concurrency(concurrency, spec.node_count)}
@@ -182,7 +183,10 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
         changes["environment"] = SIMULATED
     spec = msgspec.structs.replace(spec, **changes)
     simulated: bool = load("harness.environments", spec.environment).simulated
-    return HuntOptions(spec=spec, fixed=_fixed_fields(spec), simulated=simulated)
+    fixed = _fixed_fields(spec)
+    if chooses_workload and not spec.is_recorded:  # a target's own default must not limit the hunt
+        fixed = [name for name in fixed if name != "workload"]
+    return HuntOptions(spec=spec, fixed=fixed, simulated=simulated)
 
 
 def _fixed_fields(spec: Spec) -> list[str]:

@@ -34,6 +34,7 @@ from harness.cli.parameters import (
 from harness.cli.server_options import (
     ANSWERS_AS_OPTION,
     BINARY_OPTION,
+    DATABASE_OPTION,
     ENVIRONMENT_OPTION,
     FAULT_COMMAND_OPTION,
     PASSWORD_OPTION,
@@ -54,15 +55,18 @@ from harness.inputs.deployment_options import Place
 from harness.inputs.deployment_options import (
     environment_of as environment_of,  # kept for old imports
 )
+from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
 from harness.inputs.files import read_toml
 from harness.nemesis import catalogue
 from harness.nemesis.user_command import parse_command
+from harness.registry import load, names
 from harness.results import Run, plan_run
-from harness.running.resolving import resolved
+from harness.running.resolving import TARGETS, WORKLOADS, resolved
 from harness.spec import (
     APPLICATION,
     APPLICATION_TIME_LIMIT_S,
+    DEFAULT_WORKLOAD,
     Spec,
     default_server_port,
     default_workload,
@@ -178,7 +182,8 @@ def require_single_value(
     metavar="DRIVER",
     help="Run the workload (set, queue, counter, lock or cache) through a client library: "
     "redis-py, redis-py-url, valkey-glide, ioredis, node-redis, or your own 'COMMAND …'. See "
-    "docs/drivers.md.",
+    "docs/drivers.md. For a database other than Redis, the command is its client, in any "
+    "language; see docs/my-database.md.",
 )
 @click.option(
     "--nemesis",
@@ -335,6 +340,7 @@ def require_single_value(
     help="Port of the first node. The other nodes use the following ports.  [default: any free "
     "ports]",
 )
+@DATABASE_OPTION
 @WITHOUT_OPTION
 @ANSWERS_AS_OPTION
 @USER_OPTION
@@ -465,7 +471,8 @@ def command(
     read_application(given)
     faults = given["nemesis"] if given["plan"] is None else "plan"
     workload = workload_label(given["workload"], given["driver"])
-    name = directory_name(system_name(given["target"], given["program"]), workload, faults)
+    system = system_name(given["target"], given["program"], given["database"])
+    name = directory_name(system, workload, faults)
     interrupted = False
 
     def run_seed(seed: int) -> bool:
@@ -556,6 +563,12 @@ def read_application(given: dict[str, Any]) -> None:
     """
     variables = given["application_variables"]
     given["application_variables"] = parse_options(variables, "--application-variable")
+    description = given["database"]
+    target = given["target"] if description is None else description.target
+    if given["driver"] is not None and not load(TARGETS, target).protocol:
+        given |= {"driver": None, "client_program": given["driver"]}
+    if not (given["workload"] or given["application"] or given["driver"]):
+        given["workload"] = _preferred_workload(target, description)
     given["workload"] = given["workload"] or default_workload(given["application"], given["driver"])
     if given["application"] is None:
         if given["workload"] == APPLICATION:
@@ -566,6 +579,16 @@ def read_application(given: dict[str, Any]) -> None:
         given["time_limit_s"] = APPLICATION_TIME_LIMIT_S
     elif given["repeat_s"] is not None:
         raise UsageError("--for already sets the length of the run: remove --time-limit")
+
+
+def _preferred_workload(target: str, description: Description | None) -> str:
+    """Return the default workload of a database that has its own, or else ""."""
+    if description is not None:
+        return next(iter(description.workloads), "")
+    kind = load(TARGETS, target)
+    if kind.protocol or DEFAULT_WORKLOAD in kind.clients:
+        return ""
+    return next((name for name in kind.clients if name in names(WORKLOADS)), "")
 
 
 def read_faults(given: dict[str, Any]) -> None:

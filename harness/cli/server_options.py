@@ -9,10 +9,11 @@ import click
 
 from harness.cli.completion import name_completer
 from harness.inputs.deployment_options import DECLARED_OPTIONS
+from harness.inputs.description_file import read_description
 from harness.inputs.env_options import Option
 
 SERVER_GROUPS = {
-    "Servers": "--option --binary --command --without --answers-as --port --bug",
+    "Servers": "--option --binary --command --database --without --answers-as --port --bug",
     "Authentication and TLS": "--user --password --tls --tls-ca --tls-cert",
     "Environments": " ".join(
         ["--env", *(option.flag for option in DECLARED_OPTIONS), "--env-option"]
@@ -50,6 +51,14 @@ BINARY_OPTION = click.option(
     default=None,
     metavar="PATH",
     help="Server executable to start. Use it to test another version of redis-server, for example.",
+)
+DATABASE_OPTION = click.option(
+    "--database",
+    default=None,
+    metavar="FILE",
+    callback=lambda context, option, path: None if path is None else read_description(path),
+    help="Test the cluster that the table [database] of a test file describes. Passing the test "
+    "file itself implies this option. See docs/my-database.md.",
 )
 WITHOUT_OPTION = click.option(
     "--without",

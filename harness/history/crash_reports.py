@@ -129,6 +129,7 @@ def find_crashes(
     exited: bool = False,
     restarted: bool = False,
     damage: Sequence[str] = (),
+    patterns: Sequence[str] = (),
 ) -> list[Crashed]:
     """Return the crashes since a process was started. The fatal crash, if any, is last.
 
@@ -138,13 +139,18 @@ def find_crashes(
         exited: The process exited unexpectedly.
         restarted: This is not the first start, so the process loads data that it wrote itself.
         damage: The log messages with which the target reports corrupt data.
+        patterns: Regular expressions for further log lines that prove a crash of this target.
     """
     prefixes = [_LOG_PREFIX.match(line) for line in log]
     lines = [
         line[prefix.end() if prefix else 0 :][:MAX_LINE_CHARS].rstrip()
         for line, prefix in zip(log, prefixes, strict=True)
     ]
-    reports = list(_logged_crashes(lines)) or list(_child_signals(lines))
+    reports = (
+        list(_logged_crashes(lines))
+        or list(_child_signals(lines))
+        or list(_matching_lines(log, lines, patterns))
+    )
     # Redis marks the lines of a forked child with the role C. A child's crash does not end the
     # server.
     server_reports = [
@@ -190,6 +196,15 @@ def _explains_exit(report: _LoggedCrash, lines: Sequence[str], exit_signal: str 
     if any(_READY_MESSAGE in line.lower() for line in lines[at:]):  # a wrapper restarted the server
         return False
     return kind != "signal" or bool(_SIGNAL.match(lines[at])) or cause == (exit_signal or cause)
+
+
+def _matching_lines(
+    log: Sequence[str], lines: Sequence[str], patterns: Sequence[str]
+) -> Iterator[_LoggedCrash]:
+    """Yield the lines that match a target's crash patterns. `lines` is `log` without prefixes."""
+    for at, line in enumerate(log if patterns else ()):
+        if any(re.search(pattern, line[:MAX_LINE_CHARS]) for pattern in patterns):
+            yield at, "assertion", normalize_log_line(lines[at])
 
 
 def _logged_crashes(lines: Sequence[str]) -> Iterator[_LoggedCrash]:

@@ -12,6 +12,7 @@ import msgspec
 
 from harness.history.record import FORMAT, ApplicationResult, Scope
 from harness.history.wording import label_faults
+from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis
 from harness.inputs.files import to_utf8
 from harness.results import Run
@@ -87,6 +88,7 @@ class _SpecFields(msgspec.Struct):
     seed: int
     plan: str | None = None
     program: str | None = None
+    database: Description | None = None
     fault_parameters: dict[str, dict[str, str]] = {}
 
 
@@ -210,7 +212,7 @@ def entry(path: Path, root: Path) -> Entry | None:
     nemesis = format_nemesis(spec.nemesis, spec.fault_parameters)
     summary = Entry(
         path=str(path.relative_to(root)), test=path.parent.name,
-        target=system_name(spec.target, spec.program),
+        target=system_name(spec.target, spec.program, spec.database),
         version=record.target.version, workload=spec.workload,
         nemesis=nemesis if spec.plan is None else "plan",
         seed=spec.seed, started=record.started, verdict="running",

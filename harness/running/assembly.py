@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -13,6 +13,7 @@ import msgspec
 from harness.client import WriteConcern
 from harness.db import Database, TargetOptions
 from harness.environments.external import parse_nodes
+from harness.environments.preload.disk_clock_faults import Preloading
 from harness.environments.protocol import (
     CanReplay,
     CanStart,
@@ -29,13 +30,16 @@ from harness.host import Address
 from harness.inputs.addresses import format_server_addresses
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
+from harness.running.driver_worker import DriverWorker
 from harness.running.plan import check_operations, complete_plan, generate_plan, read_whole_plan
 from harness.running.resolving import Resolved, make_workload, resolve
-from harness.running.worker import Worker
+from harness.running.user_program import find_executable
+from harness.running.worker import Worker, WorkerOptions, routing_of
 from harness.spec import ALL, NONE, Spec
 from harness.workloads.base import Workload
 
 TRAFFIC = "traffic.bin"  # the recorded traffic of applications, in the run's folder
+WorkerType = Callable[[Database, Workload, WorkerOptions], Worker]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -56,7 +60,7 @@ class RunParts:
     workload: Workload
     prefix: str
     protocol: str
-    worker: type[Worker]
+    worker: WorkerType
     system: System[Any, Any]
     plan: Plan
     faults: Sequence[Fault]
@@ -106,7 +110,8 @@ def assemble(
     _check_client_processes(spec, env, workload)
     if resolved.concern is not None and isinstance(env, CanStart):
         _check_replicas(spec, resolved.concern, target)
-    system = System(env, target, beyond_tolerance=spec.beyond_tolerance)
+    any_node = routing_of(spec, target) == "any"
+    system = System(env, target, beyond_tolerance=spec.beyond_tolerance, any_node=any_node)
     if fixed_faults is None:
         full_plan = generate_plan(spec, system, list(resolved.faults.values()), workload.depends_on)
     else:
@@ -119,15 +124,35 @@ def assemble(
         check_operations(plan.operations, spec, where)
         full_plan = msgspec.structs.replace(full_plan, operations=plan.operations)
     _check_addresses_are_fixed(spec, [resolved.faults[kind] for kind in full_plan.kinds])
-    if isinstance(env, Preloads) and any(
-        resolved.faults[k].traits.preloads for k in full_plan.kinds
-    ):
-        env.preload()
+    _intercept_system_calls(env, [resolved.faults[kind] for kind in full_plan.kinds])
     return RunParts(
         spec=spec, env=env, target=target, workload=workload, system=system, plan=full_plan,
         faults=[resolved.faults[kind] for kind in full_plan.kinds], concern=resolved.concern,
-        prefix=key_prefix(env, folder), protocol=resolved.protocol, worker=resolved.worker,
+        prefix=key_prefix(env, folder), protocol=resolved.protocol,
+        worker=_worker_type(resolved, env, folder),
     )  # fmt: skip
+
+
+def _intercept_system_calls(env: Environment, faults: Sequence[Fault]) -> None:
+    """Prepare real processes for the plan's disk and clock faults. Raises `UsageError`."""
+    needed = [fault.traits for fault in faults if fault.traits.preloads]
+    if isinstance(env, Preloads) and needed:
+        env.preload()
+    if isinstance(env, Preloading) and any("wall-clock" in each.disturbs for each in needed):
+        env.require_clocks()
+
+
+def _worker_type(resolved: Resolved, env: Environment, folder: Path) -> WorkerType:
+    """Return the constructor of the run's workers. Raises `UsageError`."""
+    command = resolved.spec.client_program
+    if command is None:
+        return resolved.worker
+    if env.simulated:
+        raise UsageError("--driver cannot connect to simulated servers: remove --env simulated")
+    if resolved.spec.client_processes is not None:
+        raise UsageError("--driver already has a process per client: remove --client-processes")
+    find_executable(command, "--driver")
+    return partial(DriverWorker, command, folder / "logs")
 
 
 def _create_database(resolved: Resolved, env: Environment) -> Database:
@@ -145,6 +170,7 @@ def _create_database(resolved: Resolved, env: Environment) -> Database:
             given=_given_addresses(spec),
             without=spec.without,
             answers_as=spec.answers_as,
+            description=spec.database,
         ),
     )
     if spec.clients is not None and target.features.client_discovery:
@@ -178,7 +204,7 @@ def _create_workload(
         spec, env.nodes, target.describe(), key_prefix(env, folder),
         promises=target.features.promises, owned=isinstance(env, CanStart),
         replicas_of=partial(_replica_count, target), kind=kind, moving=moving, protocol=protocol,
-        leaderless=target.leaderless,
+        leaderless=routing_of(spec, target) == "any",
     )  # fmt: skip
 
 

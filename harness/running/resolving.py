@@ -31,6 +31,8 @@ from harness.running.simulator_config import with_random_simulator_config
 from harness.running.worker import Worker
 from harness.spec import ALL, APPLICATION, FLAGS, Spec
 from harness.workloads.base import Workload, WorkloadOptions
+from harness.workloads.consistency import require_checkable
+from harness.workloads.unrecorded import Unrecorded
 from harness.workloads.values import Values
 
 TARGETS, ENVIRONMENTS, WORKLOADS = "harness.targets", "harness.environments", "harness.workloads"
@@ -99,6 +101,8 @@ def resolve(
         plan: Planned faults, which replace the faults that the spec names.
     """
     target, environment = load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment)
+    if spec.driver is not None and not target.protocol:
+        spec = msgspec.structs.replace(spec, driver=None, client_program=spec.driver)
     protocol = _choose_protocol(spec, target)
     workload = _workload_factory(spec, protocol)
     spec = _with_defaults(spec, target, environment)
@@ -184,10 +188,23 @@ def _choose_protocol(spec: Spec, target: type[Database]) -> str:
     clients, protocol = target.clients, target.protocol
     if spec.driver is not None and protocol:
         return protocol
+    if spec.workload == APPLICATION and spec.application is None and not protocol:
+        return ""  # `harness up` needs no client
     kind = load(WORKLOADS, spec.workload)
     # A workload that does not override `apply` sends no commands itself, so it suits any database.
     is_database_neutral = kind.apply is Workload.apply
-    if is_database_neutral and kind.name in clients and not spec.is_recorded:
+    if (
+        spec.client_program
+        and spec.database
+        and (listed := spec.database.workloads)
+        and spec.workload not in listed
+    ):
+        raise UsageError(
+            f"{spec.database.file} does not list the workload {spec.workload}: choose from "
+            f"{', '.join(listed)}, or add it to database.workloads if the driver supports it"
+        )
+    has_client = kind.name in clients or spec.client_program is not None
+    if is_database_neutral and has_client and not spec.is_recorded:
         unsupported = {"--keys": spec.keys, "--value-size": spec.value_size}
         for flag, value in unsupported.items():
             if value is not None and spec.workload in names(WORKLOADS):
@@ -196,7 +213,12 @@ def _choose_protocol(spec: Spec, target: type[Database]) -> str:
     if protocol and workload_class(spec.workload, protocol).apply is not Workload.apply:
         return protocol
     if spec.is_recorded:
-        raise UsageError(f"--application and --driver cannot be used with target {spec.target}")
+        raise UsageError(f"--application cannot be used with target {spec.target}")
+    if is_database_neutral and spec.database is not None:
+        raise UsageError(
+            f'{spec.database.file} names no client: set driver = "COMMAND" above the first table, '
+            'or protocol = "redis" in [database]; see docs/my-database.md'
+        )
     advice = [f"choose --workload from: {', '.join(clients)}"] if clients else []
     advice += (
         [f"add {kind.name!r} to the `clients` of the target's class"] if is_database_neutral else []
@@ -238,6 +260,8 @@ def _workload_factory(spec: Spec, protocol: str) -> Any:
     """Return the factory of a spec's workload. Raises `UsageError`."""
     if spec.driver is not None:
         return partial(load(WORKLOADS, APPLICATION).by_driver, spec.workload)
+    if spec.workload == APPLICATION and not protocol:
+        return Unrecorded
     return workload_class(spec.workload, protocol)
 
 
@@ -336,26 +360,26 @@ def make_workload(
         promises = features_of(load(TARGETS, spec.target)).promises
     if protocol is None:
         protocol = _choose_protocol(spec, load(TARGETS, spec.target))
-    result: Workload = (kind or _workload_factory(spec, protocol))(
-        WorkloadOptions(
-            nodes=tuple(nodes),
-            concurrency=spec.concurrency,
-            prefix=prefix,
-            promises=frozenset(promises),
-            timeout_s=spec.timeout_s,
-            reads_percent=spec.world.reads_percent if spec.world else None,
-            server=info.version,
-            clock_error_ms=info.clock_error_ms,
-            owned=owned,
-            max_loss_s=spec.max_loss_s,
-            concern=_worker_class(protocol).parse_concern(spec.write_concern),
-            values=Values(spec.seed, spec.value_size),
-            keys=spec.keys,
-            replicas_of=replicas_of,
-            moving=moving,
-            leaderless=leaderless,
-            consistency=spec.consistency or info.consistency,
-            target=info,
-        )
+    options = WorkloadOptions(
+        nodes=tuple(nodes),
+        concurrency=spec.concurrency,
+        prefix=prefix,
+        promises=frozenset(promises),
+        timeout_s=spec.timeout_s,
+        reads_percent=spec.world.reads_percent if spec.world else None,
+        server=info.version,
+        clock_error_ms=info.clock_error_ms,
+        owned=owned,
+        max_loss_s=spec.max_loss_s,
+        concern=_worker_class(protocol).parse_concern(spec.write_concern),
+        values=Values(spec.seed, spec.value_size),
+        keys=spec.keys,
+        replicas_of=replicas_of,
+        moving=moving,
+        leaderless=leaderless,
+        consistency=spec.consistency or info.consistency,
+        target=info,
     )
+    result: Workload = (kind or _workload_factory(spec, protocol))(options)
+    require_checkable(result, spec.workload, options)
     return result

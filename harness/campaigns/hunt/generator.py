@@ -32,7 +32,8 @@ from harness.registry import load, names
 from harness.running.assembly import assemble
 from harness.running.plan import WIDENING_DIVISOR, incompatible
 from harness.running.resolving import protocols_of
-from harness.spec import ALL, APPLICATION, NONE, Spec
+from harness.spec import ALL, APPLICATION, DEFAULT_WORKLOAD, NONE, Spec
+from harness.workloads.consistency import can_check
 
 SIMULATED = "simulated"
 
@@ -134,6 +135,9 @@ class SpecGenerator:
             SIMULATED_FAULT_WAITS if self._fixed["environment"] == SIMULATED else REAL_FAULT_WAITS
         )
         self._settings = {**ALTERNATIVE_SETTINGS, **waits, **self._hunting.settings}
+        self._defaults = dict(DEFAULTS)
+        if fixed.get("client_program"):  # each client is a process, so keep the usual number
+            del self._defaults["concurrency"], self._settings["concurrency"]
         self._available_faults = self._find_faults_dropping_options()
         self._scenarios = self._usable_scenarios()
         self._opening = self._opening_runs()
@@ -181,7 +185,15 @@ class SpecGenerator:
             return [self._fixed["workload"]]
         target, excluded = self._fixed["target"], {APPLICATION, *self._hunting.lacks}
         registered = [name for name in names("harness.workloads") if name not in excluded]
+        description, program = self._fixed.get("database"), self._fixed.get("client_program")
+        if description is not None and description.workloads:
+            return list(description.workloads)
+        if program is not None:  # a program does not report which workloads it implements
+            return [DEFAULT_WORKLOAD]
         supported = list(protocols_of(target, [*self._hunting.workloads, *registered]))
+        if model := self._fixed.get("consistency") or (description and description.consistency):
+            # The first workload serves to discover the faults, so it must accept the model.
+            supported.sort(key=lambda name: not can_check(load("harness.workloads", name), model))
         if not supported:
             raise UsageError(
                 f"target {target} has no client for any registered workload: pass --workload, or "
@@ -275,7 +287,7 @@ class SpecGenerator:
             fields.get("options", {}),
             fixed.get("options", {}),
         ]
-        merged = {**DEFAULTS, **fields, "seed": self._seed, **fixed}
+        merged = {**self._defaults, **fields, "seed": self._seed, **fixed}
         merged["options"] = {name: text for each in options for name, text in each.items()}
         cycles, nemesis = merged.pop("cycles", 1), merged["nemesis"]
         if fixed.keys() & {"nemesis", "plan"} and "beyond_tolerance" not in fixed:
@@ -418,7 +430,8 @@ def can_simulate(spec: Spec) -> bool:
     Targets do not declare this, so the function tries it: a target that needs real processes
     rejects the simulated environment when it is constructed.
     """
-    if spec.is_recorded or spec.fault_commands:  # the user's programs need real servers
+    # The user's programs need real servers.
+    if spec.is_recorded or spec.fault_commands or spec.client_program:
         return False
     if not hasattr(load("harness.targets", spec.target), "hunting"):
         return False

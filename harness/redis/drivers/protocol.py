@@ -1,23 +1,11 @@
-"""The harness's side of the line protocol of drivers; see docs/drivers.md."""
+"""The requests of the driver protocol that carry Redis commands."""
 
 from __future__ import annotations
-
-import asyncio
-import json
-import re
-from collections.abc import Callable, Iterator
-from typing import Any, Final
 
 import msgspec
 
 from harness.redis.drivers.calls import is_cached, key_of
-from harness.running.redaction import Redactor
-
-DRIVER_EXITED: Final = "the driver program exited"
-MAX_SHOWN_CHARS: Final = 80  # how much of an invalid line an error message quotes
-MAX_CLIENT_CHARS: Final = 200  # how much of a client's construction is stored
-# Ordinary replies, which cannot contain a password.
-SAFE_VALUE: Final = re.compile(r'null|"OK"|"?-?\d+"?')
+from harness.running.driver_protocol import DriverPipes, DriverReply
 
 
 class _Request(msgspec.Struct, omit_defaults=True):
@@ -29,109 +17,10 @@ class _Request(msgspec.Struct, omit_defaults=True):
     cached: bool = False
 
 
-class DriverReply(msgspec.Struct):
-    """A reply line from the driver, with a value or an error."""
-
-    id: int
-    value: Any = msgspec.UNSET
-    error: str | None = None
-
-    def __post_init__(self) -> None:
-        if self.error is not None:
-            self.value = None
-        elif self.value is msgspec.UNSET:
-            raise ValueError(
-                'a reply of the driver program must have a "value" or an "error" field'
-            )
-
-
-class ClientReport(msgspec.Struct):
-    """A line in which the driver reports how it constructed the library's client."""
-
-    client: str
-
-
-def parse_replies(line: bytes) -> Iterator[DriverReply | ClientReport]:
-    """Yield the replies in a line, which has several if the driver's threads print concurrently.
-
-    Raises `MsgspecError` or `ValueError` if the line contains anything else.
-    """
-    text, at = line.decode().rstrip(), 0
-    while at < len(text):
-        found, at = json.JSONDecoder().raw_decode(text, at)
-        if isinstance(found, dict) and found.keys() == {"client"}:
-            yield msgspec.convert(found, ClientReport)
-        else:
-            yield msgspec.convert(found, DriverReply)
-
-
-class Driver:
-    """A running driver process.
-
-    Args:
-        log: Receives the output lines that are not replies, because libraries may print too.
-        hide: Redacts the servers' password from the driver's output.
-
-    Attributes:
-        error: Why the driver is no longer usable, or None.
-        client: The construction of the client that the driver reported last, or None.
-    """
-
-    def __init__(
-        self, process: asyncio.subprocess.Process, log: Callable[[bytes], object], hide: Redactor
-    ) -> None:
-        assert process.stdin is not None
-        assert process.stdout is not None
-        self._input, self._output = process.stdin, process.stdout
-        self._log, self._redactor = log, hide
-        self._pending_calls: dict[int, asyncio.Future[DriverReply]] = {}
-        self.error: str | None = None
-        self.client: str | None = None
-
-    async def listen(self) -> None:
-        """Deliver replies to their callers until the driver exits."""
-        line = b""
-        try:
-            while line := await self._output.readline():
-                if line.startswith(b"{"):
-                    for reply in parse_replies(line):
-                        self._receive(reply)
-                elif line.strip():
-                    self._log(line)
-            self.error = DRIVER_EXITED
-        # ValueError also covers an overlong line.
-        except (msgspec.MsgspecError, ValueError, KeyError):
-            text = self._redactor(line).decode(errors="replace").strip()
-            self.error = (
-                f"the driver program printed {text[:MAX_SHOWN_CHARS]!r}, which is not a reply to "
-                "a pending call"
-            )
-        for future in self._pending_calls.values():
-            future.cancel()
-
-    def _receive(self, reply: DriverReply | ClientReport) -> None:
-        if isinstance(reply, ClientReport):
-            text = " ".join(self._redactor.redact_text(reply.client).split())
-            self.client = text[:MAX_CLIENT_CHARS] or None
-        else:
-            self._pending_calls.pop(reply.id).set_result(self._without_password(reply))
-
-    def _without_password(self, reply: DriverReply) -> DriverReply:
-        if reply.error is not None:
-            return DriverReply(reply.id, error=self._redactor.redact_text(reply.error))
-        text = json.dumps(reply.value)
-        if SAFE_VALUE.fullmatch(text):
-            return reply
-        hidden = self._redactor.redact_text(text)
-        return reply if hidden == text else DriverReply(reply.id, value=hidden)
+class Driver(DriverPipes):
+    """A running driver that sends Redis commands through a client library."""
 
     async def call(self, number: int, command: list[str]) -> DriverReply:
         """Send a command to the driver and return its reply; cancelled if the driver exits."""
-        future: asyncio.Future[DriverReply] = asyncio.get_running_loop().create_future()
-        if self.error is not None or self._input.is_closing():
-            future.cancel()
-        else:
-            self._pending_calls[number] = future
-            request = _Request(number, key_of(command), command, is_cached(command))
-            self._input.write(msgspec.json.encode(request) + b"\n")
-        return await future
+        request = _Request(number, key_of(command), command, is_cached(command))
+        return await self.send(number, request)

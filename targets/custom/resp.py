@@ -1,0 +1,12 @@
+"""A described cluster whose clients speak Redis' protocol."""
+
+from __future__ import annotations
+
+from harness.redis.database import RedisDatabase
+from targets.custom.target import CustomDatabase
+
+
+class CustomRedis(CustomDatabase, RedisDatabase):
+    """The cluster that the table [database] of a test file describes, with the Redis client."""
+
+    name = "custom-redis"

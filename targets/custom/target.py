@@ -1,0 +1,275 @@
+"""Operates the cluster that a test file describes: starts it, finds its leader, changes members."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import Final
+
+from harness import (
+    CanExecute,
+    CanStart,
+    Database,
+    Environment,
+    EnvironmentFailed,
+    ProcessSpec,
+    Reconfigurable,
+    TargetOptions,
+    UsageError,
+)
+from harness.inputs.description import Description
+from targets.custom.steps import NoMatch, StepRunner
+from targets.custom.templates import Scope, Templates
+
+POLL_TIMEOUT_S: Final = 1.8  # below the time that `Database` allows for `ready` and `leaders`
+CHANGE_TIMEOUT_S: Final = 5.0  # for one step of a membership change
+RETRY_S: Final = 0.1
+# These actions concern a node that is not a member, or soon will not be.
+RUN_ON_LEADER: Final = ("add", "remove")
+
+
+class CustomDatabase(Database):
+    """The cluster that the table [database] of a test file describes, with a --driver as client."""
+
+    name = "custom"
+    announce = True
+
+    def __init__(self, env: Environment, options: TargetOptions) -> None:
+        self._description = description = _usable_description(env, options)
+        self._actions = description.actions
+        self.name = self.version = description.name
+        self.ports = ("client", *description.ports)
+        super().__init__(env, options)
+        self.features = replace(
+            self.features,
+            consistency=description.consistency,
+            any_node=description.clients == "any",
+            crash_patterns=description.crash_patterns,
+            failover_ms=round(description.failover_time_s * 1000),
+            min_lease_ms=round(description.min_lease_s * 1000),
+        )
+        if isinstance(env, CanStart):
+            for process in description.processes:
+                env.declare(process, process)
+        self._templates = Templates(description, env, options)
+        self.executable = self._templates.server
+        self._steps = StepRunner(env, self._templates, options.credentials)
+        self._last_leader = env.nodes[0]
+        self._claimants: list[str] = []  # the nodes that claim leadership, the latest first
+        self._removed: set[str] = set()  # nodes that still have the id of a removed member
+        self._rejoined: set[str] = set()
+        self._set_up: set[str] = set()
+
+    def why_unsupported(self, operations: type, /) -> str | None:
+        if operations is Reconfigurable and "remove" not in self._actions:
+            return f"{self._description.file} does not set database.remove"
+        return None
+
+    def is_definite(self, message: str, /) -> bool:
+        return any(re.search(pattern, message) for pattern in self._description.not_executed)
+
+    # --- actions
+
+    def _scope(self, node: str) -> Scope:
+        members = [each for each in self.env.nodes if each not in self._removed]
+        return Scope(node=node, local=node, leader=self._last_leader, members=members)
+
+    async def _perform(self, action: str, scope: Scope, timeout_s: float) -> Mapping[str, str]:
+        """Execute an action's steps, and return their groups. Raises `EnvironmentFailed`."""
+        for step in self._actions.get(action, ()):
+            on_leader = step.on == "leader" if step.on else action in RUN_ON_LEADER
+            where = replace(scope, local=scope.leader) if on_leader else scope
+            groups = await self._steps.run(action, step, where, timeout_s)
+            scope = replace(scope, captured={**scope.captured, **groups})
+        return scope.captured
+
+    async def _poll(
+        self, action: str, scopes: Sequence[Scope]
+    ) -> list[Mapping[str, str] | EnvironmentFailed]:
+        """Perform an action on several nodes at once, and return each node's groups or error."""
+
+        async def query(scope: Scope) -> Mapping[str, str] | EnvironmentFailed:
+            try:
+                if (state := await self.env.state(scope.local)) != "running":
+                    return EnvironmentFailed(f"{scope.local} is {state}")
+                return await self._perform(action, scope, POLL_TIMEOUT_S)
+            except EnvironmentFailed as e:
+                return e
+
+        return await asyncio.gather(*map(query, scopes))
+
+    async def _retry(
+        self, node: str, attempt: Callable[[], Awaitable[object]], timeout_s: float
+    ) -> None:
+        """Repeat an attempt until it succeeds, the node exits or the time is up."""
+        deadline, first = self.env.now() + int(timeout_s * 1e9), ""
+        while True:
+            try:
+                await attempt()
+                return
+            except EnvironmentFailed as e:
+                first = first or str(e)
+                if await self.env.state(node) == "dead":
+                    raise EnvironmentFailed(await self._describe_exit(node)) from e
+                if self.env.now() > deadline:
+                    # A later error may only be a consequence, such as "already initialized".
+                    earlier = "" if first == str(e) else f"; the first error: {first}"
+                    log = await self._quote_log(node)
+                    raise EnvironmentFailed(f"after {timeout_s:g} s, {e}{earlier}{log}") from e
+            await asyncio.sleep(RETRY_S)
+
+    # --- life cycle
+
+    def process(self, node: str) -> ProcessSpec:
+        description, scope = self._description, self._scope(node)
+        argv = description.processes.get(node, description.start)
+        argv += description.rejoin_arguments if node in self._rejoined else ()
+        return replace(self._templates.process(argv, scope), files=self._templates.files(scope))
+
+    async def start(self) -> None:
+        timeout_s = self._description.start_timeout_s
+        first, *others = self.env.nodes
+        if isinstance(self.env, CanStart):
+            for process in self._description.processes:
+                await self.env.start(self.process(process))
+                await self._retry(process, partial(self._require_listening, process), timeout_s)
+            for node in self.env.nodes:
+                await self._start_empty_node(node)
+            for node in self.env.nodes:
+                await self._retry(node, partial(self._require_listening, node), timeout_s)
+            for action, node in [("init", first), *(("join", node) for node in others)]:
+                if action in self._actions:
+                    perform = partial(self._perform, action, self._scope(node), timeout_s)
+                    await self._retry(node, perform, timeout_s)
+        await self.settle(timeout_s)
+        found = await self._perform("version", self._scope(first), timeout_s)
+        self.version = " ".join([self.name, *found.values()])
+
+    async def _start_empty_node(self, node: str) -> None:
+        assert isinstance(self.env, CanStart)
+        if node not in self._set_up:
+            await self._perform("setup", self._scope(node), self._description.start_timeout_s)
+            self._set_up.add(node)
+        await self.env.start(self.process(node))
+
+    async def _require_listening(self, process: str) -> None:
+        try:
+            async with asyncio.timeout(POLL_TIMEOUT_S):
+                await Database.ready(self, process)
+        except OSError as e:
+            host, port = self.env.control_address(process)
+            raise EnvironmentFailed(
+                f"{process} does not listen on {host}:{port}, the values of {{host}} and {{port}}"
+            ) from e
+
+    async def ready(self, node: str) -> bool:
+        await self._require_listening(node)
+        await self._perform("ready", self._scope(node), POLL_TIMEOUT_S)
+        return True
+
+    # --- leaders
+
+    @property
+    def leaderless(self) -> bool:
+        return "leader" not in self._actions
+
+    async def leaders(self) -> Sequence[str]:
+        if self.leaderless:
+            return ()
+        nodes = self._scope(self._last_leader).members
+        replies = await self._poll("leader", [self._scope(node) for node in nodes])
+        terms = {
+            node: int(reply.get("term") or 0)
+            for node, reply in zip(nodes, replies, strict=True)
+            if not isinstance(reply, EnvironmentFailed)
+        }
+        if not terms:
+            raise EnvironmentFailed(str(replies[0]))
+        # Without terms, the node that began to claim leadership last is taken to be the newest.
+        known = self._claimants
+        self._claimants = [n for n in terms if n not in known] + [n for n in known if n in terms]
+        leaders = sorted(self._claimants, key=lambda node: -terms[node])
+        self._last_leader = leaders[0]
+        return leaders
+
+    # --- membership
+
+    async def _membership(self, node: str) -> Mapping[str, str] | None:
+        """Return the groups of `member` if a node is a member, or else None.
+
+        One member's list may be stale or uncommitted, so a majority must agree. Raises
+        `EnvironmentFailed` if none does.
+        """
+        scope = self._scope(node)
+        others = [each for each in scope.members if each != node]
+        replies = await self._poll("member", [replace(scope, local=each) for each in others])
+        if sum(isinstance(each, NoMatch) for each in replies) > len(others) // 2:
+            return None
+        listed = [each for each in replies if not isinstance(each, EnvironmentFailed)]
+        if not listed:
+            raise EnvironmentFailed("; ".join(map(str, replies)))
+        return listed[0]
+
+    async def _change(self, action: str, node: str, groups: Mapping[str, str]) -> None:
+        """Perform an action that needs the leader, or any other member if there is no leader."""
+        scope = replace(self._scope(node), captured=groups)
+        others = [n for n in scope.members if n != node and await self.env.state(n) == "running"]
+        leader, *_ = *await self.leaders(), *others, node
+        await self._perform(action, replace(scope, leader=leader), CHANGE_TIMEOUT_S)
+
+    async def remove_member(self, node: str) -> None:
+        if (groups := await self._membership(node)) is not None:
+            await self._change("remove", node, groups)
+            deadline = self.env.now() + int(POLL_TIMEOUT_S * 1e9)
+            while await self._membership(node) is not None:
+                if self.env.now() > deadline:
+                    raise EnvironmentFailed(f"database.member still lists {node} after its removal")
+                await asyncio.sleep(RETRY_S)
+        self._removed.add(node)
+
+    async def add_member(self, node: str) -> None:
+        if node in self._removed:
+            self._templates.renew_id(node)
+            self._removed.remove(node)
+            self._set_up.discard(node)
+            self._rejoined.add(node)
+        if "add" in self._actions and await self._membership(node) is None:
+            await self._change("add", node, {})
+        if await self.env.state(node) == "dead":
+            await self._start_empty_node(node)
+        timeout_s = self._description.start_timeout_s
+        await self._retry(node, partial(self._require_listening, node), timeout_s)
+        if "join" in self._actions:
+            with contextlib.suppress(EnvironmentFailed):
+                if await self._membership(node) is not None and await self.ready(node):
+                    return
+            await self._change("join", node, {})
+
+
+def _usable_description(env: Environment, options: TargetOptions) -> Description:
+    """Return the run's description. Raises `UsageError` if the environment cannot run it."""
+    description = options.description
+    if description is None:
+        raise UsageError(
+            "this target needs a test file with a table [database]; see docs/my-database.md"
+        )
+    file = description.file
+    if env.simulated:
+        raise UsageError(f"{file} describes real servers: remove --env {env.name}")
+    if isinstance(env, CanStart) and not description.start:
+        raise UsageError(
+            f"{file}: set database.start, or pass the addresses of running servers with --nodes"
+        )
+    for action, steps in description.actions.items():
+        is_used = isinstance(env, CanStart) or action in ("ready", "version", "leader")
+        needs_host = any(step.run or step.port != "client" for step in steps)
+        if is_used and needs_host and not isinstance(env, CanExecute):
+            raise UsageError(
+                f"{file}: database.{action} uses run or port, which --env {env.name} does not "
+                "support; use get or send on the client port"
+            )
+    return description
