@@ -12,6 +12,7 @@ import redis.exceptions as rx
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed, LoginRefused, NotExecuted
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection, WrongReply, replies
+from harness.redis.client.parsers import rejection_text
 
 POLL_S = 0.02
 T = TypeVar("T")
@@ -21,7 +22,12 @@ class ControlPath:
     """Sends administrative commands to nodes, bypassing network faults.
 
     Each query opens a new connection. With `keep`, one connection per node is reused instead.
+
+    Attributes:
+        missing: The commands that are never sent.
     """
+
+    missing: frozenset[str] = frozenset()
 
     def __init__(self, env: Environment, credentials: Credentials, *, keep: bool = False) -> None:
         self._env = env
@@ -29,6 +35,12 @@ class ControlPath:
         self._credentials = credentials
         self._connections: dict[str, RedisConnection] = {}
         self._last_errors: dict[str, str] = {}  # Each node's latest error, until a query succeeds.
+
+    def connection_to(self, node: str, timeout_s: float = 2.0) -> RedisConnection:
+        """Return a new, unopened connection."""
+        connection = RedisConnection(self._env.control_address(node), self._credentials, timeout_s)
+        connection.missing = self.missing
+        return connection
 
     async def ask(self, node: str, *command: Any, timeout_s: float = 2.0) -> Any:
         """Return a node's reply to a command.
@@ -47,8 +59,7 @@ class ControlPath:
         connection = self._connections.pop(node, None)
         try:
             if connection is None or not connection.is_open:
-                address = self._env.control_address(node)
-                connection = RedisConnection(address, self._credentials, timeout_s)
+                connection = self.connection_to(node, timeout_s)
             async with asyncio.timeout(timeout_s):
                 if not connection.is_open:
                     await connection.open()
@@ -84,7 +95,10 @@ class ControlPath:
         try:
             role = await self.ask(node, "ROLE", timeout_s=timeout_s)
             replies.role(role)
-        except (EnvironmentFailed, WrongReply):
+        except EnvironmentFailed:
+            return None
+        except WrongReply as e:
+            self.explain(node, str(e))
             return None
         return list(role)
 
@@ -120,7 +134,9 @@ class ControlPath:
             await asyncio.sleep(POLL_S)
 
     async def is_responsive(self, node: str) -> bool:
-        """Return whether a node replies to ROLE. Raises `LoginRefused`, which is permanent."""
+        """Return whether a node replies to queries. Raises `LoginRefused`, which is permanent."""
+        if "ROLE" in self.missing:
+            return await self.replies_to_get(node)
         try:
             replies.role(await self.ask(node, "ROLE", timeout_s=1.0))
         except LoginRefused:
@@ -131,6 +147,31 @@ class ControlPath:
         except EnvironmentFailed:
             return False
         return True
+
+    async def replies_to_get(self, node: str, *, or_error: bool = False) -> bool:
+        """Return whether a node executes GET, the one query that every server has.
+
+        With `or_error`, an error reply is enough. Raises `LoginRefused`.
+        """
+        connection = self.connection_to(node)
+        try:
+            async with asyncio.timeout(2.0):
+                await connection.open(handshake=False)
+                await connection.call("GET", "harness:absent")
+        except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
+            cause = e.__cause__ if isinstance(e, ConnectFailed) else e
+            if isinstance(cause, rx.AuthenticationError):
+                raise LoginRefused.from_error(node, cause) from e
+            why = rejection_text(e) or str(e) or "no reply"
+            self._last_errors[node] = why if isinstance(e, ConnectFailed) else f"GET: {why}"
+            return or_error and isinstance(e, rx.ResponseError)
+        finally:
+            await connection.close()
+        return True
+
+    def explain(self, node: str, reason: str) -> None:
+        """Record why the condition of `wait` does not hold, for the error after its timeout."""
+        self._last_errors[node] = reason
 
     async def close(self) -> None:
         for connection in self._connections.values():

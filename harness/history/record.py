@@ -77,6 +77,9 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         clock_error_ms: The largest error of a node's clock when no fault changes it.
         consistency: The consistency model that the database claims; see `Features.consistency`.
         min_lease_ms: The shortest TTL that the database grants for a lock.
+        missing: The commands that the server lacks or that --without excludes, each with what was
+            not checked as a result. Only the commands that the run could use are probed.
+        answers_as: The product and version whose replies are expected; empty for `version`.
     """
 
     target: str
@@ -86,6 +89,8 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     clock_error_ms: int = 10
     consistency: str = ""
     min_lease_ms: int = 0
+    missing: dict[str, list[str]] = {}
+    answers_as: str = ""
 
 
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -205,6 +210,17 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         """The run's faults and operations as a `Plan` that another run can execute."""
         operations = None if self.operations is None else tuple(self.operations)
         return Plan(faults=tuple(self.plan), no_room=tuple(self.no_room), operations=operations)
+
+    @property
+    def omissions(self) -> list[str]:
+        """The warnings about commands that were left out, and about what was not checked."""
+        missing, warnings = self.target.missing, []
+        for excluded, why in enumerate(("the server does not support", "--without excludes")):
+            if names := [name for name in missing if (name in self.spec.without) == excluded]:
+                unchecked = "; ".join(dict.fromkeys(w for name in names for w in missing[name]))
+                result = f". Not checked as a result: {unchecked}" if unchecked else ""
+                warnings.append(f"{why} {', '.join(names)}{result}")
+        return warnings
 
 
 class Hashes(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,25 +7,38 @@ import dataclasses
 import re
 from abc import abstractmethod
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Final
 
 import msgspec
 import redis.exceptions as rx
 
-from harness.db import Database, Features, MovesSlots, Operations, ProbeContext, Probes
-from harness.environments.protocol import CanRevive, CanStart, CanWatchFailpoints
+from harness.db import (
+    Database,
+    Features,
+    MovesSlots,
+    Operations,
+    ProbeContext,
+    Probes,
+    TargetOptions,
+)
+from harness.environments.protocol import CanRevive, CanStart, CanWatchFailpoints, Environment
 from harness.errors import EnvironmentFailed
 from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
 from harness.history.sentences import format_count
 from harness.redis.client import ConnectFailed, RedisConnection, SupportsDiscovery
+from harness.redis.client.connection import configured_for
+from harness.redis.client.support import PING_ECHO, is_missing
+from harness.redis.compatibility import Compatibility, validate_options
 from harness.redis.probes.clocks import ClockProbe
 from harness.redis.probes.cluster_topology import check_reported_topology
+from harness.redis.probes.commands import CommandProbe
 from harness.redis.probes.recovery import await_write
 from harness.redis.probes.replica_data import compare
 from harness.redis.probes.slot_owners import wait_for_slot_agreement
 from harness.redis.probes.stale_primary import StalePrimaryProbe
+from harness.redis.requirements import COMPARISON, FAULT_COMMANDS, missing_among
 from harness.topology import Shard, slot_of
 
 QUERY_TIMEOUT_S: Final = 5.0
@@ -57,11 +70,46 @@ class RedisDatabase(Database):
     Redis targets form a class hierarchy in which each class changes a few features, some of them
     only once it has started. So each feature is an attribute or a property named after its field
     of `Features`, such as `lease_ms`.
+
+    Attributes:
+        missing_commands: The commands that --without excludes, and those that the server was found
+            to lack. A run probes the server after `start`.
+        fault_commands: The commands that each fault sends.
     """
 
     protocol = "redis"
     features = _FeaturesFromAttributes()
     ping_request = b"*1\r\n$4\r\nPING\r\n"
+    missing_commands: frozenset[str] = frozenset()
+    fault_commands: Mapping[str, str] = FAULT_COMMANDS
+
+    def __init__(self, env: Environment, options: TargetOptions) -> None:
+        super().__init__(env, options)
+        validate_options(options)
+        self._add_missing(options.without)
+
+    def _add_missing(self, names: Iterable[str]) -> None:
+        self.missing_commands = self.missing_commands.union(names)
+        if "PING" in self.missing_commands:
+            self.missing_commands -= {PING_ECHO}
+            self.ping_request = b"*2\r\n$3\r\nGET\r\n$12\r\nharness:ping\r\n"
+
+    async def detect_commands(
+        self, connect: Callable[[], RedisConnection], names: Iterable[str], prefix: str = "harness:"
+    ) -> None:
+        """Probe PING and other commands on the node behind `connect`; update `missing_commands`."""
+        probe = CommandProbe(lambda: configured_for(self, connect()), f"{prefix}absent")
+        wanted = dict.fromkeys(("PING", PING_ECHO, *names))
+        unknown = [n for n in wanted if not is_missing(n.split(), self.missing_commands)]
+        self._add_missing(await probe.find_missing(unknown))
+
+    def is_definite(self, message: str) -> bool:
+        """Return whether an error reply that Redis does not have means "not executed".
+
+        Args:
+            message: The whole reply with its code, such as `NOLEADER No Raft leader`.
+        """
+        return False
 
     @property
     def client_discovery(self) -> bool:
@@ -83,7 +131,7 @@ class RedisDatabase(Database):
 
     async def monotonic_clock(self, node: str) -> str:
         """Return the source of a node's monotonic clock according to INFO, or "" if unknown."""
-        if not isinstance(self, TakesCommands):
+        if not isinstance(self, TakesCommands) or "INFO" in self.missing_commands:
             return ""
         info = await self.ask(node, "INFO", "server", timeout_s=INFO_TIMEOUT_S)
         found = re.search(r"^monotonic_clock:(.*)", str(info), re.MULTILINE)
@@ -144,15 +192,29 @@ class RedisProbes(Probes):
     def __init__(self, run: ProbeContext, database: RedisDatabase) -> None:
         super().__init__(run)
         self._database = database
+        self.compatibility = Compatibility(run, database)
         self._clocks: ClockProbe | None = None
         self._stale_primary_probe: StalePrimaryProbe | None = None
         self._departed_primaries: list[str] = []
 
     def _connection(self, node: str) -> RedisConnection:
-        return self._database.open_to(node, self.run.env.client_hosts[0])
+        return configured_for(
+            self._database, self._database.open_to(node, self.run.env.client_hosts[0])
+        )
 
     def _readonly_connection(self, node: str) -> RedisConnection:
-        return self._database.open_to(node, self.run.env.client_hosts[0], readonly=True)
+        connection = self._database.open_to(node, self.run.env.client_hosts[0], readonly=True)
+        return configured_for(self._database, connection)
+
+    def _lacks(self, commands: str) -> bool:
+        return bool(missing_among(commands, self._database.missing_commands))
+
+    def unchecked(self) -> list[str]:
+        impossible = {
+            "compare_replicas": len(self.run.env.nodes) > 1 and self._lacks(COMPARISON),
+            "await_writes": self._lacks("DEL"),
+        }
+        return list(dict.fromkeys([*super().unchecked(), *filter(impossible.get, impossible)]))
 
     async def ask_primary(
         self,
@@ -208,7 +270,7 @@ class RedisProbes(Probes):
 
     async def await_writes(self, deadline: int, sent: Counter[str]) -> None:
         for shard in self._database.topology().shards:
-            if shard.slots:
+            if shard.slots and not self._lacks("DEL"):
                 await await_write(
                     self._database, self._connection, self.run.env.now, shard, deadline, sent
                 )
@@ -222,8 +284,10 @@ class RedisProbes(Probes):
             run.note(
                 await wait_for_slot_agreement(database, self._remaining_nodes(), slots, run.now)
             )
-        if seen := await check_reported_topology(
-            self._remaining_nodes(), list(run.keys), self._readonly_connection, run.now
+        if not self._lacks("CLUSTER ROLE") and (
+            seen := await check_reported_topology(
+                self._remaining_nodes(), list(run.keys), self._readonly_connection, run.now
+            )
         ):
             run.note(seen)
         # A cluster lists the slots that lost their owner and that the harness reassigned.
@@ -263,7 +327,7 @@ class RedisProbes(Probes):
     async def compare_replicas(self) -> None:
         run = self.run
         for each in self._database.topology().shards:
-            if len(each.nodes) > 1:
+            if len(each.nodes) > 1 and not self._lacks(COMPARISON):
                 shard = await self.with_primary(each)
                 keys = [key for key in run.keys if each.serves(slot_of(key))]
                 compared = await compare(
@@ -314,8 +378,9 @@ class RedisProbes(Probes):
 
 async def _unlink_keys(keys: Sequence[str], connection: RedisConnection) -> None:
     """Delete keys with one command each, because they may be in different slots."""
+    command = "DEL" if "UNLINK" in connection.missing else "UNLINK"
     for start in range(0, len(keys), UNLINK_BATCH):
         batch = keys[start : start + UNLINK_BATCH]
-        for reply in await connection.calls(*(("UNLINK", key) for key in batch)):
+        for reply in await connection.calls(*((command, key) for key in batch)):
             if isinstance(reply, Exception):
                 raise reply

@@ -36,6 +36,7 @@ from harness.host import run_real
 from harness.random_streams import stream
 from harness.running.assembly import workload_for
 from harness.running.clients import WorkerFactory
+from harness.running.compatibility import compatibility_of
 from harness.running.context import RunContext
 from harness.running.interpreter import Interpreter
 from harness.topology import Shard, Topology
@@ -257,6 +258,8 @@ async def _run_clients(
     known_topology = [_decode_topology(await reader.readline())]
     run.target.topology = lambda: known_topology[0]  # type: ignore[method-assign]
     workload = workload_for(run.parts, local_spec, run.folder.path)
+    if (servers := compatibility_of(run)) is not None:
+        servers.adapt(workload)
     clients = WorkerFactory(replace(run.parts, workload=workload), workload.keys_of)
     writer = HistoryWriter(file)
 

@@ -9,6 +9,7 @@ import msgspec
 from harness.history.record import DiscoveredServers, Promise, ResolvedSpec, RunRecord
 from harness.inputs.suggestions import options_of
 from harness.running.assembly import key_prefix
+from harness.running.compatibility import compatibility_of
 from harness.running.context import RunContext
 from harness.workloads.base import Scripted
 
@@ -23,6 +24,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
     remedies = list(target.remedies(plan.kinds))
     sooner = target.features.sooner
     loss_warning = data_loss_warning(run)
+    info, servers = target.describe(), compatibility_of(run)
     return RunRecord(
         spec=spec,
         command=spec.command(),
@@ -31,7 +33,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
         no_room=list(plan.no_room),
         operations=None if plan.operations is None else list(plan.operations),
         started=datetime.now(UTC).isoformat(timespec="seconds"),
-        target=target.describe(),
+        target=info if servers is None else servers.describe(info),
         environment=run.env.describe(),
         versions=run.versions,
         volatile=loss_warning and str(loss_warning),

@@ -3,25 +3,44 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import shutil
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from harness.environments.protocol import CanCutClients, CanPartition, CanStart, Preloads
 from harness.environments.shielded import shielded
-from harness.errors import EnvironmentFailed, HistoryError, Unreachable
+from harness.errors import EnvironmentFailed, HistoryError, Unreachable, UsageError
 from harness.history.events import encode_invocation as invocation_of
 from harness.history.operations import NEMESIS, Op
 from harness.history.sentences import format_count
 from harness.running.assembly import key_prefix
+from harness.running.compatibility import check_compatibility_options, fit_to_servers
 from harness.running.context import RunContext
 from harness.running.record import build_run_record, data_loss_warning
 from harness.workloads.base import PreparesOnServer
 
 PREPARE_TIMEOUT_S = 10.0
+MAX_QUOTED_CHARS = 300
+_ERROR_LINE = re.compile(
+    r"(error|exception)\b|\b(fatal|panic|failed|cannot|can't|unable|invalid|denied)\b|\[E\]",
+    re.IGNORECASE,
+)
 
 
 async def start(run: RunContext) -> None:
     """Start the servers, or connect to them, and begin to record."""
+    await start_servers(run)
+    await fit_to_servers(run)
+    run.folder.write_record(build_run_record(run, started=True))
+    why = data_loss_warning(run)
+    if why is not None:
+        run.tell(why)
+    begin_recording(run)
+
+
+async def start_servers(run: RunContext) -> None:
+    """Start the servers, or connect to them. Raises `Unreachable` or `UsageError`."""
+    check_compatibility_options(run)
     run.folder.create()
     doing = "starting" if isinstance(run.env, CanStart) else "connecting to"
     run.begin("start", f"{doing} {format_count(len(run.env.nodes), 'node')}")
@@ -31,16 +50,35 @@ async def start(run: RunContext) -> None:
     try:
         await run.env.open()
         run.folder.write_record(build_run_record(run))
-        await run.target.start()
+        await _start_database(run)
         if isinstance(run.env, Preloads):
             await run.env.check_preloaded()
     except EnvironmentFailed as e:
         raise Unreachable(str(e)) from e
-    run.folder.write_record(build_run_record(run, started=True))
-    why = data_loss_warning(run)
-    if why is not None:
-        run.tell(why)
-    begin_recording(run)
+
+
+async def _start_database(run: RunContext) -> None:
+    """Start the database. If that fails, add the error from the log of the process concerned."""
+    try:
+        await run.target.start()
+    except (EnvironmentFailed, UsageError) as e:
+        if isinstance(run.env, CanStart):
+            with contextlib.suppress(EnvironmentFailed):
+                e.args = (f"{e}{quote_logged_error(str(e), await run.env.logs())}",)
+        raise
+
+
+def quote_logged_error(message: str, logs: Mapping[str, str | None]) -> str:
+    """Return a suffix for `message` with the last error that the first process in it has logged.
+
+    The end of a log is often no help, because a usage text or a shutdown follows the error.
+    """
+    process = next((word for word in re.findall(r"[\w-]+", message) if word in logs), "")
+    for line in reversed((logs.get(process) or "").splitlines()):
+        if _ERROR_LINE.search(line) and "WARNING" not in line:
+            text = (line.partition("# ")[2] or line).strip()[:MAX_QUOTED_CHARS]
+            return "" if text in message else f"; {process} logged: {text}"
+    return ""
 
 
 def begin_recording(run: RunContext) -> None:

@@ -21,6 +21,7 @@ from harness.workloads.base import (
     is_number,
     is_read_only,
 )
+from harness.workloads.consistency import REGISTER_MODELS, register_claims
 
 WORKERS_PER_KEY = 5
 OPERATIONS_PER_KEY = 400
@@ -108,6 +109,7 @@ class Register(Workload):
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 10, "write": 10, "cas": 5}
     independent_keys = True
+    weaker_models = REGISTER_MODELS
     # The operation name for a third of the compare-and-sets. A protocol-specific subclass may
     # override it to test a second implementation.
     other_cas = "cas"
@@ -126,6 +128,8 @@ class Register(Workload):
         return final_reads(sorted(self.used))
 
     def claims(self) -> dict[str, Checker]:
+        if model := self.options.weaker_model:
+            return register_claims(model)
         return {"linearizable": Linearizable(CasRegister())}
 
     def keys_of(self, op: Op) -> list[str]:

@@ -11,6 +11,8 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
+import redis.exceptions as rx
+
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
 from harness.inputs.addresses import format_server_address
@@ -26,6 +28,7 @@ from targets.replicated.replication_state import (
     query_replication_info,
 )
 
+READY_S = 1.0
 POLL_INTERVAL_NS = 10**9
 REPLICA_LIST_POLLS, REPLICA_LIST_POLL_S = 4, 0.5
 
@@ -62,6 +65,7 @@ class AttachedServers:
         self._lineages: dict[str, PrimaryLineage] = defaultdict(PrimaryLineage)  # by shard
         self._responsive_nodes: dict[str, None] = {}  # nodes that have replied at least once
         self._problems: dict[str, None] = {}
+        self._reports_roles = True
 
     async def identify_servers(self, note_version: Callable[[Mapping[str, str]], None]) -> None:
         """Identify the servers and find the primaries. Raises `UsageError` or `Unreachable`.
@@ -76,7 +80,9 @@ class AttachedServers:
                 info = parse_info_fields(await self._control.ask(node, "INFO", "server"))
             except EnvironmentFailed as e:
                 error = e
-                continue
+                if not await self._is_lone_server(node, e):
+                    continue
+                info = {}
             self._responsive_nodes.setdefault(node)
             _reject_cluster_or_sentinel(node, server_mode(info))
             note_version(info)
@@ -92,6 +98,9 @@ class AttachedServers:
             if cause := await asyncio.to_thread(diagnose_tls, address, credentials):
                 raise Unreachable(f"--nodes: {cause}")
             raise Unreachable(f"--nodes: {error}")
+        if len(self._env.nodes) == 1:
+            replication = await query_replication_info(self._control, self._env.nodes[0])
+            self._reports_roles = "role" in replication
         self._note_split_brain(await self.claims.now(), "at the start of the run")
         self.first_primaries = {
             s.name: s.primary for s in self._known.current.shards if s.primary is not None
@@ -111,6 +120,13 @@ class AttachedServers:
                 else ""
             )
             raise UsageError(f"--nodes: none of these servers is a primary{hint}")
+
+    async def _is_lone_server(self, node: str, error: EnvironmentFailed) -> bool:
+        """Return whether a node that failed to execute INFO can be tested without it."""
+        if len(self._env.nodes) > 1 or not isinstance(error.__cause__, rx.ResponseError):
+            return False
+        await self._control.wait(node, self._control.replies_to_get, "is not ready", READY_S)
+        return True
 
     async def wait_for_primaries(self, timeout_s: float) -> None:
         """Wait until each shard has a node that claims to be its primary."""
@@ -158,7 +174,8 @@ class AttachedServers:
             return True
         return (
             replica_info.get("master_link_status") == "up"
-            and replica_info.get("master_replid", "") == primary_info.get("master_replid")
+            and bool(primary_info)
+            and replica_info.get("master_replid") == primary_info.get("master_replid")
             and int(replica_info.get("slave_repl_offset", 0))
             >= int(primary_info.get("master_repl_offset", 0))
         )
@@ -251,6 +268,8 @@ class AttachedServers:
         info = await query_replication_info(self._control, node)
         if info:
             self._responsive_nodes.setdefault(node)
+        if not self._reports_roles and "role" not in info:
+            return PrimaryClaim(node, "", "", 0)  # clients have no other node to use
         if info.get("role") != "master":
             return None
         offset = info.get("master_repl_offset", "0")

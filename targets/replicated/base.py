@@ -1,12 +1,14 @@
 """The life cycle of primaries with asynchronous replicas.
 
-A subclass defines how to start a node (`spec`). Everything else uses only INFO and ROLE.
+A subclass defines how to start a node (`spec`). Everything else uses only INFO and ROLE, and a
+single node needs neither.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
+from functools import partial
 
 from harness.db import Disturbance, TargetOptions
 from harness.environments.protocol import CanRevive, CanStart, Environment, ProcessSpec
@@ -14,12 +16,14 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import NodeRole
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
+from harness.running.compatibility import describe_need
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, parse_info_fields
 from targets.replicated.attached import AttachedServers
 from targets.replicated.replication_state import KnownTopology, lag_bytes, query_replication_info
 
 START_TIMEOUT_S = 20.0
+FIRST_ACK_NS = 2 * 10**9  # Redis replicas acknowledge once a second
 
 
 class ReplicatedDatabase(RedisDatabase):
@@ -49,6 +53,7 @@ class ReplicatedDatabase(RedisDatabase):
                 env, self.control, options.credentials, self._known, self.topology
             )
         self._replication: Mapping[str, Mapping[str, str]] = {}  # each node's last INFO REPLICATION
+        self._empty_since: dict[str, int] = {}  # when a primary first listed replicas at offset 0
 
     def spec(self, node: str) -> ProcessSpec:
         """Return how to start a node in its current role, as primary or as replica."""
@@ -75,6 +80,7 @@ class ReplicatedDatabase(RedisDatabase):
 
     async def start(self) -> None:
         if self._attached is not None:
+            await self._detect_basic_commands(required="INFO")
             await self._attached.identify_servers(self._record_version)
             return
         assert self.starter is not None
@@ -83,15 +89,33 @@ class ReplicatedDatabase(RedisDatabase):
         for node in self.env.nodes:
             await self.starter.start(self.spec(node))
         try:
+            if not self.env.simulated:
+                listens = partial(self.control.replies_to_get, or_error=True)
+                await self.control.wait(self.env.nodes[0], listens, "is not ready", START_TIMEOUT_S)
+            await self._detect_basic_commands(required="ROLE")
             await self.joined(self.env.nodes)
             await self.settle(START_TIMEOUT_S)
-            info = parse_info_fields(await self.control.ask(self.env.nodes[0], "INFO", "server"))
-            self._record_version(info)
+            if "INFO" not in self.missing_commands:
+                info = await self.control.ask(self.env.nodes[0], "INFO", "server")
+                self._record_version(parse_info_fields(info))
         except EnvironmentFailed as e:
             for node in self.env.nodes:
                 if await self.env.state(node) == "dead":
                     raise UsageError(f"{self.version} did not start: {e}") from e
             raise
+
+    async def _detect_basic_commands(self, required: str) -> None:
+        """Probe the commands that observe nodes. Several nodes need the command `required`."""
+        if not self.env.simulated:
+            connect = partial(self.control.connection_to, self.env.nodes[0])
+            await self.detect_commands(connect, ("INFO", "ROLE", "CONFIG"))
+        self.control.missing = self.missing_commands
+        if required in self.missing_commands and len(self.env.nodes) > 1:
+            raise UsageError(
+                "finding the primary among several nodes "
+                f"{describe_need([required], self.options.without)}; pass a single node with "
+                "--nodes, or describe the cluster in the table [database] of a test file"
+            )
 
     async def restart(self, node: str) -> None:
         if self.starter is not None:
@@ -126,7 +150,12 @@ class ReplicatedDatabase(RedisDatabase):
                     reconnect_s = await attached.repl_timeout_s(node) + 10
                     self.relinks_ms = max(self.relinks_ms, round(reconnect_s * 1000))
                     await attached.wait_for_replica(node, max(timeout_s, reconnect_s))
-            if shard.primary is not None and len(shard.nodes) > 1:
+            if (
+                shard.primary is not None
+                and len(shard.nodes) > 1
+                and "ROLE" not in self.missing_commands
+            ):
+                self._empty_since.clear()
                 await wait(
                     shard.primary,
                     self._has_replica_acks,
@@ -135,19 +164,23 @@ class ReplicatedDatabase(RedisDatabase):
                 )
 
     async def _has_expected_role(self, node: str) -> bool:
+        if "ROLE" in self.missing_commands:
+            return await self.control.is_responsive(node)
         role = await self.control.role(node)
         if role is None:
             return False
+        self.control.explain(node, f"ROLE returned {role}")
         if self.starter is None:
             return True
         if node == self.primary_of(node):
             return bool(role[0] == "master")
-        return bool(role[0] == "slave" and role[3] == "connected")
+        return bool(role[0] == "slave" and role[3:4] == ["connected"])
 
     async def _has_replica_acks(self, primary: str) -> bool:
         """Return whether every replica has acknowledged an offset.
 
         After a diskless sync, a "connected" replica receives no writes until it first acknowledges.
+        An acknowledgement of offset 0 is invisible, so an empty primary only waits long enough.
         """
         role = await self.control.role(primary)
         shard = self._known.current.of_node(primary)
@@ -158,7 +191,13 @@ class ReplicatedDatabase(RedisDatabase):
         min_acks = 0
         if self.starter is not None:
             min_acks = 1 if self.chained else len(shard.nodes) - 1
-        return len(acknowledged) >= min_acks and all(acknowledged)
+        self.control.explain(primary, f"ROLE returned {role}")
+        if len(acknowledged) < min_acks:
+            return False
+        if acknowledged and str(role[1]) == "0" and not self.env.simulated:
+            now = self.env.now()
+            return now - self._empty_since.setdefault(primary, now) > FIRST_ACK_NS
+        return all(acknowledged)
 
     def _record_version(self, info: Mapping[str, str]) -> None:
         """Take the version from the reply to INFO, if it was not known before."""
@@ -179,6 +218,8 @@ class ReplicatedDatabase(RedisDatabase):
         return self._known.current
 
     async def roles(self) -> list[NodeRole]:
+        if "INFO" in self.missing_commands:
+            return []
         nodes = tuple(self.env.nodes)  # some may join or leave meanwhile
         replies = await asyncio.gather(
             *(query_replication_info(self.control, node) for node in nodes)

@@ -4,7 +4,7 @@
 
 The template is expanded for each node without a shell. Arguments in brackets apply only to
 replicas. If there are none, the harness configures replicas with REPLICAOF. The server must speak
-RESP and support INFO, ROLE and REPLICAOF.
+RESP, and several nodes also need ROLE.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class CommandTemplate:
             )
         program = _resolve_program_path(self._primary[0])
         self._primary[0] = self._replica[0] = program
-        self.name = Path(program).name
+        self.program, self.name = program, Path(program).name
 
     def argv(self, values: Mapping[str, str]) -> list[str]:
         """Return a node's command line; a replica's if `values` contains `primary`."""
@@ -99,6 +99,7 @@ class CustomCommandTarget(OperatorFailover):
     """A server that is started with the user's own command line (`--command`)."""
 
     settings: Mapping[str, str] = {}
+    _has_started = False
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         super().__init__(env, options)
@@ -119,11 +120,13 @@ class CustomCommandTarget(OperatorFailover):
                 "options in --command"
             )
         self._template = CommandTemplate(options.program)
+        self.executable = self._template.program
         self.name = self.version = self._template.name
         self.found_settings: dict[str, dict[str, str]] = {}
 
     async def start(self) -> None:
         await super().start()
+        self._has_started = True
         self.found_settings = await query_persistence_settings(self.control, self.env.nodes)
 
     @property
@@ -157,6 +160,11 @@ class CustomCommandTarget(OperatorFailover):
             )
             if not self._template.replicates:
                 await self.repoint([node])
+            if node in self._rejections and not self._has_started:
+                raise UsageError(
+                    f"{node} rejected REPLICAOF: {self._rejections[node].strip()}; pass --nodes 1, "
+                    "or add the arguments for replicas to --command, as in [--follow {primary}]"
+                )
 
     def _record_version(self, info: Mapping[str, str]) -> None:
         """Append the version to the name, if the server reports one."""

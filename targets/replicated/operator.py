@@ -12,11 +12,14 @@ import asyncio
 from collections.abc import Collection, Sequence
 from typing import Any
 
+import redis.exceptions as rx
+
 from harness.db import TargetOptions
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed, StepIncomplete
 from harness.inputs.suggestions import Suggestion
 from harness.printing import echo
+from harness.redis.requirements import FAULT_COMMANDS
 from harness.topology import Shard
 from targets.control import POLL_S, suppress_unless_refused
 from targets.replicated.attached import AttachedServers
@@ -45,11 +48,14 @@ MIN_REPLICAS_ADVICE = Suggestion(
 class OperatorFailover(ReplicatedDatabase):
     """A replicated database whose replicas the harness promotes with REPLICAOF."""
 
+    fault_commands = {**FAULT_COMMANDS, "failover": "REPLICAOF ROLE"}
+
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         super().__init__(env, options)
         self._promoted: dict[str, str] = {}  # by node: the last node promoted in its shard
         # Nodes whose role change got no reply. It may have taken effect, or may still do so.
         self._unconfirmed: dict[str, None] = {}
+        self._rejections: dict[str, str] = {}  # by node: the error reply to its last REPLICAOF
 
     def remedies(self, faults: Collection[str]) -> list[str]:
         """Return advice on how to lose fewer writes in a failover."""
@@ -82,7 +88,7 @@ class OperatorFailover(ReplicatedDatabase):
             "old": old,
             "new": node,
             "new_offset": offset,
-            "old_offset": before[1] if before is not None and before[0] == "master" else None,
+            "old_offset": int(before[1]) if before is not None and before[0] == "master" else None,
         }
 
     async def _make_primary(self, node: str) -> int:
@@ -122,8 +128,11 @@ class OperatorFailover(ReplicatedDatabase):
             self._unconfirmed.setdefault(node)
             try:
                 await self.control.ask(node, "REPLICAOF", host, port)
-            except EnvironmentFailed:
+            except EnvironmentFailed as e:
+                if isinstance(e.__cause__, rx.ResponseError):
+                    self._rejections[node] = str(e.__cause__)
                 continue
+            self._rejections.pop(node, None)
             self._unconfirmed.pop(node, None)
             reached.append(node)
         return reached
@@ -158,6 +167,8 @@ class OperatorFailover(ReplicatedDatabase):
             ]
             if unresponsive or not self._unconfirmed:
                 raise
+            for node, error in self._rejections.items():
+                raise StepIncomplete(f"{node} rejected REPLICAOF ({error}): {e}") from e
             unconfirmed = ", ".join(self._unconfirmed)
             raise StepIncomplete(
                 f"{unconfirmed} did not reply to a role change command: {e}"

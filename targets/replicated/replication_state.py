@@ -39,9 +39,11 @@ def lag_bytes(primary: Mapping[str, str], replica: Mapping[str, str]) -> int | N
     """
     if replica.get("role") != "slave" or primary.get("role") != "master":
         return None
-    replica_offset = int(replica.get("slave_repl_offset", replica["master_repl_offset"]))
-    history = replica["master_replid"]
-    if history != primary["master_replid"] and (
+    offset = replica.get("slave_repl_offset", replica.get("master_repl_offset"))
+    if offset is None or "master_repl_offset" not in primary:
+        return None  # a compatible server may report neither offsets nor replication ids
+    replica_offset, history = int(offset), replica.get("master_replid")
+    if history != primary.get("master_replid") and (
         history != primary.get("master_replid2")
         or replica_offset
         >= int(primary.get("second_repl_offset", -1))  # the first byte of the new history

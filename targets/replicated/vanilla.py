@@ -358,7 +358,7 @@ class Vanilla(OperatorFailover):
 
 class Redis(Vanilla):
     """A Redis primary with replicas (`redis-server` or a compatible server). With `--command`, any
-    RESP server that supports INFO, ROLE and REPLICAOF, and echoes the argument of PING."""
+    RESP server: one node needs only GET and SET, and replicas need ROLE."""
 
     by_command = CustomCommandTarget
     by_sentinels = "sentinel"

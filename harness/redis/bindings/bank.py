@@ -6,9 +6,11 @@ from collections.abc import Mapping
 from typing import Any
 
 import redis.exceptions as rx
+from msgspec.structs import replace
 
 from harness.checkers.datatypes.bank import NUMBER_FIELD, TRANSFERS_FIELD
 from harness.checkers.verdict import Checker
+from harness.generators import Generator
 from harness.history.operations import Op
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
@@ -19,6 +21,7 @@ from harness.redis.client import (
     unwatched_transaction,
     with_role,
 )
+from harness.redis.requirements import TRANSACTION, WATCHING, UsesCommands
 from harness.workloads.bank import INITIAL_BALANCE, Bank
 
 # Moves ARGV[2] from the account KEYS[1] to KEYS[2] if the balance suffices, and appends the
@@ -35,7 +38,7 @@ return {amount, from - amount, to + amount}
 """
 
 
-class RedisBank(Bank):
+class RedisBank(Bank, UsesCommands):
     """Runs `bank` on Redis, with transfers by WATCH and MULTI or by a Lua script.
 
     The operations are `transfer` and `transfer-script`. An account has a key only once its balance
@@ -49,6 +52,19 @@ class RedisBank(Bank):
         "read": "exec", "transfer": "exec", "transfer-script": "plain-script",
     }  # fmt: skip
     append_action = "RPUSH"
+    required_commands = f"GET SET RPUSH LRANGE {TRANSACTION}"
+    optional_commands = {"transfers by WATCH": f"{WATCHING} MGET", "transfers by script": "EVAL"}
+    commands_by_kind = {"transfer": f"{WATCHING} MGET", "transfer-script": "EVAL"}
+
+    def unmet_requirements(self) -> list[str]:
+        can_transfer = any(map(self.can_send, self.commands_by_kind))
+        return super().unmet_requirements() or ([] if can_transfer else ["EVAL"])
+
+    def generator(self) -> Generator:
+        return self.supported(super().generator())
+
+    def substitute(self, op: Op) -> Op:
+        return replace(op, f=next(filter(self.can_send, (op.f, *self.commands_by_kind))))
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}

@@ -10,11 +10,14 @@ from harness.redis.client import (
     replies,
     with_role,
 )
+from harness.redis.requirements import UsesCommands
 from harness.workloads.counter import Counter
 
 
-class RedisCounter(Counter):
+class RedisCounter(Counter, UsesCommands):
     """Runs `counter` on Redis, with INCRBY and GET."""
+
+    required_commands = "INCRBY GET"
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}

@@ -15,6 +15,7 @@ from harness.redis.client import (
     replies,
     with_role,
 )
+from harness.redis.requirements import UsesCommands
 from harness.workloads.lock import NO_OWNER, Lock
 
 _ACQUIRE = """
@@ -29,13 +30,14 @@ return 0
 """
 
 
-class RedisLock(Lock):
+class RedisLock(Lock, UsesCommands):
     """Runs `lock` on Redis: a lock is a key with a TTL, and its fencing token is a counter.
 
     Lua scripts acquire and release the lock.
     """
 
     forms: Mapping[str, Form] = {"acquire": "plain-script", "release": "plain-script"}
+    required_commands = "EVAL GET SET INCR DEL"
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}

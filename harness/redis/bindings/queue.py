@@ -34,6 +34,7 @@ from harness.redis.client import (
     unwatched_transaction,
     with_role,
 )
+from harness.redis.requirements import TRANSACTION, UsesCommands
 from harness.workloads.base import WorkloadOptions, final_reads, results_by_variant
 from harness.workloads.keyed import element_of
 from harness.workloads.queue import POPS_PERCENT, PushesAndPops, Queue, linearizable
@@ -54,9 +55,15 @@ VIA_TEMPORARY_LIST = frozenset({"LMOVE", FIRST_PUSH})
 ABANDON_EVERY = 8
 ABANDON_AFTER_S = 0.1
 WRONG_TYPE_EVERY = 4  # one in this many BLMOVEs has a target of the wrong type
+LISTING_CLIENTS = "CLIENT|LIST CLIENT|SETNAME"
+COMMON_OPTIONAL_COMMANDS = {  # of queues and streams
+    "pushes in transactions": TRANSACTION,
+    "pushes in scripts": "EVAL",
+    "the order in which blocked clients are served": LISTING_CLIENTS,
+}
 
 
-class RedisQueue(Queue):
+class RedisQueue(Queue, UsesCommands):
     """Runs `queue` on Redis lists, and pops with BLPOP, BLMOVE and BLMPOP where they are available.
 
     It also checks that the destination of BLMOVE has exactly the moved elements, in order, and that
@@ -66,6 +73,18 @@ class RedisQueue(Queue):
     reads = Queue.reads | {"kept", "waiting"}
     forms: Mapping[str, Form] = {"EXEC": "exec", ABORTED: "exec", "EVAL": "plain-script"}
     append_action = "RPUSH"
+    required_commands = "RPUSH LRANGE LPOP"
+    optional_commands: Mapping[str, str] = {
+        **COMMON_OPTIONAL_COMMANDS,
+        "blocking pops": "BLPOP",
+        "pops by BLMOVE": "BLMOVE SET COMMAND|INFO",
+        "pops by BLMPOP": "BLMPOP COMMAND|INFO",
+        **{f"pushes by {name}": name for name in ("LMOVE", FIRST_PUSH)},
+    }
+    commands_by_kind = {
+        "EXEC": TRANSACTION, ABORTED: TRANSACTION, "EVAL": "EVAL", "LMOVE": "LMOVE",
+        FIRST_PUSH: FIRST_PUSH, "BLMOVE": "SET",
+    }  # fmt: skip
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
@@ -91,14 +110,20 @@ class RedisQueue(Queue):
         # The server is older than Redis 6.2 and so lacks LMOVE too, or COMMAND is not permitted.
         if "BLMOVE" not in known:
             self._pushes = tuple("RPUSH" if how == "LMOVE" else how for how in PUSHES)
-        if self.options.concern is not None:
+        if not self._blocks():
             self._pops = ["LPOP"]
             return
         self._pops += known
         await self._probe_client_list(connection)
 
+    def _blocks(self) -> bool:
+        """Return whether pops wait for an element."""
+        return self.options.concern is None and self.has("BLPOP")
+
     async def _probe_client_list(self, connection: RedisConnection) -> None:
         """Detect whether CLIENT LIST is available."""
+        if not self.has(LISTING_CLIENTS):
+            return
         try:
             self._can_list_clients = isinstance(await connection.call("CLIENT", "LIST"), str)
         except rx.ResponseError:
@@ -108,7 +133,7 @@ class RedisQueue(Queue):
         return self._pushes_and_pops(self._pushes, first=FIRST_PUSH)
 
     def _pushes_and_pops(self, pushes: tuple[str, ...], first: str | None = None) -> Generator:
-        return PushesAndPops(
+        generator = PushesAndPops(
             self.options.reads_or(POPS_PERCENT),
             ways=self.ways(),
             elements=self._elements_per_queue,
@@ -116,6 +141,7 @@ class RedisQueue(Queue):
             first=first,
             looks_percent=POLL_PERCENT if self._can_list_clients else 0,
         )
+        return self.supported(generator)
 
     def ways(self) -> tuple[str, ...]:
         """Return the names of the ways to pop an element, such as BLPOP or BLMOVE."""
@@ -137,9 +163,7 @@ class RedisQueue(Queue):
             **super().claims(),
             "linearizable": linearizable(partial(resolve_indeterminate_pops, holder=self.holder)),
             "kept": HeldElements(self.holder),
-            "served": BlockedClientOrder(
-                0 if self.options.concern else round(POP_TIMEOUT_S * 1000)
-            ),
+            "served": BlockedClientOrder(round(POP_TIMEOUT_S * 1000) if self._blocks() else 0),
             **log_claims(self, self.options),
         }
 
@@ -310,7 +334,9 @@ def keys_to_block_on(op: Op, name: str) -> list[str]:
 
 
 async def has_command(connection: RedisConnection, command: str) -> bool:
-    """Return whether COMMAND INFO lists a command."""
+    """Return whether COMMAND INFO lists a command that may be sent."""
+    if command in connection.missing:
+        return False
     try:
         return any(await connection.call("COMMAND", "INFO", command) or ())
     except rx.ResponseError:  # COMMAND is not permitted

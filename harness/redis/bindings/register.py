@@ -7,11 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from msgspec.structs import replace
+
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
 from harness.history.operations import Op
 from harness.redis.bindings import cold_keys, log_claims
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
+from harness.redis.requirements import WATCHING, UsesCommands
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.register import Register
 
@@ -22,7 +25,7 @@ return seen
 """
 
 
-class RedisRegister(Register):
+class RedisRegister(Register, UsesCommands):
     """Runs `register` on Redis, with GET, SET and compare-and-set.
 
     A compare-and-set uses either a Lua script (`cas`) or WATCH (`cas-watch`).
@@ -33,6 +36,9 @@ class RedisRegister(Register):
     forms: Mapping[str, Form] = {"cas": "plain-script", "cas-watch": "exec"}
     blind: frozenset[str] = frozenset()
     protected: frozenset[str] = frozenset()
+    required_commands = "GET SET"
+    optional_commands = {"compare-and-set by script": "EVAL", "compare-and-set by WATCH": WATCHING}
+    commands_by_kind = {"cas": "EVAL", "cas-watch": WATCHING}
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
@@ -40,7 +46,15 @@ class RedisRegister(Register):
         self._cold_keys = cold_keys.ColdKeys(options)
 
     def generator(self) -> Generator:
-        return self._cold_keys.mix_into(super().generator())
+        return self._cold_keys.mix_into(self.supported(super().generator()))
+
+    def substitute(self, op: Op) -> Op:
+        if self.can_send(op.f):
+            return op
+        for other in filter(self.can_send, self.commands_by_kind):
+            return replace(op, f=other)
+        key, (_, new) = op.value
+        return replace(op, f="write", value=[key, new])
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}

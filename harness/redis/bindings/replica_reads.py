@@ -20,11 +20,12 @@ from harness.redis.client import (
     replies,
     unwatched_transaction,
 )
+from harness.redis.requirements import TRANSACTION, UsesCommands
 from harness.workloads.keyed import element_of
 from harness.workloads.replica_reads import ReplicaReads
 
 
-class RedisReplicaReads(ReplicaReads):
+class RedisReplicaReads(ReplicaReads, UsesCommands):
     """Runs `replica-reads` on Redis, with one transaction for each operation.
 
     An append is RPUSH and SET, and a read is LRANGE and GET.
@@ -32,6 +33,7 @@ class RedisReplicaReads(ReplicaReads):
 
     forms: Mapping[str, Form] = {"append": "exec", "read": "exec"}
     append_action = "RPUSH"
+    required_commands = f"RPUSH LRANGE GET SET ROLE {TRANSACTION}"
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}

@@ -16,6 +16,8 @@ from harness.history.operations import Op
 from harness.redis.bindings import log_claims
 from harness.redis.bindings.write_variants import (
     FORMS,
+    OPTIONAL_COMMANDS,
+    VARIANT_COMMANDS,
     WOKEN,
     WRITE_VARIANTS,
     append_via_blocked_move,
@@ -29,6 +31,7 @@ from harness.redis.client import (
     with_role,
 )
 from harness.redis.client.write_concern import MIN_TIMEOUT_S, WAIT_MS
+from harness.redis.requirements import UsesCommands
 from harness.workloads.sessions import WAIT_ONE_IN, Sessions, Variant
 
 # Elements that are appended by BLMOVE from a temporary list have this offset added, so that their
@@ -36,19 +39,24 @@ from harness.workloads.sessions import WAIT_ONE_IN, Sessions, Variant
 MOVED_ELEMENT_OFFSET = 300_000_000
 
 
-class RedisSessions(Sessions):
+class RedisSessions(Sessions, UsesCommands):
     """Runs `sessions` on Redis lists, with RPUSH, WAIT and LRANGE."""
 
     forms: Mapping[str, Form] = FORMS
     least_timeout_s = MIN_TIMEOUT_S
     append_action = "RPUSH"
+    required_commands = "RPUSH LRANGE"
+    optional_commands = {**OPTIONAL_COMMANDS, "writes that all replicas acknowledged": "WAIT ROLE"}
+    commands_by_kind = VARIANT_COMMANDS
 
     def variants(self) -> tuple[Variant, ...]:
         # Before Redis 7.2, WAIT does not count the write of a client that had been blocked.
         blocked_move_variants = (
-            [Variant(WOKEN, MOVED_ELEMENT_OFFSET)] if "fenced" in self.options.promises else []
+            [Variant(WOKEN, MOVED_ELEMENT_OFFSET)]
+            if "fenced" in self.options.promises and self.has("BLMOVE")
+            else []
         )
-        return (*map(Variant, WRITE_VARIANTS), *blocked_move_variants)
+        return (*map(Variant, filter(self.can_send, WRITE_VARIANTS)), *blocked_move_variants)
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
@@ -77,6 +85,8 @@ class RedisSessions(Sessions):
         self, connection: RedisConnection, name: str, replica_count: int
     ) -> bool:
         """Return whether WAIT confirmed this connection's writes on all replicas of the shard."""
+        if not self.has("WAIT ROLE"):
+            return False
         try:
             reached, role = await connection.calls(("WAIT", replica_count, WAIT_MS), ("ROLE",))
         except rx.RedisError:  # the append was acknowledged, even if WAIT failed

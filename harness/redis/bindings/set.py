@@ -6,7 +6,10 @@ and tests that the reply to a write command reveals only data that a read may re
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from harness.checkers.verdict import Checker
+from harness.generators import Generator
 from harness.history.operations import Op
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
@@ -14,13 +17,23 @@ from harness.redis.client import (
     replies,
     with_role,
 )
+from harness.redis.requirements import UsesCommands
 from harness.workloads.set import Set
 
 
-class RedisSet(Set):
+class RedisSet(Set, UsesCommands):
     """Runs `set` on Redis, with SADD, SMOVE and SMEMBERS."""
 
     add_action = "SADD"
+    required_commands = "SADD SMEMBERS"
+    optional_commands = {"membership tests": "SMOVE"}
+    commands_by_kind = {"contains": "SMOVE"}
+
+    def generator(self) -> Generator:
+        return self.supported(super().generator())
+
+    def substitute(self, op: Op) -> Op:
+        return op if self.can_send(op.f) else replace(op, f="read", value=[op.value[0], None])
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}

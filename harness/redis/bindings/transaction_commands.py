@@ -9,6 +9,7 @@ from typing import Any, Final
 import redis.exceptions as rx
 
 from harness.redis.client import RedisConnection, WrongReply, error_of_exec, replies, transaction
+from harness.redis.client.parsers import inside_exec
 from harness.workloads.values import Values
 
 # --- writes
@@ -154,6 +155,7 @@ async def abandon_transaction(connection: RedisConnection, write: Sequence[Any],
 # The commands around the transaction use a private key, so their replies are known in advance.
 
 IN_PIPELINE: Final = "in a pipeline"
+PIPELINE_COMMANDS: Final = "ECHO SET INCR GET BLPOP STRLEN APPEND GETSET DEL PING"
 BLOCK_TIMEOUT_S: Final = "0.01"
 
 
@@ -213,7 +215,7 @@ async def send_in_pipeline(
     results = list(replies.array("EXEC", exec_reply, length=len(commands)))
     for each in results:
         if isinstance(each, Exception):
-            raise each
+            raise inside_exec(each)
     return results
 
 

@@ -25,6 +25,7 @@ from harness.redis.bindings.transaction_commands import (
     FORBIDDEN_VALUES,
     IN_PIPELINE,
     LIST_WRITES,
+    PIPELINE_COMMANDS,
     REFUSED,
     REGISTER_WRITES,
     VALUE_RANGE,
@@ -36,6 +37,7 @@ from harness.redis.bindings.transaction_commands import (
 )
 from harness.redis.checkers.watch_aborts import JustifiedAborts
 from harness.redis.client import Form, RedisConnection, replies, unwatched_transaction, with_role
+from harness.redis.requirements import TRANSACTION, UsesCommands
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.list_append import ListAppend
 from harness.workloads.rw_register import RwRegister
@@ -97,7 +99,7 @@ def _random_reads(ctx: Context, least: int) -> list[Any]:
     ]
 
 
-class RedisTransactions(TransactionWorkload):
+class RedisTransactions(TransactionWorkload, UsesCommands):
     """Sends transactions to Redis, for the workloads `rw-register` and `list-append`."""
 
     reads = frozenset({"read", "mget"})
@@ -105,6 +107,22 @@ class RedisTransactions(TransactionWorkload):
     protected: frozenset[str] = frozenset()
     forms: Mapping[str, Form] = {
         "txn": "exec", "read": "exec", "watched": "exec", "script": "plain-script",
+    }  # fmt: skip
+    optional_commands: Mapping[str, str] = {
+        "transactions as scripts": "EVAL HSET",
+        "transactions as functions": "FCALL FUNCTION",
+        "transactions with WATCH": "WATCH",
+        "abandoned transactions": "WATCH DISCARD HSET",
+        "transactions with a failing command": "HSET",
+        "transactions inside a pipeline": PIPELINE_COMMANDS,
+    }
+    commands_by_kind = {
+        "script": "EVAL HSET", "watched": "WATCH", "mget": "MGET", WITH_ERROR: "HSET",
+        IN_PIPELINE: PIPELINE_COMMANDS,
+        **dict.fromkeys((DISCARDED, REFUSED), "WATCH DISCARD HSET"),
+        **dict.fromkeys(
+            (transaction_scripts.FUNCTION, transaction_scripts.FAILING_FUNCTION), "FCALL FUNCTION"
+        ),
     }  # fmt: skip
 
     def __init__(self, options: WorkloadOptions) -> None:
@@ -128,6 +146,22 @@ class RedisTransactions(TransactionWorkload):
         )
         reads = self.options.reads_or(READS_PERCENT)
         return RedisReadsAndWrites(group, reads, self.writes, scripts=script_variants)
+
+    def generator(self) -> Generator:
+        return self.supported(super().generator())
+
+    def substitute(self, op: Op) -> Op:
+        if not self.can_send(op.f):
+            op = replace(op, f="read" if op.f in self.reads else "txn", how=None)
+        group, steps = op.value
+        steps = [[kind, k, v if kind == "r" else self._writable(v)] for kind, k, v in steps]
+        return replace(super().substitute(op), value=[group, steps])
+
+    def _writable(self, number: int) -> int:
+        """Return `number`, or the number for a plain write if its own command is missing."""
+        return (
+            number if self.has(self._writes.commands("", number)[-1][0]) else number % VALUE_RANGE
+        )
 
     def claims(self) -> dict[str, Checker]:
         aborts = JustifiedAborts(ABORTED)
@@ -262,6 +296,12 @@ class RedisRwRegister(RwRegister, RedisTransactions):
     """Registers are strings, written by SET, MSET, RENAME or COPY."""
 
     minimum: Mapping[str, int] = {"read": 5, "mget": 5, "txn": 20, "script": 5}
+    required_commands = f"GET SET {TRANSACTION}"
+    optional_commands = {
+        **RedisTransactions.optional_commands,
+        **{f"writes by {name}": name for name in ("MSET", "RENAME", "COPY")},
+        "reads by MGET": "MGET",
+    }
 
 
 class RedisListAppend(ListAppend, RedisTransactions):
@@ -269,6 +309,8 @@ class RedisListAppend(ListAppend, RedisTransactions):
 
     minimum: Mapping[str, int] = {"read": 5, "txn": 20, "script": 5}
     append_action = "RPUSH"
+    required_commands = f"RPUSH LRANGE {TRANSACTION}"
+    optional_commands = {**RedisTransactions.optional_commands, "appends by LMOVE": "LMOVE"}
 
     def without(self, op: Op, effects: Set[tuple[str, ...]]) -> Op:
         """Return a read's result without the elements that the logged writes `effects` appended."""

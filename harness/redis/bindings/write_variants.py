@@ -16,6 +16,7 @@ from harness.redis.client import (
     WrongReply,
     unwatched_transaction,
 )
+from harness.redis.requirements import TRANSACTION
 from harness.workloads.base import companion_key
 
 EXEC: Final = "EXEC"
@@ -30,6 +31,14 @@ WRITE_VARIANTS: Final = (
 )  # fmt: skip
 FORMS: Final[Mapping[str, Form]] = {
     EXEC: "exec", EXEC_WITH_ERROR: "exec", SCRIPT: "plain-script", FAILING_SCRIPT: "plain-script",
+}  # fmt: skip
+VARIANT_COMMANDS: Final[Mapping[str, str]] = {
+    EXEC: TRANSACTION, EXEC_WITH_ERROR: f"{TRANSACTION} HSET", SCRIPT: "EVAL",
+    FAILING_SCRIPT: "EVAL HSET", BEFORE_NO_OP: "DEL",
+}  # fmt: skip
+OPTIONAL_COMMANDS: Final[Mapping[str, str]] = {
+    "writes in transactions": TRANSACTION, "writes in scripts": "EVAL",
+    "writes before a failing command": "HSET", "writes before a command without effect": "DEL",
 }  # fmt: skip
 BLOCK_TIMEOUT_S: Final = 0.2
 PUSH_DELAY_S: Final = 0.002  # gives BLMOVE time to block before the push wakes it

@@ -29,7 +29,8 @@ from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.inputs.credentials import Credentials
 from harness.redis.client import replies
-from harness.redis.client.parsers import ASYNC_PARSER
+from harness.redis.client.parsers import ASYNC_PARSER, inside_exec, rejection_text
+from harness.redis.client.support import INSPECTIONS, PING_ECHO, NotSent, is_missing
 from harness.redis.client.tls import tls_arguments
 from harness.topology import Topology
 
@@ -79,7 +80,14 @@ class _NamedSSLConnection(SSLConnection):
 
 
 class RedisConnection:
-    """A connection that is opened once, used by one invocation at a time, and never reopened."""
+    """A connection that is opened once, used by one invocation at a time, and never reopened.
+
+    Attributes:
+        missing: The commands that are never sent; see `calls`.
+    """
+
+    missing: frozenset[str] = frozenset()
+    _is_definite: Callable[[str], bool] | None = None
 
     def __init__(
         self,
@@ -149,14 +157,21 @@ class RedisConnection:
             certified_as=self._certified_as,
         )
         connection.asking = self.asking
+        connection.missing, connection._is_definite = self.missing, self._is_definite
         return connection
 
-    async def open(self) -> None:
-        """Connect and log in; raises `ConnectFailed`."""
+    def is_declared_definite(self, error: Exception) -> bool:
+        """Return whether the database declares that an error reply means "not executed"."""
+        text = rejection_text(error)
+        return bool(text and self._is_definite and self._is_definite(text))
+
+    async def open(self, *, handshake: bool = True) -> None:
+        """Connect and log in; raises `ConnectFailed`. Without `handshake`, send nothing else."""
         try:
             async with asyncio.timeout(self._timeout_s):
                 await self._connection.connect()
-                await self._handshake()
+                if handshake:
+                    await self._handshake()
         except (rx.RedisError, OSError, TimeoutError, WrongReply) as e:
             await self.close()
             failed = ConnectFailed(" ".join(error_reason(e).split())[:160])
@@ -175,8 +190,9 @@ class RedisConnection:
         """
         text = self._ping_token()
         with contextlib.suppress(rx.ResponseError):
-            reply = await self.call("PING", text)
-            if reply != text:
+            if PING_ECHO in self.missing:
+                await self.call("PING")
+            elif (reply := await self.call("PING", text)) != text:
                 raise WrongReply("PING", reply, repr(text))
         if self._requires_primary and replies.role(await self.call("ROLE")) != "primary":
             raise rx.ResponseError("the node is not the primary")
@@ -212,7 +228,17 @@ class RedisConnection:
         redis-py treats the same way. The caller must then close the connection. If the server
         closes the connection after an error that decides the outcome, that error replaces the
         missing replies.
+
+        A missing command that only inspects the server, such as ROLE, is left out, and `NotSent`
+        takes the place of its reply. Any other missing command raises that before anything is sent.
         """
+        if self.missing:
+            omitted = [c[0] in INSPECTIONS and is_missing(c, self.missing) for c in commands]
+            if any(omitted):
+                pairs = list(zip(commands, omitted, strict=True))
+                sent = [command for command, omit in pairs if not omit]
+                rest = iter(await self.calls(*sent) if sent else ())
+                return [NotSent(command) if omit else next(rest) for command, omit in pairs]
         if self.asking:
             return await self._calls_with_asking(commands)
         await self.send(*commands)
@@ -234,6 +260,9 @@ class RedisConnection:
         connection = self._connection
         if not connection.is_connected:
             raise rx.ConnectionError("connection is closed")
+        for command in commands if self.missing else ():
+            if is_missing(command, self.missing):
+                raise NotSent(command)
         if _hiredis_pack_command is None:
             encoded = [[w.encode() if isinstance(w, str) else w for w in c] for c in commands]
             packed = b"".join(connection.pack_commands(encoded))
@@ -273,6 +302,14 @@ class RedisConnection:
             writer.transport.abort()
 
 
+def configured_for(database: object, connection: RedisConnection) -> RedisConnection:
+    """Apply a `RedisDatabase`'s missing commands and definite errors to one of its connections."""
+    # The routers of earlier releases have neither attribute.
+    connection.missing = getattr(database, "missing_commands", frozenset())
+    connection._is_definite = getattr(database, "is_definite", None)
+    return connection
+
+
 def _error_decides_outcome(received: Sequence[Any], commands: Sequence[Sequence[Any]]) -> bool:
     """Return whether the last reply is an error that makes the missing replies irrelevant.
 
@@ -304,7 +341,7 @@ async def with_roles(
 ) -> tuple[list[Any], str | None]:
     """Return the replies to commands, with errors as exceptions, and the node's role afterwards.
 
-    The role is None if ROLE is not permitted. Everything is sent in one write, so the server
+    The role is None if ROLE is not available. Everything is sent in one write, so the server
     executes the commands consecutively. If the target guarantees that replicas refuse such commands
     (`connection.fenced`), the role is `replica` only if the node was not the primary just before
     the commands either, because a primary may be demoted after it has executed them.
@@ -363,9 +400,11 @@ async def transaction(
         wrong: The index of a command that must fail at execution time while the others take effect.
             Its error is omitted from the replies.
     """
-    if pause_s:
-        # Queue ROLE inside the transaction, because the role may change again right after EXEC.
+    # Queue ROLE inside a slow transaction, because the role may change again right after EXEC.
+    queues_role = pause_s and "ROLE" not in connection.missing
+    if queues_role:
         commands = (*commands, ("ROLE",))
+    if pause_s:
         multi, *queued = await connection.calls(("MULTI",), *commands)
         await asyncio.sleep(pause_s)
         refused = next((reply for reply in queued if isinstance(reply, Exception)), None)
@@ -390,9 +429,9 @@ async def transaction(
     error = None if wrong is None else results.pop(wrong)
     for each in results:
         if isinstance(each, Exception):
-            raise each
+            raise inside_exec(each)
     if wrong is not None and not isinstance(error, Exception):
         raise WrongReply(f"{commands[wrong][0]} in EXEC", error, "an error")
-    if pause_s:
+    if queues_role:
         role = replies.role(results.pop())
     return results, role

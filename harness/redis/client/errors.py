@@ -79,12 +79,15 @@ def error_code(error: Exception) -> str | None:
     return first if first.isupper() and len(first) <= MAX_CODE_LENGTH else "ERR"
 
 
-def outcome_of(error: Exception, *, read: bool, form: Form = "command") -> tuple[OpType, str]:
+def outcome_of(
+    error: Exception, *, read: bool, form: Form = "command", declared: bool = False
+) -> tuple[OpType, str]:
     """Return the outcome (`fail` or `info`) and the text to record for an error after sending.
 
     Args:
         read: The operation cannot have written, so any error makes it `fail`.
         form: How the operation was sent.
+        declared: The database declares that this error reply means "not executed".
     """
     code = error_code(error)
     text = " ".join(str(error).split())[:160]
@@ -99,11 +102,12 @@ def outcome_of(error: Exception, *, read: bool, form: Form = "command") -> tuple
         # Redis 5 and 6.0 report this for queued writes on a primary that was demoted before EXEC.
         is_demotion_abort = "EXEC aborted" in text
         definite = (
-            code in DEFINITE_CODES[form]
+            declared
+            or code in DEFINITE_CODES[form]
             or (is_arity_error and form == "command")
             or is_demotion_abort
         )
-        if code not in _KNOWN_CODES and not is_arity_error and not is_demotion_abort:
+        if code not in _KNOWN_CODES and not is_arity_error and not definite:
             label = unclassified(label)
     elif isinstance(error, rx.ConnectionError | OSError | EOFError):
         label = f"connection: {text}"

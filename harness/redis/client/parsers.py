@@ -30,9 +30,23 @@ def parse_error(text: str) -> Exception:
     if code in REDIRECTION_CODES:
         found = _DESTINATION.fullmatch(destination)
         if found is None or int(found[1]) >= SLOTS or int(found[2]) > MAX_PORT:
-            return rx.ResponseError(text, status_code=code)
-    error: Exception = BaseParser.parse_error(text)  # type: ignore[no-untyped-call]
+            return _with_text(rx.ResponseError(text, status_code=code), text)
+    return _with_text(BaseParser.parse_error(text), text)  # type: ignore[no-untyped-call]
+
+
+def _with_text(error: Exception, text: str) -> Exception:
+    vars(error)["reply"] = text
     return error
+
+
+def rejection_text(error: BaseException) -> str:
+    """Return a whole error reply, with the code that redis-py strips; "" for other errors."""
+    return str(vars(error).get("reply", ""))
+
+
+def inside_exec(error: Exception) -> Exception:
+    """Mark an error in the reply to EXEC as no rejection, since the other commands have run."""
+    return _with_text(error, "")
 
 
 def is_malformed_redirection(reply: object) -> bool:

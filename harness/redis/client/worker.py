@@ -15,9 +15,10 @@ import redis.exceptions as rx
 
 from harness.client import Client, ConnectFailed, WrongReply
 from harness.history.operations import Op
-from harness.redis.client.connection import RedisConnection
+from harness.redis.client.connection import RedisConnection, configured_for
 from harness.redis.client.discovery import ConnectingDiscovery, SupportsDiscovery
 from harness.redis.client.errors import outcome_of
+from harness.redis.client.parsers import rejection_text
 from harness.redis.client.pool import ConnectionPool
 from harness.redis.client.write_concern import (
     Apply,
@@ -81,7 +82,7 @@ class RedisWorker(Worker):
 
     def _new_client(self, node: str, readonly: bool) -> Client:
         if self._balancer is not None and not readonly:
-            connection = self._balancer.connection_to(node)
+            connection = configured_for(self._database, self._balancer.connection_to(node))
         else:
             connection = self._new_connection(node, readonly)
         connection.lender = self._pool
@@ -91,7 +92,7 @@ class RedisWorker(Worker):
         connection: RedisConnection = self._database.open_to(
             node, self._options.host, readonly=readonly
         )
-        return connection
+        return configured_for(self._database, connection)
 
     def _is_open(self, client: Any) -> bool:
         return client.connection.is_open  # type: ignore[no-any-return]
@@ -128,7 +129,11 @@ class RedisWorker(Worker):
             await self._disconnect(node)
         forms: Any = self._workload.forms
         form = forms.get(op.how or "", forms.get(op.f, "command"))
-        type, text = outcome_of(error, read=op.f in self._workload.reads, form=form)
+        assert isinstance(client, RedisClient)
+        declared = bool(rejection_text(error)) and client.connection.is_declared_definite(error)
+        type, text = outcome_of(
+            error, read=op.f in self._workload.reads, form=form, declared=declared
+        )
         # Follow at most one redirection, and none for an operation that targets a specific node.
         may_redirect = type == "fail" and op.node is None and not self._redirecting
         if may_redirect and self._discovery is not None and isinstance(error, rx.AskError):

@@ -57,7 +57,9 @@ async def await_write(
                     await connection.call("DEL", key)
                 return
             except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
-                if isinstance(e, rx.ResponseError) and error_code(e) not in WRITE_REFUSAL_CODES:
+                if isinstance(e, rx.ResponseError) and not (
+                    error_code(e) in WRITE_REFUSAL_CODES or connection.is_declared_definite(e)
+                ):
                     return  # the server has no DEL, or this user may not send it
                 error = f"{current.primary}: {error_reason(e)}"
             finally:

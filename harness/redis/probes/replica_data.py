@@ -206,7 +206,10 @@ class _NodeReader:
         if len(role) <= offset_index:
             raise CannotCompare(f"{self.name} returned a malformed reply to ROLE: {role}")
         connected = name == "primary" or role[3] == "connected"
-        offset = self._parse_integer_reply("ROLE", role[offset_index]) if connected else -1
+        offset = role[offset_index] if connected else -1
+        if isinstance(offset, str) and offset.isdecimal():  # as Kvrocks sends it
+            offset = int(offset)
+        offset = self._parse_integer_reply("ROLE", offset)
         return name, replid[1] if replid else "", offset
 
     async def time_ms(self) -> int:
@@ -307,6 +310,8 @@ class _NodeReader:
         """Return whether the server knows a command. The first call sends the command to find
         out."""
         name = command[0]
+        if self._connection is not None and name in self._connection.missing:
+            self._has_command[name] = False
         if name not in self._has_command:
             (reply,) = await self.calls(command)
             unknown = isinstance(reply, Exception) and "unknown command" in str(reply).lower()

@@ -154,6 +154,8 @@ class CommandGenerator:
         keys = KeyPool(names, lambda name: self._model.contents(known, name, time_ms))
         context = GenerationContext(known, keys, time_ms, times, counts)
         is_invalid, reads_back = chance(rng, INVALID_PERCENT), chance(rng, READ_BACK_PERCENT)
+        if not self._commands[not reads]:  # the server has no such command in this group
+            return GeneratedCommand(["TYPE", names[0]], None)
         sample = [pick(rng, self._commands[not reads]) for _ in range(CANDIDATE_COMMANDS)]
         command = sample[0] if is_invalid else min(sample, key=lambda c: counts.get(name_of(c), 0))
         if not reads and chance(rng, ADDING_PERCENT):

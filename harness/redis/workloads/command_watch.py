@@ -104,6 +104,8 @@ async def _send_first_command(
 ) -> None:  # fmt: skip
     """Send a command and append its reply. Raises the error if the node did not execute it."""
     (reply,) = await connection.calls([*map(encode, command)])
-    if isinstance(reply, Exception) and error_code(reply) in NOT_EXECUTED_CODES:
+    if isinstance(reply, Exception) and (
+        error_code(reply) in NOT_EXECUTED_CODES or connection.is_declared_definite(reply)
+    ):
         raise reply
     first_replies.append(reply)

@@ -45,6 +45,8 @@ from harness.redis.client import (
     error_code,
     with_roles,
 )
+from harness.redis.client.support import is_missing
+from harness.redis.requirements import WATCHING, UsesCommands
 from harness.redis.workloads.command_arguments import KEYS_PER_KIND, STRING_KINDS, chance, pick
 from harness.redis.workloads.command_generator import (
     LONG_TTLS,
@@ -54,7 +56,13 @@ from harness.redis.workloads.command_generator import (
     OutcomeCounts,
 )
 from harness.redis.workloads.command_watch import NOT_EXECUTED_CODES, generate_watched, send_watched
-from harness.redis.workloads.server_info import loop_ms, model_of, query_server, to_model_reply
+from harness.redis.workloads.server_info import (
+    expected_commands,
+    loop_ms,
+    model_of,
+    query_server,
+    to_model_reply,
+)
 from harness.workloads.base import WorkloadOptions, retry_until_ok
 from harness.workloads.keyed import KeyedWorkload
 
@@ -203,7 +211,7 @@ class SingleStateRead(msgspec.Struct, frozen=True):
 OPERATION_KINDS = ("read", "write", "script", "watched")
 
 
-class CommandsWorkload(KeyedWorkload):
+class CommandsWorkload(KeyedWorkload, UsesCommands):
     """Checks that all replies are linearizable with respect to one server of the same version."""
 
     name = "commands"
@@ -211,11 +219,14 @@ class CommandsWorkload(KeyedWorkload):
     blind = frozenset(OPERATION_KINDS)
     forms: Mapping[str, Form] = {"script": "plain-script", "watched": "exec"}
     minimum: Mapping[str, int] = {"read": 20, "write": 20}
+    required_commands = "GET SET TYPE TIME"
+    optional_commands = {"scripts": "EVAL EXISTS", "transactions with WATCH": f"{WATCHING} PTTL"}
+    commands_by_kind = {"script": "EVAL EXISTS", "watched": f"{WATCHING} PTTL"}
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
         self._group_states: dict[int, Any] = {}  # The model's latest state of each group of keys.
-        self._model = model_of(options.server)
+        self._model = model_of(options.target.answers_as or options.server)
         self._clock_offset_ms = 0.0  # the server's clock minus the event loop's
         self._scripts_percent = SCRIPTS_PERCENT
         self._allows_multi_slot_groups = False
@@ -223,7 +234,7 @@ class CommandsWorkload(KeyedWorkload):
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version, its clock and the documentation of its commands."""
         self._model, commands, clustered, self._clock_offset_ms = await query_server(
-            connection, self.name
+            connection, self.name, self.options.target.answers_as
         )
         # During slot migration, a script on a cluster may not find keys that it does not declare.
         if clustered and "fenced" not in self.options.promises:
@@ -236,6 +247,9 @@ class CommandsWorkload(KeyedWorkload):
         self._field_generator = CommandGenerator(
             self._model, [c for c in commands if c.group == "hash"], of_fields=True
         )
+
+    def other_commands(self) -> str:
+        return expected_commands(self.options.target.answers_as)
 
     def notes(self) -> Sequence[str]:
         unjudged: Sequence[str] = self._model.unjudged
@@ -269,6 +283,7 @@ class CommandsWorkload(KeyedWorkload):
             args
             for name in self._key_names(group)
             for args in self._generator.full_state_reads(known, name, time_ms)
+            if not is_missing(args, self.options.target.missing)
         ]
 
     def key_indices_in(self, group: int, args: Sequence[Any]) -> list[int]:
@@ -401,7 +416,19 @@ class CommandsWorkload(KeyedWorkload):
             workers = sum(1 << w for w in range(first, self.options.concurrency, groups))
             left = self.operations_per_group(first)
             parts.append(On(workers, RandomCommands(self, first, groups, left, self.initial_state)))
-        return AnyOf(tuple(parts))
+        return self.supported(AnyOf(tuple(parts)))
+
+    def substitute(self, op: Op) -> Op:
+        """Replace a script, a transaction or a read-back that needs a missing command by TYPE."""
+        group, (args, *_) = op.value
+        sent = args[2:] if op.f == "watched" else [args]
+        if self.can_send(op.f) and not any(
+            is_missing(c, self.options.target.missing) for c in sent
+        ):
+            return op
+        key = self._key_names(group)[min(self.key_indices_in(group, args), default=0)]
+        value = self.invocation_value(group, "read", ["TYPE", key])
+        return replace(op, f="read", value=[group, value])
 
     def _key_names(self, group: int) -> tuple[str, ...]:
         """Return the keys of a group. They usually share a slot; see `MULTI_SLOT_GROUP_PERIOD`."""
@@ -454,7 +481,9 @@ class CommandsWorkload(KeyedWorkload):
         else:
             (reply,), role = await with_roles(connection, [*map(self._model.bytes_of, args)])
             if isinstance(reply, Exception):
-                if error_code(reply) in NOT_EXECUTED_CODES:
+                if error_code(reply) in NOT_EXECUTED_CODES or connection.is_declared_definite(
+                    reply
+                ):
                     raise reply
                 if "wrong number of arguments" in str(reply):
                     # Record no role, because replicas too reject a wrong number of arguments.

@@ -47,6 +47,8 @@ from harness.redis.checkers.multi_connection_scenarios import (
 )
 from harness.redis.checkers.scenario_actions import FLUSHES
 from harness.redis.client import RedisConnection, WrongReply
+from harness.redis.client.support import is_missing
+from harness.redis.requirements import TRANSACTION, WATCHING, UsesCommands
 from harness.redis.workloads.scenario_executor import MAX_SCENARIO_S, ScenarioExecutor
 from harness.redis.workloads.scenario_generator import (
     GroupGenerators,
@@ -54,9 +56,9 @@ from harness.redis.workloads.scenario_generator import (
     ScenarioGenerator,
     generators_by_group,
 )
-from harness.redis.workloads.server_info import model_of, query_server
+from harness.redis.workloads.server_info import expected_commands, model_of, query_server
 from harness.topology import slot_of
-from harness.workloads.base import Workload, WorkloadOptions
+from harness.workloads.base import WorkloadOptions
 
 # The minimum time between the starts of scenarios, which have about thirty commands each.
 MIN_INTERVAL_NS: Final = NANOS // 40
@@ -64,6 +66,7 @@ MIN_INTERVAL_NS: Final = NANOS // 40
 # scripts with loops only if that remainder is in LOOP_WINDOW.
 FEATURE_PERIOD, FLUSH_WINDOW, LOOP_WINDOW = 800, range(15, 40), range(68, 92)
 ROLE: Final = ["ROLE"]
+MAX_ATTEMPTS = 1000  # to generate a scenario that needs no missing command
 
 
 class DialogueOps(msgspec.Struct, frozen=True):
@@ -85,7 +88,7 @@ class DialogueOps(msgspec.Struct, frozen=True):
         return self
 
 
-class Dialogues(Workload):
+class Dialogues(UsesCommands):
     """Checks that a single server could have returned the replies of a multi-connection scenario.
 
     The check covers the replies on all connections of the scenario. The workload also checks that
@@ -95,6 +98,12 @@ class Dialogues(Workload):
     name = "dialogues"
     minimum: Mapping[str, int] = {"dialogue": 10}
     least_timeout_s = MAX_SCENARIO_S + 0.5
+    required_commands = f"GET SET DEL TYPE TIME {TRANSACTION}"
+    optional_commands = {
+        "scripts": "EVAL",
+        "transactions with WATCH": WATCHING,
+        "abandoned transactions": "DISCARD",
+    }
 
     def __init__(self, options: WorkloadOptions) -> None:
         if options.timeout_s is not None and options.timeout_s < self.least_timeout_s:
@@ -107,16 +116,19 @@ class Dialogues(Workload):
                 "--workload dialogues does not support --write-concern; remove that option"
             )
         super().__init__(options)
-        self._model = model_of(options.server)
+        self._model = model_of(options.target.answers_as or options.server)
         self._generators: Mapping[str, GroupGenerators] = {}
         self._clock_offset_ms = 0.0  # the server's clock minus the event loop's
         self._is_fenced = "fenced" in options.promises
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version, its clock and the documentation of its commands."""
-        server = await query_server(connection, self.name)
+        server = await query_server(connection, self.name, self.options.target.answers_as)
         self._model, self._clock_offset_ms = server.model, server.ahead_ms
         self._generators = generators_by_group(server.model, server.commands)
+
+    def other_commands(self) -> str:
+        return expected_commands(self.options.target.answers_as)
 
     def notes(self) -> Sequence[str]:
         unjudged: Sequence[str] = self._model.unjudged
@@ -140,9 +152,24 @@ class Dialogues(Workload):
             loops=number % FEATURE_PERIOD in LOOP_WINDOW,
             moving=self.options.moving,
         )
-        steps = ScenarioGenerator(rng, self._model, self._generators, features).generate()
+        for _ in range(MAX_ATTEMPTS):
+            steps = ScenarioGenerator(rng, self._model, self._generators, features).generate()
+            if all(map(self._can_send_step, steps)):
+                break
+        else:
+            raise UsageError(
+                "--workload dialogues finds no scenario without "
+                f"{', '.join(self.options.target.missing)}; choose another workload"
+            )
+        if self._is_fenced or not self.has("ROLE"):
+            return steps
         connections = dict.fromkeys(step.line for step in steps if step.line not in (PAUSE, MOVE))
-        return steps if self._is_fenced else [*steps, *(Step(line, [ROLE]) for line in connections)]
+        return [*steps, *(Step(line, [ROLE]) for line in connections)]
+
+    def _can_send_step(self, step: Step) -> bool:
+        missing = self.options.target.missing
+        sent = [*step.commands, ["EVAL"]] if step.script else step.commands
+        return not missing or not any(is_missing(command, missing) for command in sent)
 
     def claims(self) -> dict[str, Checker]:
         promises = self.options.promises

@@ -23,7 +23,8 @@ from harness.history.sentences import format_count
 from harness.models.set import Set
 from harness.redis.bindings import log_claims
 from harness.redis.client import RedisConnection, WrongReply, replies, with_role, with_roles
-from harness.workloads.base import Workload, WorkloadOptions, final_reads, results_by_variant
+from harness.redis.requirements import UsesCommands
+from harness.workloads.base import WorkloadOptions, final_reads, results_by_variant
 
 READS_PERCENT = 60
 LIVE_KEYS = 24  # about this many keys exist at a time
@@ -72,7 +73,7 @@ class KeyspaceOps(msgspec.Struct, frozen=True):
         return replace(self, live=(*self.live, op.value[1]))
 
 
-class Keyspace(Workload):
+class Keyspace(UsesCommands):
     """Checks that key creations, key deletions and queries of the keyspace are linearizable.
 
     The queries are EXISTS, KEYS, SCAN, DBSIZE and RANDOMKEY. The servers must have no other keys.
@@ -83,13 +84,20 @@ class Keyspace(Workload):
     blind: frozenset[str] = frozenset({"remove", "contains", "read", "size", "any"})
     protected: frozenset[str] = frozenset()
     minimum: Mapping[str, int] = {"add": 10, "remove": 10, "read": 10}
+    required_commands = "SET DEL EXISTS DBSIZE SCAN"
+    optional_commands = {"random keys": "RANDOMKEY", "listings by KEYS": "KEYS"}
+    commands_by_kind = {"any": "RANDOMKEY", "KEYS": "KEYS"}
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
         self._prefix = f"{options.prefix}{{k}}"
 
     def generator(self) -> Generator:
-        return KeyspaceOps(self.options.reads_or(READS_PERCENT))
+        return self.supported(KeyspaceOps(self.options.reads_or(READS_PERCENT)))
+
+    def substitute(self, op: Op) -> Op:
+        is_possible = self.can_send(op.f) and self.can_send(op.how)
+        return op if is_possible else replace(op, f="read", how="SCAN")
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Refuse a server that has other keys: KEYS could block it, and DBSIZE would count them."""

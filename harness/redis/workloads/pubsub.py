@@ -39,6 +39,7 @@ from harness.redis.client import (
     unwatched_transaction,
     with_role,
 )
+from harness.redis.requirements import TRANSACTION, WATCHING, UsesCommands
 from harness.redis.workloads.subscriber import FINAL_REPLY_TIMEOUT_S, Subscriber
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.keyed import KeyedWorkload
@@ -49,6 +50,9 @@ PUBLISH_EVERY_NS: Final = NANOS // 100
 LISTENERS_PERCENT: Final = 50
 LISTEN_MS: Final = (60, 250, 1000)
 PUBLISH_KINDS: Final = ("publish", "publish", "publish-exec", "publish-script", ABORTED_PUBLISH)
+ABORTING: Final = f"{WATCHING} DISCARD GET SET"
+PATTERNS: Final = "PSUBSCRIBE PUNSUBSCRIBE"
+SHARDED: Final = "SSUBSCRIBE SUNSUBSCRIBE SPUBLISH COMMAND|INFO"
 _PUSH_AND_PUBLISH: Final = """
 redis.call('RPUSH', KEYS[1], ARGV[1])
 local heard = redis.call('PUBLISH', KEYS[2], ARGV[1])
@@ -97,7 +101,7 @@ class ListenOps(msgspec.Struct, frozen=True):
         return self
 
 
-class MessagesOfChannels(KeyedWorkload):
+class MessagesOfChannels(KeyedWorkload, UsesCommands):
     """Checks that subscribers receive published messages at most once and in order.
 
     A subscriber must receive messages only while it is subscribed, and never from an aborted
@@ -111,6 +115,19 @@ class MessagesOfChannels(KeyedWorkload):
     }  # fmt: skip
     minimum: Mapping[str, int] = {"publish": 10, "publish-exec": 5, "publish-script": 5}
     least_timeout_s = LISTEN_MS[-1] / 1000 + 2 * FINAL_REPLY_TIMEOUT_S
+    required_commands = "PUBLISH SUBSCRIBE UNSUBSCRIBE PING|message RPUSH LRANGE"
+    optional_commands = {
+        "messages from transactions": TRANSACTION,
+        "messages from scripts": "EVAL",
+        "messages from aborted transactions": ABORTING,
+        "subscriptions to patterns": PATTERNS,
+        "sharded channels": SHARDED,
+    }
+    commands_by_kind = {
+        "publish-exec": TRANSACTION,
+        "publish-script": "EVAL",
+        ABORTED_PUBLISH: ABORTING,
+    }
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
@@ -122,11 +139,13 @@ class MessagesOfChannels(KeyedWorkload):
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Detect sharded Pub/Sub, which exists since Redis 7.0."""
+        if not self.has(PATTERNS):
+            self._subscribe_commands.remove("PSUBSCRIBE")
         try:
             known = await connection.call("COMMAND", "INFO", "SSUBSCRIBE")
         except rx.ResponseError:  # COMMAND is not permitted
             return
-        if any(known or ()):
+        if any(known or ()) and self.has(SHARDED):
             self._subscribe_commands.append("SSUBSCRIBE")
 
     def generator(self) -> Generator:
@@ -135,13 +154,16 @@ class MessagesOfChannels(KeyedWorkload):
         commands = tuple(
             dict.fromkeys(PUBLISH_COMMAND_FOR[each] for each in self._subscribe_commands)
         )
-        publishes = Delay(PublishOps(commands), PUBLISH_EVERY_NS)
+        publishes = Delay(self.supported(PublishOps(commands)), PUBLISH_EVERY_NS)
         timeout_s = self.options.timeout_s or self.least_timeout_s
         most_ms = round(max(0.0, timeout_s - 2 * FINAL_REPLY_TIMEOUT_S) * 1000) or LISTEN_MS[0]
         listens = ListenOps(self.options.nodes, most_ms)
         if n == 1:
             return mix(publishes, listens)
         return AnyOf((On(publishers, publishes), On((1 << n) - 1 & ~publishers, listens)))
+
+    def substitute(self, op: Op) -> Op:
+        return op if self.can_send(op.f) else replace(op, f="publish", how="PUBLISH")
 
     def claims(self) -> dict[str, Checker]:
         return {

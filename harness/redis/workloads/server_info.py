@@ -9,11 +9,13 @@ import redis.exceptions as rx
 
 from harness.errors import UsageError
 from harness.redis.client import RedisConnection, error_code, replies
+from harness.redis.client.support import is_missing
 from harness.redis.workloads.command_docs import CommandDoc, fill_in_subcommands, read_docs
 from harness.registry import load
 
 FAST_ROUND_TRIP_MS = 1.0  # a round trip this short bounds the server's clock offset tightly enough
 CLOCK_SYNC_TIMEOUT_MS = 700.0
+_HINT = "; name the version that it imitates, as in --answers-as redis-7.0"
 
 
 class ServerInfo(NamedTuple):
@@ -36,41 +38,69 @@ def model_of(server: str) -> Any:
     return load("harness.models", "redis").of(server)
 
 
-async def query_server(connection: RedisConnection, workload: str) -> ServerInfo:
+def modelled_commands(model: Any) -> list[CommandDoc]:
+    """Return the commands with keys that the model's version of Redis has."""
+    return read_docs(*model.command_docs())
+
+
+def expected_commands(version: str) -> str:
+    """Return the names of the commands with keys that a server of this version should have."""
+    if not version or (model := model_of(version)).is_too_old:
+        return ""
+    return " ".join(each.words[0] for each in modelled_commands(model))
+
+
+async def query_server(
+    connection: RedisConnection, workload: str, answers_as: str = ""
+) -> ServerInfo:
     """Query a server's version, commands and clock offset.
+
+    Args:
+        answers_as: The version to use instead of the version that the server reports.
 
     Raises:
         UsageError: If the server cannot run the workload named `workload`.
     """
-    version = await _query_version(connection)
-    model = model_of(version)
-    if model.is_too_old:
+    version = await query_version(connection)
+    model = model_of(answers_as or version)
+    if model.is_too_old or not (answers_as or version):
+        found = f"is {version}" if version else "reports no version in INFO"
         raise UsageError(
-            f"--workload {workload} requires Redis 6.2 or later, but the server is {version}"
+            f"--workload {workload} requires Redis 6.2 or later, but the server {found}{_HINT}"
         )
-    is_cluster = "cluster_enabled:1" in str(await connection.call("INFO", "cluster"))
+    (cluster_info,) = await connection.calls(("INFO", "cluster"))
     ahead_ms = await _measure_clock_offset_ms(connection)
+    if answers_as in ("", version):
+        commands = await _query_commands(connection, workload, model)
+    else:  # an imitation must accept the original's arguments, whatever it documents
+        commands = modelled_commands(model)
+    commands = [each for each in commands if not is_missing(each.words, connection.missing)]
+    if {c.writes for c in commands} != {False, True}:
+        raise UsageError(
+            f"--workload {workload}: the server's COMMAND reply must list commands that read keys "
+            f"and commands that write keys{_HINT}"
+        )
+    return ServerInfo(model, commands, "cluster_enabled:1" in str(cluster_info), ahead_ms)
+
+
+async def _query_commands(
+    connection: RedisConnection, workload: str, model: Any
+) -> list[CommandDoc]:
     try:
         info = await connection.call("COMMAND")
     except rx.ResponseError as e:
         raise UsageError(
-            f"--workload {workload} requires the server to support COMMAND: {e}"
+            f"--workload {workload} requires the server to support COMMAND: {e}{_HINT}"
         ) from e
     try:
         docs = await connection.call("COMMAND", "DOCS")
     except rx.ResponseError:  # before Redis 7.0
         docs, fallback_info = model.command_docs()
         info = fill_in_subcommands(info, fallback_info)
-    commands = read_docs(docs, info)
-    if {c.writes for c in commands} != {False, True}:
-        raise UsageError(
-            f"--workload {workload}: the server's COMMAND reply must list commands that read keys "
-            "and commands that write keys"
-        )
-    return ServerInfo(model, commands, is_cluster, ahead_ms)
+    return read_docs(docs, info)
 
 
-async def _query_version(connection: RedisConnection) -> str:
+async def query_version(connection: RedisConnection) -> str:
     """Return a server's name and version, or an empty string if it does not report them."""
     try:
         info = str(await connection.call("INFO", "server"))

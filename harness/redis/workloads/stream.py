@@ -21,6 +21,8 @@ from harness.history.recorded import Recorded
 from harness.points import sometimes
 from harness.redis.bindings.queue import (
     ABORTED,
+    COMMON_OPTIONAL_COMMANDS,
+    LISTING_CLIENTS,
     POP_TIMEOUT_S,
     RedisQueue,
     has_command,
@@ -147,6 +149,14 @@ class Stream(RedisQueue):
 
     name = "stream"
     reads = RedisQueue.reads | {"look", "next"}
+    required_commands = (
+        "XADD XREAD XREADGROUP XGROUP|CREATE XACK XCLAIM XPENDING XRANGE XINFO|GROUPS"
+    )
+    optional_commands = {
+        **COMMON_OPTIONAL_COMMANDS,
+        "claims by XAUTOCLAIM": "XAUTOCLAIM COMMAND|INFO",
+        "blocking reads outside the group": LISTING_CLIENTS,
+    }
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
@@ -160,6 +170,9 @@ class Stream(RedisQueue):
             self._claim_commands = CLAIM_COMMANDS[:1]
         if self.options.concern is None:
             await self._probe_client_list(connection)
+
+    def _blocks(self) -> bool:
+        return self.options.concern is None
 
     def generator(self) -> Generator:
         if self.options.exposes:

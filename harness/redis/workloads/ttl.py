@@ -23,8 +23,8 @@ from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.ttl import ExpiryTimes, LinearizableExpiry
 from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role
+from harness.redis.requirements import UsesCommands
 from harness.workloads.base import (
-    Workload,
     WorkloadOptions,
     companion_key,
     final_reads,
@@ -87,7 +87,7 @@ class SetsAndReads(msgspec.Struct, frozen=True):
         return self
 
 
-class Ttl(Workload):
+class Ttl(UsesCommands):
     """Checks that sets, reads and expiries of keys with a TTL are linearizable.
 
     Within the clock error, a key must exist from its SET until its expiry time, even if it is
@@ -102,6 +102,17 @@ class Ttl(Workload):
     protected: frozenset[str] = frozenset({"ttl"})
     forms: Mapping[str, Form] = {"touch": "plain-script"}
     minimum: Mapping[str, int] = {"set": 20, "read": 20}
+    required_commands = "GET SET"
+    optional_commands = {
+        "remaining TTLs": "PTTL",
+        **{
+            f"TTLs after {name}": f"EVAL {name}"
+            for name in ("APPEND", "SETRANGE", "INCRBY", "RENAME")
+        },
+    }
+    commands_by_kind = {
+        "left": "PTTL", "touch": "EVAL", **{how: how for how in TOUCH_STATEMENTS}, "INCR": "INCRBY",
+    }  # fmt: skip
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
@@ -112,7 +123,12 @@ class Ttl(Workload):
         # A key's expiry time is known to within twice the maximum error of the servers' clocks.
         reach_ms = SHORT_TTL_RANGE_MS[1] + 2 * self.options.clock_error_ms + READ_AFTER_EXPIRY_MS
         touches = () if self.options.exposes else tuple(TOUCH_STATEMENTS)
-        return SetsAndReads(self.options.reads_or(READS_PERCENT), touches, reach_ms=reach_ms)
+        reads = self.options.reads_or(READS_PERCENT)
+        return self.supported(SetsAndReads(reads, touches, reach_ms=reach_ms))
+
+    def substitute(self, op: Op) -> Op:
+        is_possible = self.can_send(op.f) and self.can_send(op.how)
+        return op if is_possible else replace(op, f="read", how=None)
 
     def final(self) -> Generator | None:
         """Read the newest keys whose SET was acknowledged, since only those must have existed."""

@@ -25,6 +25,7 @@ from harness.redis.bindings import log_claims, write_variants
 from harness.redis.bindings.write_variants import send_write
 from harness.redis.client import Form, RedisConnection, WrongReply, replies, with_role
 from harness.redis.client.write_concern import MIN_TIMEOUT_S, WAIT_MS
+from harness.redis.requirements import UsesCommands
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.keyed import KeyedWorkload
 
@@ -99,7 +100,7 @@ class Reads(msgspec.Struct, frozen=True):
         return self
 
 
-class Wait(KeyedWorkload):
+class Wait(KeyedWorkload, UsesCommands):
     """Checks that the reads and writes of each key are linearizable.
 
     Writes that all replicas acknowledged are marked in the history; see `WaitDurability`.
@@ -110,6 +111,9 @@ class Wait(KeyedWorkload):
     forms: Mapping[str, Form] = write_variants.FORMS
     minimum: Mapping[str, int] = {"read": 20, "write": 10}
     least_timeout_s = MIN_TIMEOUT_S
+    required_commands = "GET SET WAIT ROLE"
+    optional_commands = {**write_variants.OPTIONAL_COMMANDS, "WAIT after a read": "EXISTS"}
+    commands_by_kind = {**write_variants.VARIANT_COMMANDS, BEFORE_READ: "EXISTS"}
 
     def __init__(self, options: WorkloadOptions) -> None:
         if options.concurrency < 2:
@@ -129,7 +133,8 @@ class Wait(KeyedWorkload):
         n = self.options.concurrency
         writers = split_workers(n, 100 - self.options.reads_or(50))
         bits = sum(1 << worker for worker in writers)
-        return AnyOf((On(bits, Writes(self.options.nodes)), On((1 << n) - 1 & ~bits, Reads())))
+        writes = self.supported(Writes(self.options.nodes))
+        return AnyOf((On(bits, writes), On((1 << n) - 1 & ~bits, Reads())))
 
     def claims(self) -> dict[str, Checker]:
         return {

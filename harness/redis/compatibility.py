@@ -1,0 +1,156 @@
+"""Fits a run to the commands that a Redis-compatible server has, and lists what it leaves out."""
+
+from __future__ import annotations
+
+import asyncio
+import difflib
+import re
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+import msgspec
+import redis.exceptions as rx
+
+from harness.db import ProbeContext, TargetOptions
+from harness.environments.protocol import CanStart
+from harness.errors import UsageError
+from harness.history.record import TargetInfo
+from harness.redis.client import ConnectFailed, RedisConnection
+from harness.redis.client.connection import configured_for
+from harness.redis.probes.commands import HARMLESS_ARGUMENTS, TIMEOUT_S
+from harness.redis.requirements import (
+    COMPARISON,
+    FAULT_COMMANDS,
+    UsesCommands,
+    missing_among,
+    names_in,
+)
+from harness.redis.workloads.server_info import model_of, modelled_commands, query_version
+from harness.workloads.base import Workload
+
+_VERSION: Final = re.compile(r"(redis|valkey)-[0-9]{1,3}\.[0-9]{1,3}(\.[0-9]+)?", re.IGNORECASE)
+# The commands that the harness sends, and that neither have a probe nor use keys.
+_OTHER_COMMANDS: Final = (
+    "EXEC DISCARD FUNCTION KEYS RANDOMKEY FLUSHALL FLUSHDB WAITAOF READONLY READWRITE "
+    "SPUBLISH UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE FAILOVER REPLICAOF DUMP"
+)
+_WITH_SUBCOMMANDS: Final = ("CLIENT", "CLUSTER", "COMMAND", "CONFIG", "DEBUG", "XGROUP", "XINFO")
+
+
+def validate_options(options: TargetOptions) -> None:
+    """Raise `UsageError` for a bad value of --without or --answers-as."""
+    if (version := options.answers_as) is not None:
+        if not _VERSION.fullmatch(version):
+            raise UsageError(
+                f"--answers-as {version}: expected a name like redis-7.0 or valkey-8.1"
+            )
+        if model_of(version).is_too_old:
+            raise UsageError(f"--answers-as {version}: the oldest modelled version is redis-6.2")
+    known = {*HARMLESS_ARGUMENTS, *names_in(" ".join([_OTHER_COMMANDS, *FAULT_COMMANDS.values()]))}
+    if not known.issuperset(options.without):  # loading the models takes a moment
+        for newest in ("redis-99.0", "valkey-99.0"):
+            known |= {each.words[0] for each in modelled_commands(model_of(newest))}
+    for command in options.without:
+        name, *subcommand = command.split()
+        if name not in known:
+            hint = "".join(
+                f"; did you mean {n}?" for n in difflib.get_close_matches(name, known, 1)
+            )
+            raise UsageError(f"--without {command}: the harness sends no such command{hint}")
+        if len(subcommand) > (name in _WITH_SUBCOMMANDS):
+            raise UsageError(
+                f"--without {command}: expected commands without arguments, as in WATCH,XADD"
+            )
+
+
+class Compatibility:
+    """Implements `harness.running.compatibility.ServerCompatibility` for a `RedisDatabase`.
+
+    Args:
+        database: The `RedisDatabase`; importing that class here would be circular.
+    """
+
+    def __init__(self, run: ProbeContext, database: Any) -> None:
+        self._run = run
+        self._database = database
+        self._uses: dict[str, str] = {}  # commands, by what is not checked without them
+        self._answers_as = ""
+
+    async def probe(
+        self, workloads: Sequence[Workload], faults: Collection[str], prefix: str, answers_as: str
+    ) -> None:
+        declaring = [each for each in workloads if isinstance(each, UsesCommands)]
+        self._uses = self._uses_of_probes(faults)
+        cleanup = "" if isinstance(self._run.env, CanStart) else "UNLINK DEL"
+        await self._detect(["CLUSTER", cleanup, *self._uses.values()], prefix)
+        self._answers_as = answers_as or await self._imitated_version()
+        for workload in declaring:
+            self.adapt(workload)  # `other_commands` depends on the version
+            self._uses |= (optional := workload.optional_commands)
+            commands = [workload.required_commands, *optional.values(), workload.other_commands()]
+            await self._detect(commands, prefix)
+            self.adapt(workload)
+
+    def _connect(self) -> RedisConnection:
+        database, env = self._database, self._run.env
+        node = next(iter(database.topology().primaries), env.nodes[0])
+        return configured_for(database, database.open_to(node, env.client_hosts[0]))
+
+    async def _detect(self, commands: Sequence[str], prefix: str) -> None:
+        if not self._run.env.simulated:
+            await self._database.detect_commands(
+                self._connect, names_in(" ".join(commands)), prefix
+            )
+
+    async def _imitated_version(self) -> str:
+        """Return the version of Redis that a user's own server reports, besides its own version."""
+        options = getattr(self._database, "options", None)  # a target of old releases may have none
+        if not isinstance(options, TargetOptions) or not (options.program or options.description):
+            return ""
+        connection = self._connect()
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                await connection.open()
+                return await query_version(connection)
+        except (ConnectFailed, rx.RedisError, OSError):
+            return ""
+        finally:
+            await connection.close()
+
+    def _uses_of_probes(self, faults: Collection[str]) -> dict[str, str]:
+        uses = {
+            "replies that reach the wrong client on connecting": "PING|message",
+            "the role of the replying node": "ROLE",
+            "evictions and replication lag": "INFO",
+        }
+        if len(self._run.env.nodes) > 1:
+            uses["replica divergence"] = COMPARISON
+        if not isinstance(self._run.env, CanStart):
+            uses["clock error"] = "TIME"
+        if faults:
+            uses["writes after recovery"] = "DEL"
+        return uses | {f"the fault {name}": self._fault_commands(name) for name in faults}
+
+    def _fault_commands(self, fault: str) -> str:
+        commands: str = self._database.fault_commands.get(fault, "")
+        return commands
+
+    def describe(self, info: TargetInfo) -> TargetInfo:
+        lacking = self._database.missing_commands
+        missing: dict[str, list[str]] = {name: [] for name in sorted(lacking)}
+        for what, commands in self._uses.items():
+            for name in missing_among(commands, lacking):
+                missing[name].append(what)
+        return msgspec.structs.replace(info, missing=missing, answers_as=self._answers_as)
+
+    def adapt(self, workload: Workload) -> None:
+        if isinstance(workload, UsesCommands):
+            options = workload.options
+            workload.options = replace(options, target=self.describe(options.target))
+            workload.minimum = {f: n for f, n in workload.minimum.items() if workload.can_send(f)}
+
+    def missing_for(self, part: Workload | str) -> list[str]:
+        if isinstance(part, str):
+            return missing_among(self._fault_commands(part), self._database.missing_commands)
+        return part.unmet_requirements() if isinstance(part, UsesCommands) else []

@@ -1,0 +1,83 @@
+"""Leaves out of a run whatever needs a command that its servers lack."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from typing import Protocol
+
+import msgspec
+
+from harness.errors import UsageError
+from harness.history.record import TargetInfo
+from harness.history.sentences import join_with_and
+from harness.running.context import RunContext
+from harness.spec import ALL
+from harness.workloads.base import Workload
+
+
+class ServerCompatibility(Protocol):
+    """The attribute `compatibility` of the `Probes` of a protocol with optional commands."""
+
+    async def probe(
+        self, workloads: Sequence[Workload], faults: Collection[str], prefix: str, answers_as: str
+    ) -> None:
+        """Find the missing commands of these workloads and faults, and adapt the workloads."""
+        ...
+
+    def describe(self, info: TargetInfo) -> TargetInfo:
+        """Add the findings to the description of the target."""
+        ...
+
+    def adapt(self, workload: Workload) -> None:
+        """Make a workload avoid the missing commands."""
+        ...
+
+    def missing_for(self, part: Workload | str) -> list[str]:
+        """Return the missing commands that rule out a probed workload, or a fault by its name."""
+        ...
+
+
+def compatibility_of(run: RunContext) -> ServerCompatibility | None:
+    return getattr(run.probes, "compatibility", None)
+
+
+def check_compatibility_options(run: RunContext) -> None:
+    """Raise `UsageError` for options that the target's protocol would ignore."""
+    if compatibility_of(run) is None and (run.spec.without or run.spec.answers_as):
+        raise UsageError(
+            "--without and --answers-as apply only to servers that speak the Redis protocol, not "
+            f"to target {run.target.name}"
+        )
+
+
+async def fit_to_servers(run: RunContext) -> None:
+    """Adapt a run to its started servers.
+
+    Raises `UsageError` if the workload or a fault that the user has named cannot work.
+    """
+    servers, spec, plan = compatibility_of(run), run.spec, run.parts.plan
+    if servers is None:
+        return
+    await servers.probe([run.workload], plan.kinds, run.parts.prefix, spec.answers_as or "")
+    if commands := servers.missing_for(run.workload):
+        why = describe_need(commands, spec.without)
+        raise UsageError(f"--workload {spec.workload} {why}; choose another workload")
+    impossible = [kind for kind in plan.kinds if servers.missing_for(kind)]
+    if not impossible:
+        return
+    if spec.nemesis != ALL or impossible == plan.kinds:
+        why = describe_need(servers.missing_for(impossible[0]), spec.without)
+        raise UsageError(f"the fault {impossible[0]} {why}; choose other faults with --nemesis")
+    possible = tuple(each for each in plan.faults if each.fault not in impossible)
+    run.faults = [each for each in run.faults if each.name not in impossible]
+    run.parts = replace(
+        run.parts, plan=msgspec.structs.replace(plan, faults=possible), faults=run.faults
+    )
+
+
+def describe_need(commands: Sequence[str], excluded: Collection[str]) -> str:
+    """Return a phrase such as `needs EVAL, which the server does not support`."""
+    if rejected := [name for name in commands if name not in excluded]:
+        return f"needs {join_with_and(rejected)}, which the server does not support"
+    return f"needs {join_with_and(commands)}, which --without excludes"

@@ -1,0 +1,73 @@
+"""Finds the workloads and faults that a server cannot run, so that a hunt avoids them."""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+from collections.abc import Collection
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from harness.errors import UsageError
+from harness.host import run_real
+from harness.results import Run
+from harness.running.assembly import assemble
+from harness.running.compatibility import compatibility_of, describe_need
+from harness.running.context import RunContext
+from harness.running.resolving import make_workload
+from harness.running.starting import start_servers
+from harness.spec import NONE, Spec
+from harness.workloads.base import PreparesOnServer
+
+
+class Unsupported(NamedTuple):
+    """The reasons, by name, why workloads and faults cannot run."""
+
+    workloads: dict[str, str]
+    faults: dict[str, str]
+
+
+def find_unsupported(
+    spec: Spec, workloads: Collection[str], faults: Collection[str], password: str | None = None
+) -> Unsupported:
+    """Start the servers of `spec`, or connect to them, and probe their commands.
+
+    Nothing is started in a simulation, where only --without counts, or if the protocol has no
+    optional commands. Raises `UsageError` or `Unreachable`.
+    """
+    with tempfile.TemporaryDirectory(prefix="harness-") as temporary:
+        folder = Path(temporary, "probe")
+        parts = assemble(replace(spec, nemesis=NONE, plan=None), folder, password=password)
+        return run_real(_survey(RunContext(parts, Run(folder)), workloads, faults))
+
+
+async def _survey(run: RunContext, names: Collection[str], faults: Collection[str]) -> Unsupported:
+    spec, servers, found = run.spec, compatibility_of(run), Unsupported({}, {})
+    if servers is None:
+        return found
+    workloads = {}
+    for name in names:
+        with contextlib.suppress(UsageError):  # other options may suit this workload
+            workloads[name] = make_workload(
+                replace(spec, workload=name, timeout_s=None, write_concern="none", concurrency=2),
+                run.env.nodes, run.target.describe(), protocol=run.parts.protocol,
+                promises=run.target.features.promises,
+            )  # fmt: skip
+    async with run.undo:
+        if not run.env.simulated:
+            await start_servers(run)
+        await servers.probe([*workloads.values()], faults, run.parts.prefix, spec.answers_as or "")
+        for name, workload in workloads.items():
+            if commands := servers.missing_for(workload):
+                found.workloads[name] = f"--workload {name} {describe_need(commands, spec.without)}"
+            elif isinstance(workload, PreparesOnServer) and not run.env.simulated:
+                try:
+                    await run.probes.ask_primary(run.target.topology().shards[0], workload.prepare)
+                except UsageError as e:
+                    found.workloads[name] = str(e)
+    for name in faults:
+        if commands := servers.missing_for(name):
+            found.faults[name] = f"the fault {name} {describe_need(commands, spec.without)}"
+    return found
