@@ -33,8 +33,10 @@ install(FILES docs/client-failures.md docs/drivers.md docs/results.md DESTINATIO
 # version of one, so that glibc and musl load the same file.
 if(CMAKE_SYSTEM_NAME STREQUAL "Linux" AND CMAKE_SIZEOF_VOID_P EQUAL 8)
   enable_language(C)
+  set(DISK_SOURCES harness/native/preload/state.c harness/native/preload/journal.c
+    harness/native/preload/operations.c)
   add_library(harness-preload MODULE harness/native/preload/start.c harness/native/preload/clocks.c
-    harness/native/preload/files.c harness/native/preload/names.c harness/native/preload/journal.c
+    harness/native/preload/files.c harness/native/preload/names.c ${DISK_SOURCES}
     harness/native/preload/descriptors.c harness/native/preload/streams.c
     harness/native/preload/direct.c)
   target_compile_options(harness-preload PRIVATE -std=gnu11 -fvisibility=hidden -fno-stack-protector
@@ -47,4 +49,24 @@ if(CMAKE_SYSTEM_NAME STREQUAL "Linux" AND CMAKE_SIZEOF_VOID_P EQUAL 8)
     target_compile_options(harness-preload PRIVATE -Wall -Wextra -Werror)
   endif()
   install(TARGETS harness-preload LIBRARY DESTINATION harness/native)
+
+  # Disks of static and Go binaries: harness/native/preload/supervisor.h.
+  if(CMAKE_SYSTEM_PROCESSOR MATCHES "^(x86_64|aarch64)$")
+    add_executable(harness-supervisor harness/native/preload/supervisor.c
+      harness/native/preload/supervisor_calls.c harness/native/preload/supervisor_pending.c
+      harness/native/preload/supervisor_thread.c ${DISK_SOURCES})
+    target_compile_options(harness-supervisor PRIVATE -std=gnu11)
+    # The image of a static server may have no C library, so link statically if libc.a is installed.
+    include(CheckCSourceCompiles)
+    set(CMAKE_REQUIRED_LINK_OPTIONS -static)
+    check_c_source_compiles("int main(void) { return 0; }" HARNESS_STATIC_LIBC)
+    unset(CMAKE_REQUIRED_LINK_OPTIONS)
+    if(HARNESS_STATIC_LIBC)
+      target_link_options(harness-supervisor PRIVATE -static)
+    endif()
+    if(HARNESS_STRICT)
+      target_compile_options(harness-supervisor PRIVATE -Wall -Wextra -Werror)
+    endif()
+    install(TARGETS harness-supervisor RUNTIME DESTINATION harness/native)
+  endif()
 endif()

@@ -68,7 +68,7 @@ class LocalProcesses(RealTimeEnvironment, Preloading):
     async def start(self, spec: ProcessSpec) -> None:
         """Start a process, and register it with the fault proxy, which kills it at exit."""
         async with self.proxy.starting():
-            spec = self.preloaded(spec, os.environ.get("LD_PRELOAD", ""))
+            spec = await self.intercepted(spec, os.environ.get("LD_PRELOAD", ""))
             await self._process_manager.start(spec, *self._prefix(spec.name))
             pid, marker = (
                 self._process_manager.pid(spec.name),

@@ -7,11 +7,12 @@ from collections.abc import Mapping
 from typing import Any
 
 from harness.db import Database
+from harness.environments.preload.disk_clock_faults import NO_CLOCK_FAULTS, Preloading
 from harness.environments.protocol import CanPause, CanSkewClocks, Environment
 from harness.errors import EnvironmentFailed
 from harness.history.sentences import FaultSentence, format_duration_ms
 from harness.nemesis import victims
-from harness.nemesis.availability import PAUSES, environment_can
+from harness.nemesis.availability import PAUSES, Requirement, environment_can
 from harness.nemesis.definition import ANY_NODE, Definition, Injection, Parameter, integer
 from harness.nemesis.process import PauseProbe
 from harness.nemesis.protocol import (
@@ -25,7 +26,16 @@ from harness.nemesis.protocol import (
 )
 from harness.nemesis.system import System
 
-CLOCKS = environment_can(CanSkewClocks, "change the clocks of hosts")
+_SKEWS_CLOCKS = environment_can(CanSkewClocks, "change the clocks of hosts")
+
+
+def _check_clocks(target: Database, env: Environment) -> str | None:
+    if isinstance(env, Preloading) and env.supervises(getattr(target, "executable", "")):
+        return NO_CLOCK_FAULTS
+    return _SKEWS_CLOCKS.check(target, env)
+
+
+CLOCKS = Requirement(_SKEWS_CLOCKS.summary, _check_clocks)
 # the smallest clock change that counts as an effect
 MIN_EFFECTIVE_OFFSET_NS = 1_000_000
 # the largest clock drift, in parts per million

@@ -1,9 +1,11 @@
 """Disk and clock faults for real processes, through an LD_PRELOAD library.
 
-The source of the library is in harness/native/preload.
+Static and Go binaries bypass the library. For their disk faults, a seccomp supervisor takes its
+place, with the same commands and the same journal. Both sources are in harness/native/preload.
 
 Modules:
     disk_clock_faults: Adds the disk and clock capabilities to an environment.
+    binaries: Recognizes the programs that need the supervisor.
     control: Sends commands to the library.
     journal: Parses the file operations that the library has recorded.
     audit: Finds changes that bypassed the library.

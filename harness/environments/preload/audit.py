@@ -22,6 +22,7 @@ BYPASSES: Final = (
     "the server uses io_uring or asynchronous I/O",
     "the server mapped a data file into memory for writing",
     "the server collapsed or inserted a range of a data file",
+    "the seccomp supervisor could not inspect a system call, as in a 32-bit or undumpable process",
 )
 UNOBSERVED_SYNCS_REASON: Final = (
     "no fsync call was observed, and this kernel cannot report system calls that bypass libc"

@@ -12,6 +12,7 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.native import _core
 
 NAME: Final = "libharness-preload.so"
+SUPERVISOR: Final = "harness-supervisor"
 STATE_DIR: Final = ".harness"  # the LD_PRELOAD library's subdirectory in each data directory
 DATA, CLOCK = "HARNESS_DATA", "HARNESS_CLOCK"
 
@@ -23,6 +24,17 @@ def library_path() -> Path:
         raise UsageError(
             "disk and clock faults on real servers require 64-bit Linux, and this installation has "
             f"no {NAME}; run the harness on 64-bit Linux, or use --env simulated"
+        )
+    return path
+
+
+def supervisor_path() -> Path:
+    """Return the path of the seccomp supervisor. Raises `UsageError` if it is missing."""
+    path = library_path().with_name(SUPERVISOR)
+    if not path.is_file():
+        raise UsageError(
+            "disk faults for static and Go binaries require Linux on x86-64 or ARM64, and this "
+            f"installation has no {SUPERVISOR}; choose other faults"
         )
     return path
 

@@ -1,4 +1,4 @@
-"""Implements disk and clock faults for environments, through an LD_PRELOAD library."""
+"""Implements disk and clock faults for environments, by intercepting the servers' calls."""
 
 from __future__ import annotations
 
@@ -8,10 +8,11 @@ import os
 import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 
-from harness.environments.preload import control, power
+from harness.environments.preload import binaries, control, power
 from harness.environments.preload.audit import UNOBSERVED_SYNCS_REASON
-from harness.environments.preload.control import NAME, STATE_DIR, DiskClockController
+from harness.environments.preload.control import NAME, STATE_DIR, SUPERVISOR, DiskClockController
 from harness.environments.protocol import DiskCall, EnvironmentOptions, LostPower, ProcessSpec
 from harness.environments.shell import LocalShell, Shell
 from harness.errors import EnvironmentFailed, UsageError
@@ -19,24 +20,34 @@ from harness.random_streams import stream
 
 MILLION = 10**6
 FILE_SYSTEM_OPTION, FILE_SYSTEMS = "file-system", ("ext4", "xfs")
+INTERCEPT_OPTION, INTERCEPTORS = "intercept", ("auto", "preload", "seccomp")
+NO_CLOCK_FAULTS = (
+    "clock faults need the LD_PRELOAD library, which cannot be used with a static or Go binary, or "
+    f"with --env-option {INTERCEPT_OPTION}=seccomp; choose other faults"
+)
 
 
 class Preloading:
     """A mixin that gives an environment disk and clock faults.
 
     The LD_PRELOAD library that injects them, and a file with each host's clock state, are stored
-    next to the data directories. Nothing is loaded unless `preload` was called.
+    next to the data directories. Nothing is loaded unless `preload` was called. A process that
+    would bypass the library runs under the seccomp supervisor instead, and has only disk faults.
     """
 
     options: Mapping[str, str] = {
         FILE_SYSTEM_OPTION: "File system that power-loss faults imitate. A file that replaced "
         "another file without fsync keeps its data on ext4, but may be empty on xfs. "
-        "[default: ext4]"
+        "[default: ext4]",
+        INTERCEPT_OPTION: "How disk faults reach a server: preload, seccomp, or auto, which uses "
+        "seccomp for static and Go binaries. [default: auto]",
     }
     nodes: tuple[str, ...]
     processes: dict[str, str]
     given: EnvironmentOptions
     _preloads = False
+    _needs_clocks = False
+    _supervised: frozenset[str] = frozenset()  # the processes that run under the supervisor
     _power_losses = 0
     # The files that the harness itself has written to data directories, from `ProcessSpec.files`.
     _harness_files: frozenset[str] = frozenset()
@@ -83,22 +94,58 @@ class Preloading:
                 f"--env-option {FILE_SYSTEM_OPTION}={self.given.own[FILE_SYSTEM_OPTION]}: "
                 "expected ext4 or xfs"
             )
+        if self._interceptor() not in INTERCEPTORS:
+            raise UsageError(
+                f"--env-option {INTERCEPT_OPTION}={self._interceptor()}: "
+                "expected auto, preload or seccomp"
+            )
         self._preloads = True
+
+    def require_clocks(self) -> None:
+        """Declare that the run has clock faults, so that it refuses to start without them."""
+        self._needs_clocks = True
+
+    def _interceptor(self) -> str:
+        return self.given.own.get(INTERCEPT_OPTION, "auto")
+
+    def supervises(self, program: str, search_path: str | None = None) -> bool:
+        """Return whether a program of this machine would run under the seccomp supervisor."""
+        if self._interceptor() == "auto":
+            return binaries.local_program_bypasses_libc(program, search_path)
+        return self._interceptor() == "seccomp"
 
     async def install_library(self) -> None:
         """Copy the LD_PRELOAD library to every host. Call this at the end of `open`."""
         if not self._preloads:
             return
-        content = base64.encodebytes(control.library_path().read_bytes()).decode()
         for process in {host: process for process, host in self.processes.items()}.values():
             machine = self.machine(process)
-            path = shlex.quote(machine.library)
-            await machine.shell.run(
-                f'set -e\nmkdir -p "$(dirname {path})"\n'
-                f"[ -e {path} ] || base64 -d > {path} <<'BASE64'\n{content}BASE64\n"
-            )
+            await _upload(control.library_path(), machine.shell, machine.library)
             # fails early if the library cannot be loaded on the host
             await machine.send_command()
+
+    async def intercepted(self, spec: ProcessSpec, others: str = "") -> ProcessSpec:
+        """Return `spec` with the library or the supervisor, if the run has disk or clock faults.
+
+        `others` is the inherited value of LD_PRELOAD. Raises `UsageError`.
+        """
+        if not (self._preloads and spec.argv and await self._needs_supervisor(spec)):
+            return self.preloaded(spec, others)
+        if self._needs_clocks:
+            raise UsageError(f"{spec.name} runs {spec.argv[0]}: {NO_CLOCK_FAULTS}")
+        machine = self.machine(spec.name)
+        path = f"{os.path.dirname(machine.library)}/{SUPERVISOR}"
+        if spec.name not in self._supervised:
+            await _upload(control.supervisor_path(), machine.shell, path)
+            self._supervised |= {spec.name}
+        self._harness_files |= set(spec.files)
+        return replace(spec, argv=[path, machine.data, *spec.argv])
+
+    async def _needs_supervisor(self, spec: ProcessSpec) -> bool:
+        program, shell = os.fspath(spec.argv[0]), self.shell_of(spec.name)
+        if self._interceptor() == "auto" and not isinstance(shell, LocalShell):
+            return await binaries.remote_program_bypasses_libc(program, shell)
+        return self.supervises(program, spec.env.get("PATH"))
 
     def preloaded(self, spec: ProcessSpec, others: str = "") -> ProcessSpec:
         """Return `spec` with the fault injection library added to LD_PRELOAD.
@@ -117,14 +164,21 @@ class Preloading:
 
     async def check_preloaded(self) -> None:
         for process in self.nodes if self._preloads else ():
-            # The LD_PRELOAD library counts calls of `listen`, so the count is at least one for a
-            # running server that has loaded it.
-            if not (await self.machine(process).send_command()).listens:
+            # The library and the supervisor count calls of `listen`, so the count is at least one
+            # for a running server whose calls they intercept.
+            if (await self.machine(process).send_command()).listens:
+                continue
+            if process in self._supervised:
                 raise UsageError(
-                    f"{process} does not use the library that injects disk and clock faults: its "
-                    "binary is statically linked, makes direct system calls (as Go programs do), "
-                    "or is started without LD_PRELOAD; use another binary, or choose other faults"
+                    f"disk faults cannot reach {process}: its server is a 32-bit program, or is "
+                    "not a descendant of the start command; start a 64-bit server directly"
                 )
+            raise UsageError(
+                f"{process} does not use the library that injects disk and clock faults: its "
+                "binary is statically linked, makes direct system calls (as Go programs do), "
+                "or is started without LD_PRELOAD; for disk faults, let the harness start it with "
+                f"--env-option {INTERCEPT_OPTION}=seccomp, or choose other faults"
+            )
 
     # --- disks
 
@@ -178,12 +232,28 @@ class Preloading:
     def _clock_controller(self, node: str) -> DiskClockController:
         return self._require_controller(self._processes_on([self.processes.get(node, node)])[0])
 
+    async def _change_clock(self, node: str, command: str, value: int) -> None:
+        if self._supervised.intersection(self._processes_on([self.processes.get(node, node)])):
+            raise EnvironmentFailed(f"{node}: {NO_CLOCK_FAULTS}")
+        await self._clock_controller(node).send_command(command, value)
+
     async def drift_clock(self, node: str, ppm: int) -> None:
-        await self._clock_controller(node).send_command("drift", ppm)
+        await self._change_clock(node, "drift", ppm)
 
     async def jump_clock(self, node: str, ns: int) -> None:
-        await self._clock_controller(node).send_command("jump", ns)
+        await self._change_clock(node, "jump", ns)
 
     async def clock_error(self, node: str) -> tuple[int, int]:
         counters = await self._clock_controller(node).send_command()
         return counters.wall_ns, counters.monotonic_ns
+
+
+async def _upload(source: Path, shell: Shell, destination: str) -> None:
+    """Copy an executable to a host. The rename is atomic, because hosts may share the folder."""
+    content = base64.encodebytes(await asyncio.to_thread(source.read_bytes)).decode()
+    path = shlex.quote(destination)
+    await shell.run(
+        f'set -e\nmkdir -p "$(dirname {path})"\n'
+        f"base64 -d > {path}.$$ <<'BASE64'\n{content}BASE64\n"
+        f"chmod +x {path}.$$\nmv -f {path}.$$ {path}\n"
+    )

@@ -29,19 +29,6 @@ static void set_fd_state(int fd, int state) {
   if (fd >= 0 && fd < MAX_TRACKED_FDS) states[fd] = state;
 }
 
-// Records in the journal of disk writes that this library tracks changes to the open file from now
-// on. Returns whether it is a regular file in the data directory.
-bool record_tracked_file(int fd) {
-  char path[PATH_BYTES];
-  struct stat file;
-  int saved_errno = errno;
-  const char* name = data_path_of_fd(fd, path);
-  bool is_file = name && raw_syscall(SYS_fstat, fd, &file) == 0 && S_ISREG(file.st_mode);
-  if (is_file) record_file_state('O', &file, name);
-  errno = saved_errno;
-  return is_file;
-}
-
 // Returns whether a write may start before the end of the file. An `offset` of -1 means the
 // descriptor's current position.
 bool may_overwrite(int fd, int64_t offset) {
@@ -63,29 +50,6 @@ void mark_stream_seeked(int fd) {
 }
 
 bool is_stream_seeked(int fd) { return fd_state(fd) & STREAM; }
-
-// Records the bytes that truncating the named file to `size` is about to remove.
-void record_truncation(int dir, const char* name, int64_t size) {
-  struct stat file;
-  int fd = raw_syscall(SYS_openat, dir, name, O_PATH | O_CLOEXEC);
-  if (fd < 0) return;
-  if (record_tracked_file(fd) && is_data_file(fd, &file))
-    record_overwrite(fd, &file, size, file.st_size, true);
-  close(fd);
-}
-
-// Call before opening a file. Records the bytes that O_TRUNC removes, and returns whether the file
-// will be created.
-bool before_open(int dir, const char* name, int flags) {
-  if (!disk) return false;
-  if ((flags & O_TMPFILE) == O_TMPFILE) return true;
-  if (!(flags & (O_CREAT | O_TRUNC))) return false;
-  int saved_errno = errno;
-  bool is_new = raw_syscall(SYS_faccessat, dir, name, F_OK) != 0;
-  if (!is_new && flags & O_TRUNC && !(flags & O_EXCL)) record_truncation(dir, name, 0);
-  errno = saved_errno;
-  return is_new;
-}
 
 // Call with the result of opening a file. Records a creation, sets the descriptor's state, and
 // returns `fd`.

@@ -4,8 +4,6 @@
 
 #include <sys/mman.h>
 
-enum { SLOW_SYNC_POLL_NS = 2 * MILLION };  // how often a slow sync checks if the fault has ended
-
 static ssize_t (*real_write)(int, const void*, size_t);
 static ssize_t (*real_writev)(int, const struct iovec*, int);
 static ssize_t (*real_read)(int, void*, size_t);
@@ -19,30 +17,6 @@ void init_files(void) {
   real_mmap = find_original("mmap");
 }
 
-// Returns whether `fd` is a regular file in the data directory, and if so fills in `file`.
-bool is_data_file(int fd, struct stat* file) {
-  char path[PATH_BYTES];
-  int saved_errno = errno;
-  bool found = disk && raw_syscall(SYS_fstat, fd, file) == 0 && S_ISREG(file->st_mode) &&
-               data_path_of_fd(fd, path);
-  errno = saved_errno;
-  return found;
-}
-
-// Counts an injected error and sets errno. Always returns true, so that it can be used in a
-// condition.
-bool inject_error(SharedInt* count, int error) {
-  ++*count;
-  errno = error;
-  return true;
-}
-
-size_t total_iovec_bytes(const struct iovec* parts, int count) {
-  size_t sum = 0;
-  for (int i = 0; i < count; i++) sum += parts[i].iov_len;
-  return sum;
-}
-
 // Returns whether a write must fail. Otherwise records the bytes that it overwrites. An `offset` of
 // -1 means the descriptor's current position.
 bool should_fail_write(int fd, int64_t offset, size_t length) {
@@ -51,21 +25,7 @@ bool should_fail_write(int fd, int64_t offset, size_t length) {
     return false;
   if (raw_syscall(SYS_fcntl, fd, F_GETFL) & O_APPEND) offset = file.st_size;
   if (offset < 0) offset = lseek(fd, 0, SEEK_CUR);
-  if (disk->full && offset + (int64_t)length > file.st_size)
-    return inject_error(&disk->failed_writes, ENOSPC);
-  record_overwrite(fd, &file, offset, length, false);
-  return false;
-}
-
-// Returns whether a read must fail, because it reaches the tail of a data file that an injected
-// fault has made unreadable. An `offset` of -1 means the descriptor's current position.
-bool should_fail_read(int fd, int64_t offset, size_t length) {
-  struct stat file;
-  if (!disk || !disk->unreadable || !is_data_file(fd, &file)) return false;
-  if (offset < 0) offset = lseek(fd, 0, SEEK_CUR);
-  int64_t readable = file.st_size * (disk->unreadable - 1) / MILLION;
-  return offset < file.st_size && offset + (int64_t)length > readable &&
-         inject_error(&disk->failed_reads, EIO);
+  return should_fail_write_at(fd, &file, offset, length);
 }
 
 INTERCEPT(ssize_t, write, int fd, const void* bytes, size_t length) {
@@ -95,7 +55,6 @@ INTERCEPT_ALIAS(pwritev64, pwritev);
 
 INTERCEPT(ssize_t, pwritev2, int fd, const struct iovec* parts, int count, off_t offset,
           int flags) {
-  enum { SYNCS = 2 | 4, APPENDS = 16 };  // RWF_DSYNC, RWF_SYNC; RWF_APPEND
   struct stat file;
   bool is_special = flags & (SYNCS | APPENDS) && is_data_file(fd, &file);
   if (should_fail_write(fd, is_special && flags & APPENDS ? file.st_size : offset,
@@ -179,9 +138,7 @@ INTERCEPT_ALIAS(__pread64_chk, __pread_chk);
 // --- sizes
 
 INTERCEPT(int, ftruncate, int fd, off_t size) {
-  struct stat file;
-  if (size >= 0 && record_tracked_file(fd) && is_data_file(fd, &file))
-    record_overwrite(fd, &file, size, file.st_size, true);
+  before_ftruncate(fd, size);
   return raw_syscall(SYS_ftruncate, fd, size);
 }
 INTERCEPT_ALIAS(ftruncate64, ftruncate);
@@ -193,14 +150,7 @@ INTERCEPT(int, truncate, const char* name, off_t size) {
 INTERCEPT_ALIAS(truncate64, truncate);
 
 INTERCEPT(int, fallocate, int fd, int mode, off_t offset, off_t length) {
-  enum { PUNCHES = 2, ZEROES = 16, SHIFTS = 8 | 32 };  // SHIFTS: collapses or inserts a range
-  struct stat file;
-  if (offset >= 0 && length > 0 && record_tracked_file(fd) && is_data_file(fd, &file)) {
-    if (disk->full && !(mode & (PUNCHES | SHIFTS)) && length > file.st_size - offset)
-      return -inject_error(&disk->failed_writes, ENOSPC);
-    if (mode & (PUNCHES | ZEROES)) record_overwrite(fd, &file, offset, length, false);
-    if (mode & SHIFTS) record_bypass(SHIFTED);
-  }
+  if (should_fail_fallocate(fd, mode, offset, length)) return -1;
   return raw_syscall(SYS_fallocate, fd, mode, offset, length);
 }
 INTERCEPT_ALIAS(fallocate64, fallocate);
@@ -214,15 +164,6 @@ INTERCEPT(int, posix_fallocate, int fd, off_t offset, off_t length) {
 INTERCEPT_ALIAS(posix_fallocate64, posix_fallocate);
 
 // --- changes that the journal cannot track
-
-// Records that writes go untracked if a data file gets a shared, writable mapping, whose writes
-// cannot be intercepted.
-void before_mmap(int fd, int protection, int flags) {
-  struct stat file;
-  if (protection & PROT_WRITE && flags & MAP_SHARED && !(flags & MAP_ANONYMOUS) &&
-      is_data_file(fd, &file))
-    record_bypass(MAPPED);
-}
 
 INTERCEPT(void*, mmap, void* at, size_t length, int protection, int flags, int fd, off_t offset) {
   before_mmap(fd, protection, flags);
@@ -254,32 +195,20 @@ INTERCEPT_ALIAS(aio_fsync64, aio_fsync);
 
 // --- syncs
 
-// Delays a sync by one to two times `slow_ms`, or until the slow-sync fault ends. `number`, the
-// sync's sequence number, seeds the jitter.
-static void delay_slow_sync(int64_t number) {
-  int64_t ms = disk->slow_ms;
-  int64_t until = true_monotonic_ns() + ms * MILLION + ms * (number * 2654435761 % MILLION);
-  while (disk->slow_ms && true_monotonic_ns() < until) sleep_ns(SLOW_SYNC_POLL_NS);
-}
-
-// Implements fsync and fdatasync, with their faults. A sync covers only the data written before it
-// began, and counts as durable only once it has succeeded.
+// Implements fsync and fdatasync, with their faults. A sync counts as durable only once it has
+// succeeded.
 int sync_file(long call, int fd) {
-  char path[PATH_BYTES];
-  struct stat file;
-  if (!data_path_of_fd(fd, path)) return raw_syscall(call, fd);
-  int64_t number = next_sequence_number();
-  if (raw_syscall(SYS_fstat, fd, &file) != 0) return -1;
-  int64_t values[] = {file.st_ino, file.st_size};
+  struct Sync sync;
+  if (!begin_sync(fd, &sync)) return raw_syscall(call, fd);
   disk->syncs++;
-  if (disk->slow_ms) delay_slow_sync(number);
-  if (S_ISREG(file.st_mode) && atomic_exchange(&disk->failing_sync, 0)) {
-    append_journal_line('F', number, values, 2, NULL, NULL);
-    return -inject_error(&disk->failed_syncs, EIO);
+  int64_t until = true_monotonic_ns() + sync_delay_ns(&sync);
+  while (disk->slow_ms && true_monotonic_ns() < until) sleep_ns(SLOW_SYNC_POLL_NS);
+  if (take_sync_failure(&sync)) {
+    record_failed_sync(&sync);
+    return -1;
   }
   if (raw_syscall(call, fd) != 0) return -1;
-  append_journal_line(S_ISDIR(file.st_mode) ? 'D' : 'S', number, values, 2, NULL, NULL);
-  if (S_ISDIR(file.st_mode)) remove_preserved_files(number);
+  record_sync(&sync);
   return 0;
 }
 

@@ -12,6 +12,7 @@
 
 // The flags for opening a directory.
 enum { DIRECTORY_FLAGS = O_RDONLY | O_DIRECTORY | O_CLOEXEC };
+enum { MIN_SPARSE_BYTES = 1 << 16 };  // shorter ranges are copied without searching for holes
 
 // Returns `path` relative to the server's data directory, or NULL if it is outside that directory
 // or among this library's own files.
@@ -183,15 +184,27 @@ void begin_journal(bool restart) {
 // truncated.
 void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t length,
                       bool truncates) {
-  if (offset + length > file->st_size) length = file->st_size - offset;
-  if (length <= 0) return;
+  if (offset >= file->st_size) return;
+  // The size and the bytes are read after the sequence number is taken. Otherwise another thread
+  // could write and sync in between, and undoing this change would destroy that synced data.
+  int64_t number = next_sequence_number();
   int saved_errno = errno;
+  struct stat current;
+  if (raw_syscall(SYS_fstat, fd, &current) == 0) file = &current;
+  if (truncates || length > file->st_size - offset) length = file->st_size - offset;
+  if (length <= 0) return;
   char link[32], bytes[4096];
   snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
   int from = raw_syscall(SYS_openat, AT_FDCWD, link, O_RDONLY | O_CLOEXEC);
   int to = open_private_file("before", O_WRONLY | O_CREAT);
   int64_t at = atomic_fetch_add(&disk->saved_bytes, length), copied = 0;
   while (copied < length) {
+    // Skip the holes of preallocated files. The last byte is always copied, to extend `before`.
+    if (length - copied > MIN_SPARSE_BYTES) {
+      int64_t data = raw_syscall(SYS_lseek, from, offset + copied, SEEK_DATA);
+      if (data >= 0 || errno == ENXIO)
+        copied = data >= 0 && data - offset < length ? data - offset : length - 1;
+    }
     int64_t chunk_bytes =
         length - copied < (int64_t)sizeof bytes ? length - copied : (int64_t)sizeof bytes;
     int64_t got = raw_syscall(SYS_pread64, from, bytes, chunk_bytes, offset + copied);
@@ -202,7 +215,7 @@ void record_overwrite(int fd, const struct stat* file, int64_t offset, int64_t l
   if (to >= 0) close(to);
   if (copied < length) disk->unrecorded++;
   int64_t values[] = {file->st_ino, file->st_size, offset, length, at};
-  append_journal_line(truncates ? 'T' : 'W', next_sequence_number(), values, 5, NULL, NULL);
+  append_journal_line(truncates ? 'T' : 'W', number, values, 5, NULL, NULL);
   errno = saved_errno;
 }
 

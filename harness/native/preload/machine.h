@@ -8,6 +8,8 @@
 // The library is not linked against any C library, and uses only structures that glibc and musl lay
 // out identically on 64-bit machines, so one binary serves both. A FUSE file system such as lazyfs
 // would need /dev/fuse and a mount, which laptops and containers seldom allow.
+//
+// Programs that bypass the C library get their disk faults from a supervisor; see supervisor.h.
 #pragma once
 
 #define _GNU_SOURCE
@@ -25,7 +27,9 @@
 #include "kernel.h"
 
 enum { PATH_BYTES = 4096, MILLION = 1000000, NANOS = 1000000000 };
-#define PRIVATE_DIR ".harness"  // the library's subdirectory of the data directory
+enum { SLOW_SYNC_POLL_NS = 2 * MILLION };  // how often a slow sync checks if the fault has ended
+enum { SYNCS = 2 | 4, APPENDS = 16 };      // flags of pwritev2: RWF_DSYNC, RWF_SYNC; RWF_APPEND
+#define PRIVATE_DIR ".harness"             // the library's subdirectory of the data directory
 
 // A value in a page that several processes map.
 typedef _Atomic int64_t SharedInt;
@@ -50,8 +54,19 @@ struct DiskState {
 };
 
 // Ways to change or sync a data file that this library cannot record in its journal of disk writes.
-// The values must match journal.py.
-enum Bypass { DIRECT_SYNC, DIRECT_WRITE, ASYNCHRONOUS, MAPPED, SHIFTED, BYPASS_KINDS };
+// The values must match audit.py.
+enum Bypass { DIRECT_SYNC, DIRECT_WRITE, ASYNCHRONOUS, MAPPED, SHIFTED, UNINSPECTED, BYPASS_KINDS };
+
+// The state of a file or directory when a sync began. The sync covers only earlier changes.
+struct Sync {
+  int64_t number;
+  struct stat file;
+};
+
+// The absolute paths of a rename.
+struct RenamedPaths {
+  char from[PATH_BYTES], to[PATH_BYTES];
+};
 
 // The clock faults of a machine, in a shared memory page.
 struct ClockState {
@@ -82,9 +97,14 @@ extern char data_directory[PATH_BYTES];  // the data directory, with symlinks re
   if (!real) real = find_original(#name)
 
 // start.c
-int64_t parse_int(const char* text);
 void* find_original(const char* name);  // returns the C library's original function
+
+// state.c
+_Noreturn void exit_with_error(const char* what, const char* name);
 int open_private_file(const char* name, int flags);
+void* map_page(int fd, const char* name);
+int64_t parse_int(const char* text);
+void open_disk(const char* data_dir);
 
 // clocks.c
 void init_clocks(void);
@@ -92,25 +112,41 @@ int64_t true_monotonic_ns(void);
 int64_t skew_ns(int64_t at);
 void sleep_ns(int64_t ns);
 
-// files.c
-void init_files(void);
+// operations.c
 bool is_data_file(int fd, struct stat* file);
 bool inject_error(SharedInt* count, int error);
 size_t total_iovec_bytes(const struct iovec* parts, int count);
-bool should_fail_write(int fd, int64_t offset, size_t length);
+bool record_tracked_file(int fd);
+bool should_fail_write_at(int fd, const struct stat* file, int64_t offset, size_t length);
 bool should_fail_read(int fd, int64_t offset, size_t length);
+void before_ftruncate(int fd, int64_t size);
+void record_truncation(int dir, const char* name, int64_t size);
+bool before_open(int dir, const char* name, int flags);
+bool should_fail_fallocate(int fd, int mode, int64_t offset, int64_t length);
 void before_mmap(int fd, int protection, int flags);
+bool begin_sync(int fd, struct Sync* sync);
+int64_t sync_delay_ns(const struct Sync* sync);
+bool take_sync_failure(const struct Sync* sync);
+void record_failed_sync(const struct Sync* sync);
+void record_sync(const struct Sync* sync);
+bool exists_at(int dir, const char* name, struct stat* file);
+void record_removal(int dir, const char* name);
+bool before_rename(int from_dir, const char* from, int to_dir, const char* to, unsigned flags,
+                   struct RenamedPaths* names);
+void record_directory_rename(const struct RenamedPaths* names);
+void before_link(int from_dir, const char* from, int to_dir, const char* to, int flags);
+
+// files.c
+void init_files(void);
+bool should_fail_write(int fd, int64_t offset, size_t length);
 int sync_file(long call, int fd);
 
 // descriptors.c
 void init_descriptors(void);
 void track_inherited_descriptors(void);
-bool record_tracked_file(int fd);
 bool may_overwrite(int fd, int64_t offset);
 void mark_stream_seeked(int fd);
 bool is_stream_seeked(int fd);
-void record_truncation(int dir, const char* name, int64_t size);
-bool before_open(int dir, const char* name, int flags);
 int after_open(int fd, int flags, bool is_new);
 int open_at(int dir, const char* name, int flags, mode_t mode);
 int after_dup(int fd, int copy);

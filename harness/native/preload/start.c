@@ -10,46 +10,14 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/mman.h>
 
 #pragma weak dlsym  // a program may lack it with glibc before 2.34
 
-struct DiskState* disk;
 struct ClockState* clocks;
-char data_directory[PATH_BYTES];
-
-// Prints an error, and exits the process with status 97.
-static _Noreturn void exit_with_error(const char* what, const char* name) {
-  dprintf(2, "the preloaded library of harness can't %s %s: %s\n", what, name, strerror(errno));
-  _exit(97);
-}
 
 void* find_original(const char* name) {
   if (!dlsym) exit_with_error("find", "dlsym, preload libdl.so.2 with it");
   return dlsym(RTLD_NEXT, name);
-}
-
-// Opens a file in the library's own subdirectory of the data directory.
-int open_private_file(const char* name, int flags) {
-  char path[PATH_BYTES + 64];
-  snprintf(path, sizeof path, "%s/" PRIVATE_DIR "/%s", data_directory, name);
-  return raw_syscall(SYS_openat, AT_FDCWD, path, flags | O_CLOEXEC, 0600);
-}
-
-// Maps the file `fd` as one shared page, and closes `fd`. `name` is for error messages.
-static void* map_page(int fd, const char* name) {
-  if (fd < 0 || raw_syscall(SYS_ftruncate, fd, 4096L) != 0) exit_with_error("make", name);
-  void* page = mmap(NULL, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
-  if (page == MAP_FAILED) exit_with_error("map", name);
-  close(fd);
-  return page;
-}
-
-int64_t parse_int(const char* text) {
-  bool negative = *text == '-';
-  int64_t found = 0;
-  for (text += negative; *text >= '0' && *text <= '9'; text++) found = 10 * found + *text - '0';
-  return negative ? -found : found;
 }
 
 // Sets the drift and the wall clock's offset, and retains the skew accumulated so far.
@@ -97,15 +65,11 @@ __attribute__((constructor)) static void init_library(void) {
   init_descriptors();
   const char *data_dir = getenv("HARNESS_DATA"), *shared = getenv("HARNESS_CLOCK");
   if (!data_dir) return;
-  if (!realpath(data_dir, data_directory)) exit_with_error("find", data_dir);
-  char private_dir[PATH_BYTES + 64];
-  snprintf(private_dir, sizeof private_dir, "%s/" PRIVATE_DIR, data_directory);
-  mkdir(private_dir, 0700);
+  open_disk(data_dir);
   int flags = O_RDWR | O_CREAT | O_CLOEXEC;
   int fd = shared ? raw_syscall(SYS_openat, AT_FDCWD, shared, flags, 0600)
                   : open_private_file("clocks", flags);
-  clocks = map_page(fd, shared ? shared : private_dir);
-  disk = map_page(open_private_file("disk", flags), private_dir);
+  clocks = map_page(fd, shared ? shared : "clocks");
   const char* command = getenv("HARNESS_ORDER");
   if (command) run_control_command(command);
   begin_journal(false);

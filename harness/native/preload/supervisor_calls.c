@@ -1,0 +1,279 @@
+// Selects the system calls that the supervisor intercepts, and decodes their arguments for
+// operations.c. Each `on_` function returns an error to inject, PROCEED or HELD.
+#include "supervisor.h"
+
+#include <sys/mman.h>
+
+enum { PROCEED = 0, HELD = -1 };
+enum { AT_POSITION = -1 };  // as an offset: the descriptor's current position
+enum { CREATES_OR_TRUNCATES = O_CREAT | O_TRUNC };
+
+// clang-format off
+static const int CALLS[] = {
+    SYS_write, SYS_writev, SYS_pwrite64, SYS_pwritev, SYS_pwritev2, SYS_sendfile, SYS_splice,
+    SYS_copy_file_range, SYS_truncate, SYS_ftruncate, SYS_fallocate, SYS_fsync, SYS_fdatasync,
+    SYS_sync, SYS_syncfs, SYS_msync, OPENAT2, SYS_renameat, SYS_renameat2, SYS_linkat, SYS_unlinkat,
+    SYS_io_submit, IO_URING_SETUP, SYS_listen,
+#ifdef SYS_open
+    SYS_creat, SYS_rename, SYS_link, SYS_unlink,
+#endif
+};
+static const int READS[] = {SYS_read, SYS_readv, SYS_pread64, SYS_preadv, SYS_preadv2};
+// The calls that matter only if an argument has one of the given bits.
+static const struct { int call, argument, bits; } FLAGGED[] = {
+    {SYS_openat, 2, CREATES_OR_TRUNCATES}, {SYS_mmap, 3, MAP_SHARED}, {SYS_mprotect, 2, PROT_WRITE},
+#ifdef SYS_open
+    {SYS_open, 1, CREATES_OR_TRUNCATES},
+#endif
+};
+// clang-format on
+#define COUNT(array) (sizeof array / sizeof *array)
+
+// Returns the descriptor on which calls arrive, or -1.
+int install_supervisor_filter(void) {
+  // Reads are frequent, and `unreadable-disk` restarts the server after it has set the fault.
+  bool with_reads = disk->unreadable;
+  struct BpfInstruction code[4 + 2 * (COUNT(CALLS) + COUNT(READS)) + 5 * COUNT(FLAGGED) + 1] = {
+      {LOAD, 0, 0, AT_ARCH},
+      {IF_EQUAL, 1, 0, AUDIT_ARCH},
+      {RETURN, 0, 0, NOTIFY},
+      {LOAD, 0, 0, AT_CALL}};
+  struct BpfInstruction* end = code + 4;
+  for (size_t i = 0; i < COUNT(CALLS) + (with_reads ? COUNT(READS) : 0); i++) {
+    int call = i < COUNT(CALLS) ? CALLS[i] : READS[i - COUNT(CALLS)];
+    *end++ = (struct BpfInstruction){IF_EQUAL, 0, 1, call};
+    *end++ = (struct BpfInstruction){RETURN, 0, 0, NOTIFY};
+  }
+  for (size_t i = 0; i < COUNT(FLAGGED); i++) {
+    *end++ = (struct BpfInstruction){IF_EQUAL, 0, 4, FLAGGED[i].call};
+    *end++ = (struct BpfInstruction){LOAD, 0, 0, AT_ARGS + 8 * FLAGGED[i].argument};
+    *end++ = (struct BpfInstruction){IF_ANY_BIT, 0, 1, FLAGGED[i].bits};
+    *end++ = (struct BpfInstruction){RETURN, 0, 0, NOTIFY};
+    *end++ = (struct BpfInstruction){RETURN, 0, 0, ALLOW};
+  }
+  *end++ = (struct BpfInstruction){RETURN, 0, 0, ALLOW};
+  return load_filter(code, end);
+}
+
+// --- contents
+
+// A data file that the server has open. `fd` is the supervisor's descriptor for it.
+struct OpenFile {
+  int fd, flags;
+  int64_t position;
+  struct stat state;
+};
+
+// Returns whether the thread's `fd` is a regular data file, and if so fills in `file`.
+static bool find_file(const Call* call, int fd, struct OpenFile* file) {
+  file->fd = borrow_data_descriptor(call, fd);
+  return file->fd >= 0 && fstat(file->fd, &file->state) == 0 && S_ISREG(file->state.st_mode) &&
+         read_position(call, fd, &file->position, &file->flags);
+}
+
+// Like `find_file`, for a call that changes the file. Records what the library records on `open`.
+static bool find_changed_file(const Call* call, int fd, struct OpenFile* file) {
+  static ino_t tracked[1024];  // a cache that avoids a journal line for each append
+  if (!find_file(call, fd, file) || (file->flags & O_ACCMODE) == O_RDONLY) return false;
+  ino_t inode = file->state.st_ino, *cached = &tracked[inode % COUNT(tracked)];
+  bool is_empty = !file->state.st_size;   // so it may be a new file with a reused inode
+  if (is_empty && !file->state.st_nlink)  // O_TMPFILE
+    append_journal_line('C', next_sequence_number(), (int64_t[]){inode}, 1, NULL, NULL);
+  if ((is_empty || *cached != inode) && record_tracked_file(file->fd)) *cached = inode;
+  if (file->flags & O_DSYNC) record_synchronous(&file->state);
+  return true;
+}
+
+// Linux transfers less than 2 GiB in one call.
+static size_t clamp_length(size_t length) { return length < INT32_MAX ? length : INT32_MAX; }
+
+enum Buffers { SINGLE, VECTOR };
+
+// Returns the number of bytes that a read or write requests.
+static size_t requested_bytes(const Call* call, enum Buffers buffers) {
+  struct iovec parts[UIO_MAXIOV];
+  size_t count = call->args[2];
+  if (buffers == SINGLE) return clamp_length(count);
+  if (count > UIO_MAXIOV || !read_memory(call, call->args[1], parts, count * sizeof *parts))
+    return 0;
+  return clamp_length(total_iovec_bytes(parts, count));
+}
+
+static int check_write(const struct OpenFile* file, int64_t offset, size_t length) {
+  if (file->flags & O_APPEND) offset = file->state.st_size;
+  if (offset < 0) offset = file->position;
+  return length && should_fail_write_at(file->fd, &file->state, offset, length) ? errno : PROCEED;
+}
+
+static int on_write(const Call* call, enum Buffers buffers, int64_t offset, int flags) {
+  struct OpenFile file;
+  if (!find_changed_file(call, call->args[0], &file)) return PROCEED;
+  if (flags & APPENDS) file.flags |= O_APPEND;
+  if (flags & SYNCS) record_synchronous(&file.state);
+  return check_write(&file, offset, requested_bytes(call, buffers));
+}
+
+// `from_pointer` and `to_pointer` are the addresses of the offsets, or 0 for the current positions.
+static int on_copy(const Call* call, int from, uint64_t from_pointer, int to, uint64_t to_pointer,
+                   size_t length) {
+  struct OpenFile file, source;
+  int64_t offset = AT_POSITION;
+  if (!find_changed_file(call, to, &file) ||
+      (to_pointer && !read_memory(call, to_pointer, &offset, sizeof offset)))
+    return PROCEED;
+  // Callers often request far more than the source contains.
+  if (fstat(borrow_descriptor(call, from), &source.state) == 0 && S_ISREG(source.state.st_mode) &&
+      (from_pointer ? read_memory(call, from_pointer, &source.position, sizeof source.position)
+                    : read_position(call, from, &source.position, &source.flags))) {
+    int64_t left = source.state.st_size - source.position;
+    if (left < 0 || (size_t)left < length) length = left < 0 ? 0 : left;
+  }
+  return check_write(&file, offset, clamp_length(length));
+}
+
+static int on_read(const Call* call, enum Buffers buffers, int64_t offset) {
+  struct OpenFile file;
+  if (!disk->unreadable || !find_file(call, call->args[0], &file)) return PROCEED;
+  size_t length = requested_bytes(call, buffers);
+  return should_fail_read(file.fd, offset < 0 ? file.position : offset, length) ? errno : PROCEED;
+}
+
+static int on_ftruncate(const Call* call, int fd, int64_t size) {
+  struct OpenFile file;
+  if (find_changed_file(call, fd, &file)) before_ftruncate(file.fd, size);
+  return PROCEED;
+}
+
+static int on_truncate(const Call* call, uint64_t name, int64_t size) {
+  struct Path path;
+  if (read_path(call, AT_FDCWD, name, &path)) record_truncation(path.dir, path.name, size);
+  return PROCEED;
+}
+
+static int on_fallocate(const Call* call, int fd, int mode, int64_t offset, int64_t length) {
+  struct OpenFile file;
+  if (!find_changed_file(call, fd, &file)) return PROCEED;
+  return should_fail_fallocate(file.fd, mode, offset, length) ? errno : PROCEED;
+}
+
+static int on_sync(const Call* call, int fd) {
+  struct Sync sync;
+  if (!begin_sync(borrow_data_descriptor(call, fd), &sync)) return PROCEED;
+  hold_sync(call, &sync);
+  return HELD;
+}
+
+static bool has_mapped_data;  // if not, mprotect needs no inspection
+
+static int on_mmap(const Call* call, int fd, int protection, int flags) {
+  int file = borrow_data_descriptor(call, fd);
+  has_mapped_data |= file >= 0;
+  before_mmap(file, protection, flags);
+  return PROCEED;
+}
+
+static int on_mprotect(const Call* call, uint64_t address, uint64_t length) {
+  if (has_mapped_data && maps_data_file(call, address, length)) record_bypass(MAPPED);
+  return PROCEED;
+}
+
+// --- names
+
+static int on_open(const Call* call, int dir, uint64_t name, int flags) {
+  struct Path path;
+  char absolute[PATH_BYTES];
+  if (flags & CREATES_OR_TRUNCATES && read_path(call, dir, name, &path) &&
+      before_open(path.dir, path.name, flags) && flags & O_CREAT &&
+      data_path_at(path.dir, path.name, absolute))
+    expect_creation(call, absolute);
+  return PROCEED;
+}
+
+static int on_openat2(const Call* call, int dir, uint64_t name, uint64_t how) {
+  uint64_t flags;  // the first field of struct open_how
+  return read_memory(call, how, &flags, sizeof flags) ? on_open(call, dir, name, flags) : PROCEED;
+}
+
+static int on_rename(const Call* call, int from_dir, uint64_t from, int to_dir, uint64_t to,
+                     int flags) {
+  struct Path source, target;
+  struct RenamedPaths names;
+  if (read_path(call, from_dir, from, &source) && read_path(call, to_dir, to, &target) &&
+      before_rename(source.dir, source.name, target.dir, target.name, flags, &names))
+    expect_directory_rename(call, &names);
+  return PROCEED;
+}
+
+static int on_link(const Call* call, int from_dir, uint64_t from, int to_dir, uint64_t to,
+                   int flags) {
+  struct Path source, target;
+  if (read_path(call, from_dir, from, &source) && read_path(call, to_dir, to, &target))
+    before_link(source.dir, source.name, target.dir, target.name, flags);
+  return PROCEED;
+}
+
+static int on_unlink(const Call* call, int dir, uint64_t name, int flags) {
+  struct Path path;
+  if (!(flags & AT_REMOVEDIR) && read_path(call, dir, name, &path))
+    record_removal(path.dir, path.name);
+  return PROCEED;
+}
+
+// --- dispatch
+
+static int on_call(const Call* call) {
+  const uint64_t *args = call->args, a = args[0], b = args[1], c = args[2], d = args[3],
+                 e = args[4];
+  // clang-format off
+  switch (call->arch == AUDIT_ARCH ? (int)call->call : -1) {
+#ifdef SYS_open
+    case SYS_open: return on_open(call, AT_FDCWD, a, b);
+    case SYS_creat: return on_open(call, AT_FDCWD, a, O_WRONLY | O_CREAT | O_TRUNC);
+    case SYS_rename: return on_rename(call, AT_FDCWD, a, AT_FDCWD, b, 0);
+    case SYS_link: return on_link(call, AT_FDCWD, a, AT_FDCWD, b, 0);
+    case SYS_unlink: return on_unlink(call, AT_FDCWD, a, 0);
+#endif
+    case SYS_openat: return on_open(call, a, b, c);
+    case OPENAT2: return on_openat2(call, a, b, c);
+    case SYS_renameat: return on_rename(call, a, b, c, d, 0);
+    case SYS_renameat2: return on_rename(call, a, b, c, d, e);
+    case SYS_linkat: return on_link(call, a, b, c, d, e);
+    case SYS_unlinkat: return on_unlink(call, a, b, c);
+    case SYS_write: return on_write(call, SINGLE, AT_POSITION, 0);
+    case SYS_writev: return on_write(call, VECTOR, AT_POSITION, 0);
+    case SYS_pwrite64: return on_write(call, SINGLE, d, 0);
+    case SYS_pwritev: return on_write(call, VECTOR, d, 0);
+    case SYS_pwritev2: return on_write(call, VECTOR, d, args[5]);
+    case SYS_sendfile: return on_copy(call, b, c, a, 0, d);
+    case SYS_splice:
+    case SYS_copy_file_range: return on_copy(call, a, b, c, d, e);
+    case SYS_read: return on_read(call, SINGLE, AT_POSITION);
+    case SYS_readv: return on_read(call, VECTOR, AT_POSITION);
+    case SYS_pread64: return on_read(call, SINGLE, d);
+    case SYS_preadv:
+    case SYS_preadv2: return on_read(call, VECTOR, d);
+    case SYS_truncate: return on_truncate(call, a, b);
+    case SYS_ftruncate: return on_ftruncate(call, a, b);
+    case SYS_fallocate: return on_fallocate(call, a, b, c, d);
+    case SYS_mmap: return on_mmap(call, e, c, d);
+    case SYS_mprotect: return on_mprotect(call, a, b);
+    case SYS_fsync:
+    case SYS_fdatasync: return on_sync(call, a);
+    case SYS_sync:
+    case SYS_syncfs:
+    case SYS_msync: record_all_synced(); break;
+    case SYS_io_submit:
+    case IO_URING_SETUP: record_bypass(ASYNCHRONOUS); break;
+    case SYS_listen: note_listen(call); break;
+    default: record_bypass(UNINSPECTED);
+  }
+  // clang-format on
+  return PROCEED;
+}
+
+void handle_call(const Call* call) {
+  record_completed_changes(call->thread);
+  int outcome = on_call(call);
+  close_borrowed();
+  if (outcome != HELD) respond(call, outcome);
+}
