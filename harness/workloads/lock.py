@@ -9,6 +9,7 @@ which owner is granted the lock, and with which token.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
@@ -73,7 +74,8 @@ class Lock(KeyedWorkload):
     fencing tokens of a lock must increase in the real-time order of its grants.
 
     These checks do not cover owners that use a lease after it has expired. A client must request a
-    lease of `lease_ms`: 150 ms, or five times the database's clock error if that is more.
+    lease of `lease_ms`: the largest of 150 ms, five times the database's clock error, and its
+    minimum TTL. If the database declares a minimum TTL, leases may end late, but never early.
     """
 
     name = "lock"
@@ -90,16 +92,22 @@ class Lock(KeyedWorkload):
 
     @property
     def lease_ms(self) -> int:
-        return max(MIN_LEASE_MS, LEASE_PER_CLOCK_ERROR * self.options.clock_error_ms)
+        checkable_ms = LEASE_PER_CLOCK_ERROR * self.options.clock_error_ms
+        return max(MIN_LEASE_MS, checkable_ms, self.options.target.min_lease_ms)
+
+    @property
+    def parameters(self) -> Mapping[str, Any]:
+        return {"lease_ms": self.lease_ms}
 
     def generator(self) -> Generator:
         return AcquiresAndReleases()
 
     def claims(self) -> dict[str, Checker]:
+        may_end_late = self.options.target.min_lease_ms > 0
         return {
             "fencing": FencingTokens(),
             "exclusive": MutualExclusion(self.lease_ms),
-            "linearizable": LinearizableLeases(self.lease_ms),
+            "linearizable": LinearizableLeases(self.lease_ms, may_end_late=may_end_late),
         }
 
     def keys_of(self, op: Op) -> list[str]:

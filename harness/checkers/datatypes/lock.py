@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator
 from typing import Any, Final, NamedTuple
 
+from msgspec.structs import replace
+
 from harness.checkers.datatypes.expiry import ClockErrors, check_expiring, deadline_of
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -196,7 +198,7 @@ class MutualExclusion:
         if not any(len(lock_grants) > 1 for lock_grants in grants.values()) or not certain:
             why = (
                 NO_GRANTS_TO_COMPARE
-                if certain
+                if certain or not count
                 else (
                     "the servers' clocks may have been wrong by more than the duration of the "
                     "lock's lease, so mutual exclusion cannot be checked"
@@ -211,9 +213,15 @@ class MutualExclusion:
 
 
 class LinearizableLeases:
-    """Checks that the acquires, releases, reads and expiries of each lock are linearizable."""
+    """Checks that the acquires, releases, reads and expiries of each lock are linearizable.
 
-    def __init__(self, lease_ms: int) -> None:
+    Args:
+        may_end_late: The TTL is only a lower bound. A consensus system needs a quorum to revoke a
+            lease, and a new leader restarts every TTL, so no upper bound holds.
+    """
+
+    def __init__(self, lease_ms: int, *, may_end_late: bool = False) -> None:
+        self._may_end_late = may_end_late
         self._lease_ms = lease_ms
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -223,4 +231,34 @@ class LinearizableLeases:
                 if token is not None or p.type == "info":
                     yield [owner, token], self._lease_ms
 
-        return check_expiring(recorded, Lease(), lease_ttls)
+        verdict = check_expiring(recorded, Lease(), lease_ttls, optional=self._may_end_late)
+        if not self._may_end_late or verdict.valid is not True:
+            return verdict
+        # Without an upper bound, a database that ignores TTLs is linearizable too.
+        expired = _count_expired_leases(recorded)
+        evidence = {**verdict.evidence, "expired": expired}
+        if not expired:
+            why = (
+                f"no lease of {self._lease_ms:,} ms was observed to expire; if leases do expire, "
+                "increase --time-limit"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        why = (
+            f"{verdict.why}; {format_count(expired, 'lease')} expired, none early (late expiry is "
+            "allowed)"
+        )
+        return replace(verdict, why=why, evidence=evidence)
+
+
+def _count_expired_leases(recorded: Recorded) -> int:
+    """Count the grants that were certainly not released, but were followed by another grant."""
+    released = {
+        tuple(p.invoke.value)
+        for p in recorded.primary_pairs
+        if p.invoke.f == "release" and p.type != "fail"
+    }
+    return sum(
+        (lock, grant.owner) not in released
+        for lock, grants in grants_of(recorded).items()
+        for grant in sorted(grants, key=lambda g: g.token)[:-1]
+    )

@@ -178,3 +178,22 @@ def test_declared_clock_error_shortens_the_guaranteed_lease() -> None:
 def test_every_reply_about_a_lease_is_checked(rows: Any, last: int, valid: bool) -> None:
     recorded = overlapping(rows, final=[(0, last)])
     assert LinearizableLeases(LEASE_MS).check(recorded).valid is valid
+
+
+@pytest.mark.parametrize(
+    ("attempts", "valid"),
+    [
+        ([(500, None), (900, 2)], True),
+        ([(50, 2)], False),
+        ([(500, 1)], False),
+        ([(500, None), (900, None)], "unknown"),
+    ],
+    ids=["late", "early", "same token", "never"],
+)
+def test_leases_with_a_minimum_ttl_must_end_but_not_early(attempts: Any, valid: Any) -> None:
+    recorded = overlapping([
+        Row(*acquire(owner, token), at_ms, at_ms + 1)
+        for owner, (at_ms, token) in enumerate([(0, 1), *attempts])
+    ])  # fmt: skip
+    assert LinearizableLeases(LEASE_MS, may_end_late=True).check(recorded).valid == valid
+    assert LinearizableLeases(LEASE_MS).check(recorded).valid is False

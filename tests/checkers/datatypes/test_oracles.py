@@ -52,6 +52,7 @@ class OracleWorkload:
         claims: The checkers to compare with the oracle.
         begins_expiry: Whether an operation with this name and reply starts a TTL.
         final: Not None if histories of this workload may end with a final read.
+        late: Whether a TTL is only a lower bound.
     """
 
     new: Callable[[], Any]
@@ -61,6 +62,7 @@ class OracleWorkload:
     claims: list[Checker]
     begins_expiry: Callable[[str, Any], bool] = lambda f, answer: False
     final: Any = None
+    late: bool = False
 
 
 # --- Sequential servers
@@ -312,6 +314,11 @@ WORKLOADS: dict[str, OracleWorkload] = {
         [Linearizable(ListAppend())],
     ),
 }
+WORKLOADS["lock-with-late-expiry"] = replace(
+    WORKLOADS["lock"],
+    claims=[*WORKLOADS["lock"].claims[:2], LinearizableLeases(TTL_MS, may_end_late=True)],
+    late=True,
+)
 
 
 # --- histories
@@ -346,6 +353,7 @@ def generate_history(workload: OracleWorkload, rng: random.Random) -> list[Row]:
             answer = workload.serve(state, f, argument)
             if workload.begins_expiry(f, answer):
                 ends = at + TTL_MS + rng.uniform(-CLOCK_ERROR_MS, CLOCK_ERROR_MS)
+                ends += rng.uniform(0, TTL_MS) if workload.late else 0
                 effects.append((ends, i, "expire", argument))
         type = "info" if outcome == "lost" else outcome
         ret = None if type == "info" and rng.random() < 0.5 else spans[i][1]
@@ -432,7 +440,7 @@ def oracle_accepts(workload: OracleWorkload, rows: list[Row]) -> bool:
                     row.asked[1],
                     None,
                     max(row.call, row.call + TTL_MS - CLOCK_ERROR_MS),
-                    shown + TTL_MS + CLOCK_ERROR_MS,
+                    float("inf") if workload.late else shown + TTL_MS + CLOCK_ERROR_MS,
                     known,
                     len(steps) - 1,
                 )
