@@ -23,7 +23,7 @@ from harness.environments.shell import require_programs
 from harness.errors import UsageError
 from harness.inputs.deployment_options import Place, environment_of
 from harness.printing import Styled, echo
-from harness.registry import load, plugins
+from harness.registry import load, plugins, usable_names
 
 
 @dataclass(frozen=True)
@@ -43,6 +43,7 @@ def examine_machine() -> Iterator[Finding]:
     yield Finding("python", sys.version_info >= (3, 11), platform.python_version())
     yield Finding("cores and memory", True, f"{os.cpu_count()} cores, {_total_memory()}")
     yield from (Finding(*found) for plugin in plugins() for found in plugin.installed())
+    yield from _check_targets()
     uvloop = importlib.util.find_spec("uvloop") is not None
     yield Finding(
         "uvloop", uvloop, "" if uvloop else "the built-in servers use asyncio's default event loop"
@@ -51,6 +52,17 @@ def examine_machine() -> Iterator[Finding]:
     yield from check_environments()
     yield _check_netem()
     yield _check_chromium()
+
+
+def _check_targets() -> Iterator[Finding]:
+    """Yield the servers and client libraries that the registered targets need."""
+    for name in usable_names("harness.targets"):
+        try:
+            # Targets written for earlier releases need not inherit from `Database`.
+            installed = getattr(load("harness.targets", name), "installed", tuple)
+            yield from (Finding(*found) for found in installed())
+        except Exception as e:  # a broken third-party target must not hide the other findings
+            yield Finding(f"--target {name}", False, str(e))
 
 
 def _run_probe_command(command: tuple[str, ...], max_lines: int | None = 1) -> tuple[bool, str]:
