@@ -5,17 +5,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+from base64 import b64decode, b64encode
 from collections import Counter
+from collections.abc import Sequence
 from typing import Any
 
-from harness import Environment, EnvironmentFailed, Probes
+from harness import Difference, Environment, EnvironmentFailed, Probes, ReplicasCompared
 
-PROBE_KEY = "aDpwcm9iZQ=="  # "h:probe"; the gateway encodes bytes in Base64
+PROBE_KEY = b"harness:probe"  # never written
 
 
 async def request(env: Environment, node: str, path: str, wait_s: float = 2, **body: Any) -> Any:
     """Send a request on a link that faults do not affect. Raises `EnvironmentFailed`."""
-    text = json.dumps(body)
+    text = json.dumps(body, default=lambda raw: b64encode(raw).decode())
     message = f"POST /v3/{path} HTTP/1.0\r\nContent-Length: {len(text)}\r\n\r\n{text}"
     try:
         async with asyncio.timeout(wait_s):
@@ -30,21 +32,58 @@ async def request(env: Environment, node: str, path: str, wait_s: float = 2, **b
     return reply
 
 
-async def request_all(env: Environment, path: str, wait_s: float, **body: Any) -> dict[str, Any]:
-    """Send a request to every node, and return the successful replies by node."""
-    calls = (request(env, node, path, wait_s, **body) for node in env.nodes)
-    replies = zip(env.nodes, await asyncio.gather(*calls, return_exceptions=True), strict=True)
+async def request_all(
+    env: Environment, nodes: Sequence[str], path: str, wait_s: float, **body: Any
+) -> dict[str, Any]:
+    """Send a request to several nodes, and return the successful replies by node."""
+    calls = (request(env, node, path, wait_s, **body) for node in nodes)
+    replies = zip(nodes, await asyncio.gather(*calls, return_exceptions=True), strict=True)
     return {node: reply for node, reply in replies if isinstance(reply, dict)}
 
 
+async def find_leaders(env: Environment, nodes: Sequence[str], wait_s: float) -> Sequence[str]:
+    status = await request_all(env, nodes, "maintenance/status", wait_s)
+    found = [node for node, s in status.items() if s.get("leader") == s["header"]["member_id"]]
+    return sorted(found, key=lambda node: -int(status[node]["raftTerm"]))
+
+
+def _describe(entry: dict[str, str]) -> str:
+    value = b64decode(entry.get("value", "")).decode(errors="replace")
+    return f"{value:.40} (revision {entry['mod_revision']}, lease {entry.get('lease', 'none')})"
+
+
 class EtcdProbes(Probes):
-    """Verifies that the cluster recovers."""
+    """Verifies that the cluster recovers, and that all members have the same data."""
 
     async def await_writes(self, deadline: int, sent: Counter[str]) -> None:
         env = self.run.env
         # A deletion goes through the Raft log like any write, but leaves no key behind.
-        while not await request_all(env, "kv/deleterange", 2, key=PROBE_KEY):
+        while not await request_all(env, env.nodes, "kv/deleterange", 2, key=PROBE_KEY):
             sent.update(env.nodes)
             if env.now() > deadline:
                 raise EnvironmentFailed("no member accepts a write")
             await asyncio.sleep(0.1)
+
+    async def compare_replicas(self) -> None:
+        env, data, revision = self.run.env, {}, 0
+        leader, *others = dict.fromkeys([*await find_leaders(env, env.nodes, 2), *env.nodes])
+        prefix = next(iter(self.run.keys), "h:").rpartition(":")[0].encode()
+        span = {"key": prefix + b":", "range_end": prefix + b";"}
+        for node in (leader, *others):
+            try:
+                reply = await request(env, node, "kv/range", 20, **span, revision=revision)
+            except EnvironmentFailed as e:
+                return self.run.note(ReplicasCompared(error=str(e)))
+            revision = revision or reply["header"]["revision"]  # leases still expire meanwhile
+            data[node] = {b64decode(e["key"]).decode(): _describe(e) for e in reply.get("kvs", ())}
+        keys = sorted(set().union(*data.values()))
+        found = [
+            Difference(key=key, primary=leader, node=node, at_primary=expected, at_node=actual)
+            for node in others
+            for key in keys
+            if (expected := data[leader].get(key, "nil")) != (actual := data[node].get(key, "nil"))
+        ]
+        return self.run.note(ReplicasCompared(
+            keys=len(keys), held=len(data[leader]), primary=leader, replicas=others, looks=1,
+            differences=found[:5], count=len(found),
+        ))  # fmt: skip

@@ -33,7 +33,9 @@ class EtcdClient(Client):
         self._etcd = aetcd.Client(*self.address, options=CHANNEL)
         await self._etcd.connect()
         # Channels connect lazily, which would make every write to a dead member indeterminate.
-        await self._call(self._etcd.maintenancestub.Status, self._rpc.StatusRequest())
+        await self._call(
+            self._etcd.kvstub.Range, self._rpc.RangeRequest(key=self._key(""), serializable=True)
+        )
 
     async def close(self) -> None:
         await self._etcd.close()

@@ -12,10 +12,8 @@ from dataclasses import replace
 from typing import Any, cast
 
 import harness
-from harness import EnvironmentFailed, UsageError
-from harness.environments.protocol import CanStart, HasNamedPorts, Remote
-from harness.hunting import Hunting, HuntScenario
-from targets.etcd.admin import PROBE_KEY, EtcdProbes, request, request_all
+from harness import CanStart, EnvironmentFailed, HasNamedPorts, Hunting, HuntScenario, UsageError
+from targets.etcd.admin import PROBE_KEY, EtcdProbes, find_leaders, request, request_all
 from targets.etcd.clients import LockClient, RegisterClient, SetClient, TransactionClient
 
 INSTALL_SERVER = "run `apt install etcd-server`, or pass --binary"
@@ -29,7 +27,7 @@ SHORT_RUN_FLAGS = {
 RESERVED = ("name", "data-dir", "wal-dir", "config-file", "initial-cluster")
 
 
-class Etcd(harness.Database):
+class Etcd(harness.Reconfigurable):
     """An etcd cluster, with linearizable or serializable reads."""
 
     name = "etcd"
@@ -63,6 +61,8 @@ class Etcd(harness.Database):
     def __init__(self, env: harness.Environment, options: harness.TargetOptions) -> None:
         if env.simulated:
             raise UsageError("target etcd cannot be simulated; use --env local")
+        if options.credentials.password or options.credentials.tls:
+            raise UsageError("target etcd supports neither --password nor --tls")
         super().__init__(env, options)
         self._flags = {**SHORT_RUN_FLAGS, **options.options}
         if self._flags.pop("reads", "linearizable") not in ("linearizable", "serializable"):
@@ -79,6 +79,7 @@ class Etcd(harness.Database):
             min_lease_ms=1000 * math.ceil(1.5 * election_ms / 1000),
         )
         self._program = self._find_program() if isinstance(env, CanStart) else ""
+        self._leaving: set[str] = set()
         self._joined: dict[str, Sequence[str]] = {}  # for each added node, the members at that time
 
     @staticmethod
@@ -89,11 +90,10 @@ class Etcd(harness.Database):
 
     def _find_program(self) -> str:
         given = self.options.binary
-        if isinstance(self.env, Remote):
-            return self.env.program("etcd", given)
-        if found := shutil.which(given or "etcd"):
-            return os.path.abspath(found)
-        raise UsageError(f"cannot find {given or 'etcd'}: {INSTALL_SERVER}")
+        try:
+            return harness.find_program(self.env, "etcd", given)
+        except UsageError as e:
+            raise UsageError(f"cannot find {given or 'etcd'}: {INSTALL_SERVER}") from e
 
     def _url(self, node: str, port: str = "peer", *, listen: bool = False) -> str:
         env = cast(HasNamedPorts, self.env)
@@ -116,6 +116,8 @@ class Etcd(harness.Database):
         return harness.ProcessSpec(name=node, node=node, argv=argv, env={"NO_PROXY": "*"})
 
     async def start(self) -> None:
+        # No child process uses gRPC, whose fork handlers would log at every restart of a node.
+        os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
         try:
             importlib.import_module("aetcd")
         except ImportError as e:
@@ -127,17 +129,18 @@ class Etcd(harness.Database):
         return bool(await request(self.env, node, "kv/range", key=PROBE_KEY))
 
     async def leaders(self) -> Sequence[str]:
-        status = await request_all(self.env, "maintenance/status", 0.5)
-        found = [node for node, s in status.items() if s.get("leader") == s["header"]["member_id"]]
-        return sorted(found, key=lambda node: -int(status[node]["raftTerm"]))
+        # A member panics if it gets a status request between its removal and its exit.
+        nodes = [node for node in self.env.nodes if node not in self._leaving]
+        return await find_leaders(self.env, nodes, 0.5)
 
-    def probes(self, run: Any) -> harness.Probes:
+    def probes(self, run: harness.ProbeContext) -> harness.Probes:
         return EtcdProbes(run)
 
     async def _members(self, besides: str) -> tuple[str, dict[str, str]]:
         """Return another node that reaches a quorum, and the committed members' IDs by node."""
         # Listing members is a local read. A linearizable read first brings the nodes up to date.
-        current = (await request_all(self.env, "kv/range", 1, key=PROBE_KEY)).keys() - {besides}
+        others = [node for node in self.env.nodes if node != besides]
+        current = await request_all(self.env, others, "kv/range", 1, key=PROBE_KEY)
         if not current:
             raise EnvironmentFailed("no member reaches a quorum")
         members = (await request(self.env, min(current), "cluster/member/list"))["members"]
@@ -145,6 +148,7 @@ class Etcd(harness.Database):
         return min(current), {nodes[each["peerURLs"][0]]: each["ID"] for each in members}
 
     async def remove_member(self, node: str) -> None:
+        self._leaving.add(node)
         via, members = await self._members(node)
         if node in members:
             await request(self.env, via, "cluster/member/remove", ID=members[node])
@@ -154,8 +158,8 @@ class Etcd(harness.Database):
         if node not in members:
             await request(self.env, via, "cluster/member/add", peerURLs=[self._url(node)])
         self._joined[node] = list(members | {node: ""})
-        if await self.env.state(node) == "dead":
-            await self.restart(node)
+        self._leaving.discard(node)
+        await self.restart(node)
 
     async def promote(self, node: str) -> dict[str, Any]:
         if not (leaders := await self.leaders()):

@@ -67,11 +67,7 @@ class ReplicasMatchPrimary:
             # unknown.
             is_application = bool(recorded.events.of(TrafficSeen))
             return Verdict(valid=UNKNOWN, judged=not is_application, why=why, evidence=evidence)
-        why = (
-            f"{replicas_match(replicas)} the primary on {format_count(keys_on_primary, 'key')}, "
-            "including expiry "
-            "times"
-        )
+        why = f"{replicas_match(replicas)} the primary on {format_count(keys_on_primary, 'key')}"
         late = sum(event.what.late for event in shards)
         if late:
             longest = max(event.what.late_ms for event in shards) / 1000
