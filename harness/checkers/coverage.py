@@ -19,7 +19,7 @@ from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
-from harness.history.operations import CRASHED, Pair
+from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
 from harness.history.record import Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_effect, format_count
@@ -85,6 +85,7 @@ class Coverage:
         ok = omitted + sum(c.get("ok", 0) for c in counts.values())
         missing = [
             *_run_problems(recorded),
+            *_driver_failures(recorded),
             *self._unmet_requirements(ok, faults, recorded),
             *self._rare_operations(recorded),
             *self._faults_without_effect(faults, recorded),
@@ -231,6 +232,14 @@ def _client_exception(recorded: Recorded) -> Iterator[str]:
     first = next((each for each in errors if CRASHED in each), None)
     if first is not None:
         yield first[first.index(CRASHED) :]
+
+
+def _driver_failures(recorded: Recorded) -> Iterator[str]:
+    """Yield the first failure of a driver program. A wrong reply may have caused it."""
+    errors = (pair.done.error or "" for pair in recorded.pairs if pair.done is not None)
+    if failures := [each for each in errors if each.startswith(DRIVER_FAILED)]:
+        count = format_count(len(failures), "operation")
+        yield f"{count} ended with a {failures[0]}"
 
 
 def _run_problems(recorded: Recorded) -> Iterator[str]:

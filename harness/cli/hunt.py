@@ -6,6 +6,7 @@ import contextlib
 import copy
 import os
 import secrets
+from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
@@ -28,9 +29,11 @@ from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import read_application, read_faults, read_login, unresolved_spec
 from harness.errors import HarnessError, UsageError
-from harness.registry import load
+from harness.printing import echo
+from harness.registry import load, names
 from harness.results import plan_run
-from harness.spec import Spec, parse_concurrency
+from harness.running.survey import find_unsupported
+from harness.spec import APPLICATION, Spec, parse_concurrency
 
 DEFAULT_BUDGET_S = 600.0
 # Options of `harness run` that `harness hunt` redefines, or that control the output of a single
@@ -149,7 +152,11 @@ def command(
 
 def _run_hunt(state: HuntState, folder: Path, executor: Executor) -> HuntState:
     spec = state.asked.spec
-    generator = SpecGenerator(spec.target, spec.seed, state.asked.fixed_values)
+    generator = SpecGenerator(
+        spec.target, spec.seed, state.asked.fixed_values, state.asked.unsupported
+    )
+    for reason in state.asked.unsupported.values():
+        echo(f"harness: not tested: {reason}", err=True)
     try:
         with writing_to(folder), LiveLine() as line:
             state = Hunt(state, folder, generator, HuntProgress(line, folder)).run(executor)
@@ -186,7 +193,35 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
     fixed = _fixed_fields(spec)
     if chooses_workload and not spec.is_recorded:  # a target's own default must not limit the hunt
         fixed = [name for name in fixed if name != "workload"]
-    return HuntOptions(spec=spec, fixed=fixed, simulated=simulated)
+    return HuntOptions(
+        spec=spec,
+        fixed=fixed,
+        simulated=simulated,
+        unsupported=_unsupported_choices(spec, fixed, password),
+    )
+
+
+def _unsupported_choices(
+    spec: Spec, fixed: Collection[str], password: str | None
+) -> dict[str, str]:
+    """Return `HuntOptions.unsupported` for a user's server, which may lack commands.
+
+    The user's own choices are not listed, so that the first run rejects them with the reason.
+    """
+    if not (spec.program or spec.database or spec.addresses or spec.without):
+        return {}
+    listed = spec.database.workloads if spec.database else ()
+    workloads = listed or [name for name in names("harness.workloads") if name != APPLICATION]
+    found = find_unsupported(
+        spec,
+        () if "workload" in fixed else workloads,
+        () if "nemesis" in fixed else names("harness.faults"),
+        password,
+    )
+    return {
+        **{f"workload={name}": reason for name, reason in found.workloads.items()},
+        **{f"fault={name}": reason for name, reason in found.faults.items()},
+    }
 
 
 def _fixed_fields(spec: Spec) -> list[str]:

@@ -97,12 +97,14 @@ class DriverPipes:
                 elif line.strip():
                     self._log(line)
                     self.other_output = self._quote(line)
+                line = b""
             self.error = DRIVER_EXITED
-        # ValueError also covers an overlong line.
         except (msgspec.MsgspecError, ValueError, KeyError, RecursionError):
             self.error = (
                 f"the driver program printed {self._quote(line)!r}, which is not a reply to "
                 "a pending call"
+                if line  # otherwise `readline` has raised
+                else "the driver program printed a line that is longer than 64 KiB"
             )
         for future in self._pending_calls.values():
             future.cancel()

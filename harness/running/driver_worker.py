@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import itertools
 import os
+import signal
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any, Final
@@ -21,7 +22,7 @@ from harness.client import Client, ClientOptions, ConnectFailed
 from harness.db import Database
 from harness.environments.protocol import ServesApplications
 from harness.errors import UsageError
-from harness.history.operations import CRASHED, Op, unclassified
+from harness.history.operations import DRIVER_FAILED, Op
 from harness.host import Address
 from harness.running.driver_protocol import DRIVER_EXITED, DriverPipes, DriverReply
 from harness.running.user_program import UserProgram
@@ -66,9 +67,11 @@ class DriverProcess:
                 return False
             await self.stop()
             await asyncio.sleep(RESTART_DELAY_S)
+        # Entered first, so that the output is read until the program has exited.
+        listening = self._stack.enter_context(contextlib.ExitStack())
         process = await self._stack.enter_async_context(self._program.started(talks=True))
         pipes = DriverPipes(process, self._program.log, self._program.hide)
-        self._stack.callback(asyncio.create_task(pipes.listen()).cancel)
+        listening.callback(asyncio.create_task(_read_output(process, pipes)).cancel)
         self._running = process, pipes
         return True
 
@@ -105,9 +108,16 @@ class DriverProcess:
         """Stop the program. A program that has failed or hangs gets no time to exit."""
         if self._running is not None and not self._is_idle():
             with contextlib.suppress(ProcessLookupError):
-                self._running[0].kill()
+                os.killpg(self._running[0].pid, signal.SIGKILL)
         self._running = self._reply = self.client = None
         await self._stack.aclose()
+
+
+async def _read_output(process: asyncio.subprocess.Process, pipes: DriverPipes) -> None:
+    """Deliver replies, and then discard the rest: asyncio reports an exit only at end of file."""
+    await pipes.listen()
+    while process.stdout is not None and await process.stdout.read(1 << 16):
+        pass
 
 
 class DriverClient(Client):
@@ -211,6 +221,15 @@ class DriverWorker(Worker):
     def _client_name(self) -> str:
         return "the driver program"
 
+    def _validate_completion(self, op: Op, done: Op) -> Op:
+        try:
+            return super()._validate_completion(op, done)
+        except TypeError as e:
+            return op.completed("info", error=self._describe_failure(e))
+
+    def _describe_failure(self, error: Exception) -> str:
+        return f"{DRIVER_FAILED}: {error} (its output is in logs/{self._log.name})"
+
     async def _complete_after_error(
         self, op: Op, node: str, client: Client, error: Exception
     ) -> Op:
@@ -222,7 +241,7 @@ class DriverWorker(Worker):
         elif isinstance(error, TimeoutError):
             text = self._process.describe_timeout(self._options.timeout_s)
         else:
-            text = unclassified(f"{CRASHED}: {error}; see logs/{self._log.name}")
+            text = self._describe_failure(error)
         self._forget_route(op, node)
         await self._disconnect(node)
         await asyncio.sleep(BACKOFF_S)

@@ -65,7 +65,7 @@ class StepRunner:
         # The attribute is loaded lazily, so other databases do not need the Redis plug-in.
         connection = harness.RedisConnection(address, self._credentials, timeout_s)
         try:
-            await connection.open()
+            await connection.open(handshake=False)
             return _reply_text(await connection.call(*command))
         except Exception as e:
             raise EnvironmentFailed(str(e)) from e

@@ -241,9 +241,9 @@ class CustomDatabase(Database):
             await self._change("add", node, {})
         if await self.env.state(node) == "dead":
             await self._start_empty_node(node)
-        timeout_s = self._description.start_timeout_s
-        await self._retry(node, partial(self._require_listening, node), timeout_s)
         if "join" in self._actions:
+            timeout_s = self._description.start_timeout_s
+            await self._retry(node, partial(self._require_listening, node), timeout_s)
             with contextlib.suppress(EnvironmentFailed):
                 if await self._membership(node) is not None and await self.ready(node):
                     return

@@ -97,10 +97,7 @@ class Templates:
         try:
             return find_program(self._env, name, None)
         except UsageError as e:
-            raise UsageError(
-                f"{description.file}: cannot find the program {name!r}; install it, or use its "
-                "full path"
-            ) from e
+            raise UsageError(f"{description.file}: {e}") from e
 
     def renew_id(self, node: str) -> None:
         """Give an erased node an unused id. With its old id, it could vote twice in one term."""

@@ -292,6 +292,7 @@ def save_files(page: str, folder: Path) -> None:
     for package in ("shop", "extensions"):  # for commands that are run in the source tree
         shutil.copytree(ROOT / "tests" / package, folder / "tests" / package)
     (folder / "tests" / "__init__.py").touch()
+    shutil.copytree(ROOT / "examples", folder / "examples")
     (folder / "node_modules").symlink_to(ROOT / "node_modules")
 
 

@@ -48,6 +48,7 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
         for_s: The time budget: CPU time for simulated runs, otherwise wall-clock time.
         until_invalid: Whether to stop at the first failure.
         shrinks: Whether to minimize the first failure of each group.
+        unsupported: The reason for each `workload=NAME` or `fault=NAME` that the server cannot run.
     """
 
     spec: Spec
@@ -57,6 +58,7 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
     for_s: float | None = None
     until_invalid: bool = False
     shrinks: bool = True
+    unsupported: dict[str, str] = {}
 
     @property
     def fixed_values(self) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -111,12 +111,19 @@ class SpecGenerator:
     earlier runs.
     """
 
-    def __init__(self, target: str, seed: int, fixed: Mapping[str, Any] = {}) -> None:
+    def __init__(
+        self,
+        target: str,
+        seed: int,
+        fixed: Mapping[str, Any] = {},
+        unsupported: Collection[str] = (),
+    ) -> None:
         """Find the workloads, faults and scenarios that the target supports.
 
         Args:
             fixed: The spec fields that all runs share. Its `options` entry fixes only the target
                 options that it names.
+            unsupported: The choices to avoid, as `workload=NAME` or `fault=NAME`.
 
         Raises:
             UsageError: The target cannot run with the fixed fields.
@@ -125,7 +132,9 @@ class SpecGenerator:
         self._fixed = {"target": target, "environment": SIMULATED, **fixed}
         self._rng = stream(seed, "draws")
         self._seed = seed  # seed of the next spec
-        self._workloads = self._find_workloads()
+        self._unsupported = set(unsupported)
+        found = self._find_workloads()
+        self._workloads = [w for w in found if f"workload={w}" not in unsupported] or found
         # Preloading keys needs a plug-in that maps the workload to the database's commands; a plain
         # `Client` has only abstract operations.
         self._can_preload_keys = bool(protocols_of(target, ["register"]).get("register"))
@@ -163,7 +172,9 @@ class SpecGenerator:
         for _ in range(MAX_ATTEMPTS):
             try:
                 spec = self._build_spec(self._next_fields(corpus))
-                self._choice_counts.update(self._choices_in_spec(spec))
+                self._choice_counts.update(choices := self._choices_in_spec(spec))
+                if not self._unsupported.isdisjoint(choices):
+                    continue
                 # Assembling the run raises UsageError if the spec is impossible.
                 assemble(spec, DRY_RUN_FOLDER)
             except UsageError as e:

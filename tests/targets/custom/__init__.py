@@ -1,0 +1,1 @@
+"""Tests of the cluster that a test file describes."""

@@ -1,0 +1,127 @@
+"""Operating a described cluster: leaders, membership, and whole runs."""
+
+import asyncio
+import itertools
+import json
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from harness import CommandResult, EnvironmentFailed
+from tests.conftest import ROOT, skip_unless_available
+from tests.environments.plans import partition_arguments, plan_options
+from tests.targets.custom.test_description import database_of
+
+CLUSTER = """
+start = "true {id} {peers}"
+peer = "{node}"
+leader = { run = "true leader", match = 'leads(?P<term>\\d*)' }
+member = { run = "true member", match = '{node}=(?P<member>\\w+)' }
+remove = "true remove {member}"
+add = "true add {id}"
+"""
+REDIS = """
+time-limit = 1
+rate = 200
+nodes = 1
+[database]
+protocol = "redis"
+workloads = ["counter"]
+start = "redis-server --bind {host} --port {port}"
+"""
+
+
+def scripted(folder, reply, nodes=3):
+    """Return a database whose commands print `reply(node, arguments)`, or fail if it is None."""
+    database = database_of(folder, CLUSTER, nodes)
+
+    async def execute(spec, *, timeout_s):
+        output = reply(spec.name, spec.argv[1:])
+        return CommandResult(int(output is None), output or "", "")
+
+    database.env.execute = execute
+    return database
+
+
+def test_the_newest_leader_comes_first(tmp_path):
+    outputs = {"n1": "leads"}
+    database = scripted(tmp_path, lambda node, _: outputs.get(node))
+    assert asyncio.run(database.leaders()) == ["n1"]
+    outputs["n3"] = "leads"
+    assert [asyncio.run(database.leaders()) for _ in range(2)] == [["n3", "n1"]] * 2
+    outputs |= {"n1": "leads10", "n3": "leads9"}
+    assert asyncio.run(database.leaders()) == ["n1", "n3"]
+
+
+def test_a_node_counts_as_removed_only_if_a_majority_confirms_it(tmp_path):
+    """The command `remove` always fails here, so only the members' lists can confirm a removal."""
+    lists = {}
+
+    def reply(node, arguments):
+        return {"leader": "leads", "member": lists.get(node)}.get(arguments[0])
+
+    for outputs in itertools.product(["n5=a", "nobody", None], repeat=4):
+        lists.update(zip(["n1", "n2", "n3", "n4"], outputs, strict=True))
+        removal = scripted(tmp_path, reply, nodes=5).remove_member("n5")
+        if outputs.count("nobody") >= 3:
+            asyncio.run(removal)
+        else:
+            with pytest.raises(EnvironmentFailed):
+                asyncio.run(removal)
+
+
+def test_repeated_changes_are_sent_once_and_to_the_leader(tmp_path):
+    changes = []
+
+    def reply(node, arguments):
+        if arguments[0] == "leader":
+            return "leads" * (node == "n2")
+        if arguments[0] == "member":
+            return "n3=abc" * (len(changes) != 1)
+        changes.append((node, *arguments))
+        return ""
+
+    database = scripted(tmp_path, reply)
+    for change in [database.remove_member] * 2 + [database.add_member] * 2:
+        asyncio.run(change("n3"))
+    assert changes == [("n2", "remove", "abc"), ("n2", "add", "4")]
+    assert database.process("n3").argv[1:] == ["4", "n1,n2,n3"]
+
+
+def harness(folder, command, *arguments):
+    argv = [sys.executable, "-m", "harness", command, *map(str, arguments), "--results", folder]
+    done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
+    return done.returncode, done.stdout + done.stderr
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(
+    ("command", "line", "code", "text"),
+    [
+        ("matrix", "", 0, "db-counter-none"),
+        ("hunt --runs 1 --nemesis none", "", 0, "1 valid"),
+        ("run", 'crash-patterns = ["Ready to accept"]', 1, "Ready to accept connections"),
+        ("run", 'init.send = "BOOT"\nstart-timeout = 3', 253, "init on n1 failed: unknown command"),
+    ],
+)
+def test_a_described_redis(nothing_left, redis_server, command, line, code, text):
+    file = nothing_left / "db.toml"
+    file.write_text(f"binary = {json.dumps(str(redis_server))}{REDIS}{line}")
+    found, output = harness(nothing_left, *command.split(), file)
+    assert (found, text in output) == (code, True), output
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(("reads", "code"), [("linearizable", 0), ("serializable", 1)])
+def test_the_javascript_client_finds_stale_reads_in_etcd(nothing_left, reads, code):
+    for program in ("etcd", "etcdctl", "node"):
+        skip_unless_available(shutil.which(program), f"{program} is not installed")
+    isolation = partition_arguments("one", "n3", ["n1", "n2"])
+    plan = [{"at_s": 3, "until_s": 8, "fault": "partition", "arguments": isolation}]
+    found, output = harness(
+        nothing_left, "run", "examples/etcd.toml", "--option", f"reads={reads}", "--timeout", 1,
+        "--concurrency", 5, "--seed", 1, *plan_options(nothing_left, plan, 9),
+    )  # fmt: skip
+    assert (found, "stale read" in output) == (code, code == 1), output
