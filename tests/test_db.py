@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -244,7 +245,33 @@ def test_settling_reports_a_node_that_has_exited(tmp_path: Path) -> None:
     simulate(Listening, tmp_path, steps)
 
 
-def test_implemented_probe_is_not_listed_as_unchecked() -> None:
+def test_a_failed_start_quotes_the_error_and_the_log(tmp_path: Path) -> None:
+    class Stuck(Listening):
+        async def ready(self, node: str) -> bool:
+            raise EnvironmentFailed("still loading")
+
+    async def log_tail(node: str, lines: int) -> str:
+        return f"{node} waits for a lock"
+
+    async def steps(database: Any) -> None:
+        database.env.log_tail = log_tail
+        with pytest.raises(EnvironmentFailed, match=r"\(still loading\).*: n1 waits for a lock"):
+            await database.start()
+
+    simulate(Stuck, tmp_path, steps)
+
+
+def test_every_node_that_claims_leadership_has_the_primary_role(tmp_path: Path) -> None:
+    async def steps(database: Any) -> None:
+        database.elected = ["n3", "n1"]
+        await database.start()
+        probes = database.probes(SimpleNamespace(target=database, env=database.env))
+        assert [each.role for each in await probes.roles()] == ["primary", None, "primary"]
+
+    simulate(ElectingDatabase, tmp_path, steps)
+
+
+def test_implemented_probe_is_not_listed_as_unchecked(tmp_path: Path) -> None:
     class ReplicaComparisonProbes(harness.Probes):
         async def compare_replicas(self) -> None: ...
 
@@ -254,8 +281,9 @@ def test_implemented_probe_is_not_listed_as_unchecked() -> None:
         "check_routes",
         "watch_clocks",
     ]
-    redis = load("harness.targets", "redis")
-    assert redis.probes(None, run).unchecked() == []
+    env = SimulatedEnvironment(harness.EnvironmentOptions(nodes=3, run_dir=tmp_path))
+    redis = load("harness.targets", "redis-model")(env, harness.TargetOptions())
+    assert redis.probes(SimpleNamespace(env=env)).unchecked() == []
 
 
 @pytest.mark.parametrize(

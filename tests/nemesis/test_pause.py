@@ -24,9 +24,10 @@ from tests.support.history_builders import make_run_record
 BEGIN, STOPPED, HEAL = 100, 110, 200  # the injection takes from BEGIN until STOPPED
 
 
-def history_with_pause(*requests: tuple[int, int, str, str]) -> Recorded:
+def history_with_pause(*requests: tuple[int, int, str, str], group: bool = False) -> Recorded:
     """Return a history with a pause of n1, and requests given as (sent, replied, node, type)."""
-    began = operations(FaultBegan(fault="pause", did={"node": "n1"}), None, 0, BEGIN)
+    did = {"nodes": ["n3", "n1"]} if group else {"node": "n1"}
+    began = operations(FaultBegan(fault="pause", did=did), None, 0, BEGIN)
     began[1].time = STOPPED
     ops = [*began, *operations(FaultEnded(fault="pause", effective=True), None, 0, HEAL)]
     for process, (sent, replied, node, type) in enumerate(requests):
@@ -49,7 +50,7 @@ def test_a_pause_is_ineffective_only_if_the_node_replies_during_it() -> None:
             (node, type) == ("n1", "ok") and sent > STOPPED and done < HEAL
             for sent, done, node, type in requests
         )
-        ((_, ended),) = history_with_pause(*requests).events.faults()
+        ((_, ended),) = history_with_pause(*requests, group=rng.random() < 0.5).events.faults()
         assert ended is not None
         assert ended.what.effective is not replied, requests
         seen.add(replied)

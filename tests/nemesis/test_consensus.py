@@ -1,0 +1,174 @@
+"""Faults and client routing for consensus groups, on the simulated `consensus_model`."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+import harness
+from harness import pipeline
+from harness.environments.protocol import Exit
+from harness.errors import UsageError
+from harness.history.files import read_history
+from harness.history.record import Plan, PlannedFault
+from harness.history.recorded import Recorded
+from harness.history.sentences import describe_fault_action
+from harness.nemesis.reconfiguration import DepartingMember
+from harness.running.assembly import assemble
+from harness.running.worker import routing_of
+from harness.spec import Spec
+from tests.nemesis.consensus_model import Group
+from tests.support.exploration import seeds
+
+FAULTS = "kill,pause,partition,membership,power"
+
+
+def make_spec(**fields: Any) -> Spec:
+    defaults = {"nodes": 3, "time_limit_s": 5, "rate": 60, "timeout_s": 0.2, "workload": "register"}
+    return Spec(target=f"{Group.__module__}:Group", environment="simulated", **defaults | fields)
+
+
+def simulate(folder: Path, *faults: PlannedFault, **fields: Any) -> tuple[Any, Recorded]:
+    run = harness.Run(folder / "run")
+    results = pipeline.run(make_spec(**fields), run, plan=Plan(faults=faults) if faults else None)
+    assert Group.latest.misuse == []
+    return results, Recorded(read_history(run.path / "history.jsonl")[0])
+
+
+def fault(name: str, victim: str, at_s: float = 1, until_s: float = 3) -> PlannedFault:
+    return PlannedFault(at_s=at_s, fault=name, arguments={"victim": victim}, until_s=until_s)
+
+
+def serving_nodes(recorded: Recorded, begin_s: float, end_s: float) -> set[str | None]:
+    pairs = [p for p in recorded.pairs if begin_s < p.invoke.time / 1e9 < end_s]
+    return {p.done.node for p in pairs if p.type == "ok"}
+
+
+def sentences(recorded: Recorded) -> list[str]:
+    faults = [began.what for began, _ in recorded.events.faults()]
+    return [describe_fault_action(each.fault, each.did).what for each in faults]
+
+
+@pytest.mark.parametrize(
+    ("features", "fields", "routing"),
+    [
+        ({}, {}, "following"),
+        ({"consistency": "serializable"}, {}, "following"),
+        ({"consistency": "strict-serializable"}, {}, "stubborn"),
+        ({}, {"consistency": "linearizable"}, "stubborn"),
+        ({"any_node": True}, {}, "any"),
+        ({"any_node": True}, {"clients": "following"}, "following"),
+    ],
+)
+def test_the_default_routing_follows_the_claims(features: dict, fields: dict, routing: str) -> None:
+    database: Any = SimpleNamespace(leaderless=False, features=harness.Features(**features))
+    assert routing_of(Spec(**fields), database) == routing
+
+
+@pytest.mark.parametrize(("clients", "valid"), [(None, False), ("following", True)])
+def test_default_clients_find_stale_reads_on_an_isolated_follower(
+    clients: str | None, valid: bool, tmp_path: Path
+) -> None:
+    arguments = {"kind": "one", "grudge": {"n3": ["n1", "n2"]}}
+    partition = PlannedFault(at_s=1, fault="partition", arguments=arguments, until_s=3)
+    results, _ = simulate(tmp_path, partition, clients=clients, options={"stale": "yes"})
+    assert results.valid is valid, results.why
+
+
+def test_reads_on_redis_replicas_are_checked_with_any_routing(tmp_path: Path) -> None:
+    spec = Spec(target="redis-model", environment="simulated", workload="set", clients="any", nodes=3,
+                time_limit_s=3, rate=200)  # fmt: skip
+    plan = Plan(faults=(PlannedFault(at_s=0.5, fault="partition-primary", until_s=2.5),))
+    results = pipeline.run(spec, harness.Run(tmp_path / "run"), plan=plan)
+    assert results.claims["linearizable"].valid is False
+    assert results.claims["coverage"].valid is True, results.claims["coverage"].why
+
+
+@pytest.mark.parametrize("name", ["kill", "pause", "restart", "power"])
+@pytest.mark.parametrize(("victim", "count"), [("majority", 2), ("all", 3)])
+def test_a_group_stops_and_recovers(name: str, victim: str, count: int, tmp_path: Path) -> None:
+    results, recorded = simulate(tmp_path, fault(name, victim, until_s=2))
+    assert results.valid is True, results.why
+    ((began, _),) = recorded.events.faults()
+    assert began.what.did == {"nodes": ["n1", "n2", "n3"][:count], "was_primary": True}
+    assert f" and n{count} " in sentences(recorded)[0]
+    assert bool(serving_nodes(recorded, 1.4, 1.7)) is (name == "restart")
+    assert serving_nodes(recorded, 3, 5) == {"n1", "n2", "n3"}
+
+
+def test_the_leader_is_removed_and_its_clients_return(tmp_path: Path) -> None:
+    results, recorded = simulate(tmp_path, fault("membership", "primary"))
+    assert results.valid is True, results.why
+    assert sentences(recorded) == ["n1, the primary, was removed from the cluster"]
+    assert {p.done.node for p in recorded.pairs if 1.5 < p.invoke.time / 1e9 < 3} == {"n2", "n3"}
+    assert serving_nodes(recorded, 4, 5) == {"n1", "n2", "n3"}
+    assert Group.latest.ids["n1"] == 3
+
+
+def test_healing_completes_a_removal_that_had_no_quorum(tmp_path: Path) -> None:
+    faults = fault("kill", "majority", 1, 3.5), fault("membership", "n3", 1.5, 3.5)
+    results, recorded = simulate(tmp_path, *faults, time_limit_s=8)
+    assert results.valid is True, results.why
+    assert sentences(recorded)[1] == "the removal of n3 was requested"
+    assert Group.latest.ids["n3"] == 3
+
+
+@pytest.mark.parametrize("change", ["add", "remove"])
+def test_an_unconfirmed_change_makes_the_run_unknown(change: str, tmp_path: Path) -> None:
+    results, _ = simulate(tmp_path, fault("membership", "n2"), options={"silent": change})
+    assert results.valid == "unknown"
+    assert f"n2 did not rejoin the cluster: could not {change} the member" in results.why
+    assert "the reply was lost" in results.why
+
+
+def test_only_orderly_exits_of_the_departing_member_are_excused(tmp_path: Path) -> None:
+    system = assemble(make_spec(), tmp_path).system
+    cases = [("n1", 0, 1), ("n1", 1, 1), ("n1", 2, 1), ("n1", -11, 1), ("n2", 0, 1), ("n1", 0, -1)]
+    system.env.exits += [Exit(process=p, code=c, time=t, expected=False) for p, c, t in cases]
+    DepartingMember(system, "n1")._excuse_orderly_exits()
+    assert [each.expected for each in system.env.exits] == [True, True, False, False, False, False]
+
+
+@pytest.mark.parametrize("storm", [False, True])
+@pytest.mark.parametrize("seed", seeds(4))
+def test_overlapping_faults_leave_a_whole_cluster(seed: int, storm: bool, tmp_path: Path) -> None:
+    nodes = 3 + seed % 2 * 2
+    results, _ = simulate(
+        tmp_path, nemesis=f"{FAULTS},power-all" if storm else FAULTS, seed=seed, storm=storm,
+        nodes=nodes, time_limit_s=20, rate=40, options={"flaky": str(seed)},
+    )  # fmt: skip
+    assert len(Group.latest.ids) == nodes
+    for check in ("linearizable", "crashes", "recovers"):
+        assert results.claims[check].valid is True, results.claims[check].why
+
+
+def test_plans_include_every_fault_and_heal_membership_last(tmp_path: Path) -> None:
+    victims = set()
+    for seed in range(30):
+        plan = assemble(make_spec(nemesis=FAULTS, seed=seed, time_limit_s=4 + seed), tmp_path).plan
+        assert not plan.no_room
+        victims |= {each.arguments.get("victim") for each in plan.faults}
+        for one in plan.faults:
+            overlapping = [f for f in plan.faults if f.at_s < one.until_s and one.at_s < f.until_s]
+            assert sum(f.fault in ("kill", "pause", "power") for f in overlapping) <= 1
+            if one.fault == "membership":
+                assert all(f.until_s < one.until_s for f in overlapping if f is not one)
+    assert {"primary", "replica 1", "majority", "all"} <= victims
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"nemesis": "membership", "options": {"fixed": "yes"}}, "the members are fixed"),
+        ({"nemesis": "membership", "nodes": 2}, "at least 3 nodes"),
+        ({"nemesis": "membership:founds=true"}, "the fault takes victim"),
+        ({"nemesis": "membership:victim=all"}, "victim must be one process"),
+        ({"nemesis": "slow:victim=majority"}, "victim must be one process"),
+    ],
+)
+def test_impossible_faults_are_refused(fields: dict, message: str, tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match=message):
+        assemble(make_spec(**fields), tmp_path)
