@@ -20,7 +20,12 @@ from harness.random_streams import stream
 
 MILLION = 10**6
 FILE_SYSTEM_OPTION, FILE_SYSTEMS = "file-system", ("ext4", "xfs")
-INTERCEPT_OPTION, INTERCEPTORS = "intercept", ("auto", "preload", "seccomp")
+INTERCEPT_OPTION, UNSYNCED_OPTION = "intercept", "unsynced"
+_CHOICES = {
+    FILE_SYSTEM_OPTION: FILE_SYSTEMS,
+    INTERCEPT_OPTION: ("auto", "preload", "seccomp"),
+    UNSYNCED_OPTION: ("random", "lost"),
+}
 NO_CLOCK_FAULTS = (
     "clock faults need the LD_PRELOAD library, which cannot be used with a static or Go binary, or "
     f"with --env-option {INTERCEPT_OPTION}=seccomp; choose other faults"
@@ -41,6 +46,8 @@ class Preloading:
         "[default: ext4]",
         INTERCEPT_OPTION: "How disk faults reach a server: preload, seccomp, or auto, which uses "
         "seccomp for static and Go binaries. [default: auto]",
+        UNSYNCED_OPTION: "What a power loss does to unsynced changes: a random part survives "
+        "(random), or none does (lost). [default: random]",
     }
     nodes: tuple[str, ...]
     processes: dict[str, str]
@@ -89,16 +96,12 @@ class Preloading:
 
     def preload(self) -> None:
         control.library_path()
-        if self.given.own.get(FILE_SYSTEM_OPTION, "ext4") not in FILE_SYSTEMS:
-            raise UsageError(
-                f"--env-option {FILE_SYSTEM_OPTION}={self.given.own[FILE_SYSTEM_OPTION]}: "
-                "expected ext4 or xfs"
-            )
-        if self._interceptor() not in INTERCEPTORS:
-            raise UsageError(
-                f"--env-option {INTERCEPT_OPTION}={self._interceptor()}: "
-                "expected auto, preload or seccomp"
-            )
+        for option, choices in _CHOICES.items():
+            if self.given.own.get(option, choices[0]) not in choices:
+                raise UsageError(
+                    f"--env-option {option}={self.given.own[option]}: "
+                    f"expected {' or '.join(choices)}"
+                )
         self._preloads = True
 
     def require_clocks(self) -> None:
@@ -223,7 +226,10 @@ class Preloading:
         if counters.unwatched and not counters.syncs and cache.audit.has_writes:
             cache.audit.found.append(UNOBSERVED_SYNCS_REASON)
         rng = stream(self.given.seed, f"disk/{process}/{self._power_losses}")
-        loss = power.plan_power_loss(machine.data, cache, files, rng, self._harness_files)
+        loses_all = self.given.own.get(UNSYNCED_OPTION) == "lost"
+        loss = power.plan_power_loss(
+            machine.data, cache, files, None if loses_all else rng, self._harness_files
+        )
         await machine.shell.run(loss.script)
         return loss
 

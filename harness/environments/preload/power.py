@@ -96,7 +96,7 @@ def plan_power_loss(
     data: str,
     cache: PageCache,
     listed: Mapping[str, FileStat],
-    rng: random.Random,
+    rng: random.Random | None,
     written_by_harness: Collection[str] = (),
 ) -> Loss:
     """Choose at random which unsynced changes a power loss discards.
@@ -107,6 +107,7 @@ def plan_power_loss(
     Args:
         data: The path of the data directory.
         listed: The files that the directory contains, by name.
+        rng: None discards every unsynced change.
         written_by_harness: The files that the harness itself writes, without the library.
     """
     files, lines = dict(listed), ["set -e", f"cd {shlex.quote(data)}"]
@@ -137,9 +138,9 @@ def plan_power_loss(
     return Loss("\n".join(lines) + "\n", lost_bytes, lost_names, bypassed)
 
 
-def _surviving_count(count: int, rng: random.Random) -> int:
+def _surviving_count(count: int, rng: random.Random | None) -> int:
     """Choose how many of `count` changes survive; at least half of the time, none."""
-    return rng.choice((0, rng.randint(0, count)))
+    return 0 if rng is None else rng.choice((0, rng.randint(0, count)))
 
 
 def _quote_path(name: str) -> str:
@@ -188,7 +189,7 @@ def _move_command(old: str, new: str) -> str:
 
 
 def _undo_unsynced(
-    path: str, file: DurableFileState, size: int, rng: random.Random
+    path: str, file: DurableFileState, size: int, rng: random.Random | None
 ) -> tuple[list[str], int]:
     """Return the commands that discard a file's unsynced data, and the number of bytes lost."""
     if file.is_safe:
@@ -217,7 +218,7 @@ def _undo_unsynced(
     return lines, lost + size - new_size
 
 
-def _surviving_end(first: int, end: int, rng: random.Random) -> int:
+def _surviving_end(first: int, end: int, rng: random.Random | None) -> int:
     """Choose the offset up to which bytes survive: `first`, `end`, or a sector boundary."""
     sectors = end // SECTOR_BYTES - first // SECTOR_BYTES
     count = _surviving_count(sectors + 1, rng)

@@ -89,6 +89,7 @@ int main(int argc, char** argv) {
   struct aiocb request = {0};
   char name[] = "tXXXXXX", suffixed[] = "tXXXXXX.s", link_name[40];
   FILE* file = NULL;
+  char* mapped = NULL;
   fpos_t start;
   int fd = 9;  // This descriptor stays open when the argument "exec" re-executes the program.
   for (int i = 1; i < argc; i++) {
@@ -173,6 +174,8 @@ int main(int argc, char** argv) {
     STEP("raw-unlink", instruction(SYS_unlinkat, CWD, (long)"a", 0, 0))
     STEP("raw-rename", instruction(SYS_renameat, CWD, (long)"b", CWD, (long)"a"))
     STEP("mmap", overwrite(mmap(NULL, 2, PROT_WRITE, MAP_SHARED, fd, 0)))
+    STEP("mmap-read-only", (long)(mapped = mmap(NULL, 2, PROT_READ, MAP_SHARED, fd, 0)))
+    STEP("mprotect", mprotect(mapped, 2, PROT_WRITE) ? -1 : overwrite(mapped))
     STEP("ring-epoll_ctl", enter_ring(29))
     STEP("ring-fsync", enter_ring(3))
     STEP("raw-ring", instruction(425, 1, (long)(int[30]){0}, 0, 0))

@@ -66,6 +66,18 @@ class PreloadedDisk:
         return {name: p.read_bytes() for name, p in found.items() if not name.startswith(STATE_DIR)}
 
 
+class SupervisedDisk(PreloadedDisk):
+    """A data directory whose programs run under the seccomp supervisor."""
+
+    def __init__(self, folder: Path) -> None:
+        super().__init__(folder)
+        self.env = dict(os.environ)
+        self.prefix = str(control.supervisor_path()), str(folder)
+
+    def run(self, *argv: str) -> str:
+        return super().run(*self.prefix, *argv)
+
+
 @pytest.fixture
 def bench(tmp_path: Path) -> PreloadedDisk:
     """A fresh `PreloadedDisk`, with a space in its path."""
