@@ -46,8 +46,8 @@ class Preloading:
         "[default: ext4]",
         INTERCEPT_OPTION: "How disk faults reach a server: preload, seccomp, or auto, which uses "
         "seccomp for static and Go binaries. [default: auto]",
-        UNSYNCED_OPTION: "What a power loss does to unsynced changes: a random part survives "
-        "(random), or none does (lost). [default: random]",
+        UNSYNCED_OPTION: "Which unsynced changes a power loss discards: a random part (random), "
+        "or all since the cluster first became ready (lost). [default: random]",
     }
     nodes: tuple[str, ...]
     processes: dict[str, str]
@@ -166,6 +166,11 @@ class Preloading:
         return replace(spec, env={**spec.env, **machine.variables(), "LD_PRELOAD": loaded})
 
     async def check_preloaded(self) -> None:
+        if self._preloads and self.given.own.get(UNSYNCED_OPTION) == "lost":
+            # A server that never syncs would otherwise lose its initial configuration too, and
+            # could not restart to show which writes it has lost.
+            for process in self.processes:
+                await self.machine(process).send_command("flush")
         for process in self.nodes if self._preloads else ():
             # The library and the supervisor count calls of `listen`, so the count is at least one
             # for a running server whose calls they intercept.

@@ -115,11 +115,10 @@ void record_bypass(enum Bypass kind) {
 enum ListingReason { SYNCED, AT_BOOT, WHILE_RUNNING };
 
 // Records that one file is durable. At the start of a journal, also records that it exists.
-static void record_durable_file(const struct stat* file, const char* name,
+static void record_durable_file(int64_t number, const struct stat* file, const char* name,
                                 enum ListingReason listing) {
   if (listing != SYNCED) record_file_state('N', file, name);
-  append_journal_line('S', next_sequence_number(), (int64_t[]){file->st_ino, file->st_size}, 2,
-                      NULL, NULL);
+  append_journal_line('S', number, (int64_t[]){file->st_ino, file->st_size}, 2, NULL, NULL);
   if (listing != WHILE_RUNNING) return;
   // The server may have the file open, but the lines that mark it as tracked (`O`) and as
   // synchronous (`K`) were in the previous journal.
@@ -135,6 +134,7 @@ static void record_directory(int fd, char* path, int length, enum ListingReason 
   for (struct dirent* entry; dir && (entry = readdir(dir));) {
     const char* name = entry->d_name;
     struct stat file;
+    int64_t number = next_sequence_number();  // before the size is read, as for any sync
     if (!strcmp(name, ".") || !strcmp(name, "..") || !strcmp(name, PRIVATE_DIR) ||
         raw_syscall(SYS_newfstatat, fd, name, &file, AT_SYMLINK_NOFOLLOW) != 0)
       continue;
@@ -142,7 +142,7 @@ static void record_directory(int fd, char* path, int length, enum ListingReason 
     if (end >= PATH_BYTES)
       disk->unrecorded++;
     else if (S_ISREG(file.st_mode))
-      record_durable_file(&file, path, listing);
+      record_durable_file(number, &file, path, listing);
     else if (S_ISDIR(file.st_mode) && strcmp(name, "lost+found"))
       record_directory(raw_syscall(SYS_openat, fd, name, DIRECTORY_FLAGS), path, end, listing);
   }

@@ -42,6 +42,7 @@ static _Noreturn void run_control_command(const char* command) {
   if (IS_COMMAND("read")) disk->unreadable = value;
   if (IS_COMMAND("drift")) set_clocks(value, clocks->jumped_ns);
   if (IS_COMMAND("jump")) set_clocks(clocks->ppm, clocks->jumped_ns + value);
+  if (IS_COMMAND("flush")) record_all_synced();
   if (IS_COMMAND("begin")) begin_journal(true);
   if (IS_COMMAND(
           "calm")) {  // Heal all faults. A monotonic clock cannot be set back, so its skew remains.

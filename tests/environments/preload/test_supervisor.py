@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -304,10 +305,12 @@ def test_a_supervised_server_has_power_losses_but_no_clock_faults(
         assert bool(CLOCKS.check(SimpleNamespace(executable=program), env)) == supervised
         if not supervised:
             return
-        argv = [*started.argv[:-1], "sh", "-c", "for i in $(seq 20); do echo > $i; done"]
-        await asyncio.to_thread(subprocess.run, argv, cwd=env.data_dir("n1"), check=True)
+        run = partial(asyncio.to_thread, subprocess.run, cwd=env.data_dir("n1"), check=True)
+        await run([*started.argv[:-1], static, "creat", "write", "listen"])
+        await env.check_preloaded()
+        await run([*started.argv[:-1], "sh", "-c", "for i in a $(seq 20); do echo > $i; done"])
         await env.power_off(["n1"])
-        assert os.listdir(env.data_dir("n1")) == [control.STATE_DIR]
+        assert set(os.listdir(env.data_dir("n1"))) == {control.STATE_DIR, "a"}
         with pytest.raises(EnvironmentFailed, match="clock faults need"):
             await env.jump_clock("n1", 1)
         env.require_clocks()
