@@ -313,6 +313,13 @@ def _outage_windows(pairs: Sequence[Pair], begin: int, end: int) -> list[tuple[i
     times = sorted(p.done.time for p in pairs if p.type == "ok" and p.done is not None)
     points = [begin, *(t for t in times if begin < t < end), end]
     gaps = [(a, b) for a, b in pairwise(points) if b - a >= MIN_OUTAGE_NS]
+    # After the time limit, the run only waits for pending operations. If the newest attempt has
+    # succeeded, an older request that the database dropped does not make that wait an outage.
+    if gaps and gaps[-1][1] == end:
+        attempts = (p for p in pairs if p.invoke.time < end)
+        newest = max(attempts, key=lambda p: p.invoke.time, default=None)
+        if newest and newest.type == "ok" and newest.done and newest.done.time < end:
+            gaps.pop()
     first_attempts = [b for _, b in gaps]  # the first attempt in each gap
     ends = list(first_attempts)
     for p in pairs if gaps else ():

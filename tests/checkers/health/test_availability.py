@@ -297,3 +297,12 @@ def test_reads_that_a_demoted_primary_answers_do_not_hide_an_outage() -> None:
             op.role = "replica"
     windows = Availability().check(Recorded(history)).evidence["windows"]
     assert windows == [{"from": 100 * MS, "to": 2001 * MS}]
+
+
+@pytest.mark.parametrize(("sent_ms", "outages"), [(500, 0), (950, 1)])
+def test_a_final_timeout_is_an_outage_unless_a_later_attempt_succeeded(
+    sent_ms: int, outages: int
+) -> None:
+    rows = [Row("write", "ok", [0, at], [0, at], at, at + 1) for at in range(0, 1000, 100)]
+    rows.append(Row("write", "info", [0, 1], None, sent_ms, 5000))
+    assert Availability().check(overlapping(rows)).evidence["window_count"] == outages
