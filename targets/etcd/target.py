@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-import asyncio
 import importlib.util
 import math
 import os
 import shutil
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, cast
 
 import harness
 from harness import CanStart, EnvironmentFailed, HasNamedPorts, Hunting, HuntScenario, UsageError
+from harness.history.record import Promise
 from targets.etcd.admin import PROBE_KEY, EtcdProbes, find_leaders, request, request_all
 from targets.etcd.clients import LockClient, RegisterClient, SetClient, TransactionClient
 
@@ -78,7 +78,7 @@ class Etcd(harness.Reconfigurable):
             failover_ms=2 * election_ms,
             min_lease_ms=1000 * math.ceil(1.5 * election_ms / 1000),
         )
-        self._program = self._find_program() if isinstance(env, CanStart) else ""
+        self.executable = self._find_program() if isinstance(env, CanStart) else ""
         self._leaving: set[str] = set()
         self._joined: dict[str, Sequence[str]] = {}  # for each added node, the members at that time
 
@@ -112,7 +112,7 @@ class Etcd(harness.Reconfigurable):
             "initial-cluster": ",".join(f"{each}={self._url(each)}" for each in members),
             "initial-cluster-state": "existing" if node in self._joined else "new",
         }
-        argv = [self._program, *(f"--{flag}={value}" for flag, value in flags.items())]
+        argv = [self.executable, *(f"--{flag}={value}" for flag, value in flags.items())]
         return harness.ProcessSpec(name=node, node=node, argv=argv, env={"NO_PROXY": "*"})
 
     async def start(self) -> None:
@@ -122,8 +122,24 @@ class Etcd(harness.Reconfigurable):
             importlib.import_module("aetcd")
         except ImportError as e:
             raise UsageError(f"target etcd needs the library aetcd: {INSTALL_LIBRARY}") from e
+        if self.options.options.keys() - {"reads"}:
+            await self._check_flags()
         await super().start()
-        self.version = (await request(self.env, self.env.nodes[0], "maintenance/status"))["version"]
+        status = await request(self.env, self.env.nodes[0], "maintenance/status", 20)
+        self.version = f"etcd {status['version']}"
+
+    async def _check_flags(self) -> None:
+        """Report a bad flag, which the usage text would push out of the end of a node's log."""
+        if not isinstance(self.env, harness.CanExecute):
+            raise UsageError("--option cannot set the flags of members that are already running")
+        spec = self.process(self.env.nodes[0])
+        done = await self.env.execute(replace(spec, argv=[*spec.argv, "--version"]), timeout_s=20)
+        if done.code:
+            raise UsageError("etcd rejects an --option: " + done.stderr.partition("\n")[0])
+
+    def promise_under(self, fault: str, disturbs: Collection[str], /) -> Promise | None:
+        says = "unless fsync is disabled, members restart and retain all acknowledged writes"
+        return Promise(says) if fault in ("power", "power-all") else None
 
     async def ready(self, node: str) -> bool:
         return bool(await request(self.env, node, "kv/range", key=PROBE_KEY))

@@ -1,0 +1,149 @@
+"""The target `etcd`, against the etcd on PATH."""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import shutil
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+import harness as public
+from harness.cli import run_command
+from harness.cli.doctor import _check_targets
+from targets.etcd import admin
+from targets.etcd.clients import EtcdClient, RequestFailed, _elements
+from targets.etcd.target import Etcd
+from tests.conftest import ROOT, skip_unless_available
+from tests.environments.conftest import RunResult, harness
+from tests.environments.plans import PRIMARY, REPLICAS, partition_arguments, plan_options
+
+ISOLATE_LEADER = "partition-primary", partition_arguments("primary", "primary", REPLICAS)
+
+
+@pytest.fixture
+def etcd() -> None:
+    for _, present, advice in Etcd.installed():
+        skip_unless_available(present, advice)
+
+
+def run(folder: Path, workload: str, fault: tuple[str, Any], *options: str) -> RunResult:
+    """Run a workload with one fault, which lasts long enough for an election."""
+    name, arguments = fault
+    step = {"at_s": 1.5, "until_s": 3, "fault": name} | (arguments and {"arguments": arguments})
+    plan = plan_options(folder, [step], 5 if workload == "lock" else 3.5)
+    return harness(
+        folder, "--target", "etcd", "--workload", workload, "--timeout", "0.5", *plan, *options
+    )
+
+
+def test_the_target_imports_only_public_names() -> None:
+    for file in (ROOT / "targets" / "etcd").glob("*.py"):
+        for node in ast.walk(ast.parse(file.read_text())):
+            if isinstance(node, ast.ImportFrom) and str(node.module).startswith("harness"):
+                assert node.module == "harness"
+                assert {name.name for name in node.names} <= set(public.__all__)
+
+
+def test_a_list_shows_the_commit_order_and_repeated_writes() -> None:
+    entries = [(b"1", 8, 2), (b"10", 5, 1), (b"9", 5, 1)]
+    listed = [SimpleNamespace(value=v, create_revision=r, version=n) for v, r, n in entries]
+    assert _elements(listed) == [9, 10, 1, 1]
+
+
+@pytest.mark.parametrize("error", ["request timed out", "leader changed", "server stopped"])
+def test_errors_after_a_proposal_are_indeterminate(error: str) -> None:
+    client = EtcdClient(("127.0.0.1", 0), public.ClientOptions(node="n1"))
+    assert not client.is_definite(RequestFailed(f"etcdserver: {error}"))
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--option reads=fast", "linearizable or serializable"),
+        ("--option data-dir=elsewhere", "the harness sets"),
+        ("--option election-timeout=1s", "milliseconds"),
+        ("--binary no-such-etcd", "apt install etcd-server"),
+        ("--env simulated", "simulated"),
+        (f"--binary {shutil.which('false')}", "pip install '.[etcd]'"),
+    ],
+)
+def test_bad_options_and_missing_software_are_explained(
+    options: str, message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: Any
+) -> None:
+    monkeypatch.setitem(sys.modules, "aetcd", None)
+    monkeypatch.setenv("GRPC_ENABLE_FORK_SUPPORT", "0")  # or the target would leave it set
+    command = ["run", "--target", "etcd", "--results", str(tmp_path), *options.split()]
+    assert run_command(command) == 254
+    assert message in capfd.readouterr().err
+
+
+def test_doctor_says_how_to_install_etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "aetcd", None)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    missing = {each.what: each.detail for each in _check_targets() if not each.present}
+    assert "apt install etcd-server" in missing["etcd"]
+    assert "pip install '.[etcd]'" in missing["aetcd"]
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("etcd")
+class TestCluster:
+    @pytest.mark.parametrize(
+        ("workload", "fault"),
+        [
+            ("list-append", ("membership", PRIMARY)),
+            ("lock", ISOLATE_LEADER),
+            pytest.param("register", ISOLATE_LEADER, marks=pytest.mark.soak),
+            pytest.param("set", ("power-all", {}), marks=pytest.mark.soak),
+            pytest.param("rw-register", ("failover", {}), marks=pytest.mark.soak),
+        ],
+    )
+    def test_linearizable_reads_are_valid(self, tmp_path: Path, workload: str, fault: Any) -> None:
+        result = run(tmp_path, workload, fault)
+        assert result.code == 0, result.out + result.err
+        assert result.effects(fault[0]) == 1
+        assert result.results["claims"]["copies"]["valid"] is True
+
+    def test_serializable_reads_are_stale(
+        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
+        follower = partition_arguments("primary", "replica 1", ["primary", "replica 2"])
+        result = run(tmp_path, "register", ("partition", follower), "--option=reads=serializable")
+        assert "A stale read" in result.out, result.out + result.err
+        monkeypatch.setitem(sys.modules, "aetcd", None)  # checking needs no etcd
+        monkeypatch.setenv("PATH", str(tmp_path))
+        assert run_command(["check", str(result.folder)]) == result.code == 1
+
+    def test_an_unknown_flag_is_named(self, tmp_path: Path) -> None:
+        result = harness(tmp_path, "--target", "etcd", "--option", "bogus=1")
+        assert result.code == 254
+        assert "not defined: -bogus" in result.err
+
+
+@pytest.mark.parametrize("change", [{}, {"value": "Mg=="}, {"mod_revision": "3"}, {"lease": "7"}])
+def test_members_are_compared_at_one_revision(
+    change: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    entry, revisions, events = {"key": "aDpyMA==", "value": "MQ==", "mod_revision": "2"}, {}, []
+
+    async def reply(env: Any, node: str, *_: Any, **body: Any) -> Any:
+        revisions[node] = body.get("revision")
+        return {
+            "header": {"member_id": node, "revision": "9"},
+            "leader": "n2",
+            "raftTerm": "1",
+            "kvs": [entry | change if node == "n3" else entry],
+        }
+
+    monkeypatch.setattr(admin, "request", reply)
+    env = SimpleNamespace(nodes=("n1", "n2", "n3"))
+    probes = admin.EtcdProbes(SimpleNamespace(env=env, keys={}, note=events.append))
+    asyncio.run(probes.compare_replicas())
+    assert revisions == {"n2": 0, "n1": "9", "n3": "9"}
+    found = [(each.key, each.primary, each.node) for each in events[0].differences]
+    assert found == ([("h:r0", "n2", "n3")] if change else [])
