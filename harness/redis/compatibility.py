@@ -33,7 +33,7 @@ _VERSION: Final = re.compile(r"(redis|valkey)-[0-9]{1,3}\.[0-9]{1,3}(\.[0-9]+)?"
 # The commands that the harness sends, and that neither have a probe nor use keys.
 _OTHER_COMMANDS: Final = (
     "EXEC DISCARD FUNCTION KEYS RANDOMKEY FLUSHALL FLUSHDB WAITAOF READONLY READWRITE "
-    "SPUBLISH UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE FAILOVER REPLICAOF DUMP"
+    "SPUBLISH UNSUBSCRIBE PUNSUBSCRIBE SUNSUBSCRIBE FAILOVER REPLICAOF DUMP MONITOR"
 )
 _WITH_SUBCOMMANDS: Final = ("CLIENT", "CLUSTER", "COMMAND", "CONFIG", "DEBUG", "XGROUP", "XINFO")
 
@@ -120,7 +120,7 @@ class Compatibility:
 
     def _uses_of_probes(self, faults: Collection[str]) -> dict[str, str]:
         uses = {
-            "replies that reach the wrong client on connecting": "PING|message",
+            "misdirected replies on new connections": "PING|message",
             "the role of the replying node": "ROLE",
             "evictions and replication lag": "INFO",
         }

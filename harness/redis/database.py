@@ -209,9 +209,12 @@ class RedisProbes(Probes):
     def _lacks(self, commands: str) -> bool:
         return bool(missing_among(commands, self._database.missing_commands))
 
+    def _can_compare(self) -> bool:
+        return not self._database.leaderless and not self._lacks(COMPARISON)
+
     def unchecked(self) -> list[str]:
         impossible = {
-            "compare_replicas": len(self.run.env.nodes) > 1 and self._lacks(COMPARISON),
+            "compare_replicas": len(self.run.env.nodes) > 1 and not self._can_compare(),
             "await_writes": self._lacks("DEL"),
         }
         return list(dict.fromkeys([*super().unchecked(), *filter(impossible.get, impossible)]))
@@ -223,15 +226,16 @@ class RedisProbes(Probes):
         timeout_s: float = QUERY_TIMEOUT_S,
     ) -> None:
         """Call `ask` with a connection to a shard's primary. Raises `EnvironmentFailed`."""
-        if shard.primary is None:
+        node = shard.nodes[0] if self._database.leaderless else shard.primary
+        if node is None:
             raise EnvironmentFailed("no node reports that it is the primary")
-        connection = self._connection(shard.primary)
+        connection = self._connection(node)
         try:
             async with asyncio.timeout(timeout_s):
                 await connection.open()
                 await ask(connection)
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
-            raise EnvironmentFailed(f"{shard.primary} could not be queried: {e}") from e
+            raise EnvironmentFailed(f"{node} could not be queried: {e}") from e
         finally:
             await connection.close()
 
@@ -240,7 +244,7 @@ class RedisProbes(Probes):
         deadline = self.run.env.now() + int(QUERY_TIMEOUT_S * 1e9)
         while True:
             current = self._database.topology().shard_named(shard.name) or shard
-            if current.primary is not None or self.run.env.now() > deadline:
+            if current.primary or self._database.leaderless or self.run.env.now() > deadline:
                 return current
             await asyncio.sleep(0.1)
 
@@ -327,7 +331,7 @@ class RedisProbes(Probes):
     async def compare_replicas(self) -> None:
         run = self.run
         for each in self._database.topology().shards:
-            if len(each.nodes) > 1 and not self._lacks(COMPARISON):
+            if len(each.nodes) > 1 and self._can_compare():
                 shard = await self.with_primary(each)
                 keys = [key for key in run.keys if each.serves(slot_of(key))]
                 compared = await compare(

@@ -37,16 +37,20 @@ def find_unsupported(
     Nothing is started in a simulation, where only --without counts, or if the protocol has no
     optional commands. Raises `UsageError` or `Unreachable`.
     """
+    found = Unsupported({}, {})
     with tempfile.TemporaryDirectory(prefix="harness-") as temporary:
         folder = Path(temporary, "probe")
         parts = assemble(replace(spec, nemesis=NONE, plan=None), folder, password=password)
-        return run_real(_survey(RunContext(parts, Run(folder)), workloads, faults))
+        run_real(_survey(RunContext(parts, Run(folder)), workloads, faults, found))
+    return found
 
 
-async def _survey(run: RunContext, names: Collection[str], faults: Collection[str]) -> Unsupported:
-    spec, servers, found = run.spec, compatibility_of(run), Unsupported({}, {})
+async def _survey(
+    run: RunContext, names: Collection[str], faults: Collection[str], found: Unsupported
+) -> None:
+    spec, servers = run.spec, compatibility_of(run)
     if servers is None:
-        return found
+        return
     workloads = {}
     for name in names:
         with contextlib.suppress(UsageError):  # other options may suit this workload
@@ -70,4 +74,3 @@ async def _survey(run: RunContext, names: Collection[str], faults: Collection[st
     for name in faults:
         if commands := servers.missing_for(name):
             found.faults[name] = f"the fault {name} {describe_need(commands, spec.without)}"
-    return found

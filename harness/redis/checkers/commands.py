@@ -169,13 +169,16 @@ def describe_unchecked_count(count: int, what: str) -> str:
     )
 
 
-def mark_verdict_unknown(verdict: Verdict, unchecked: int, what: str) -> Verdict:
+def mark_verdict_unknown(
+    verdict: Verdict, unchecked: int, what: str, recorded: Recorded
+) -> Verdict:
     """Turn a verdict on replies that the model never returns into unknown: the model may be wrong.
 
     The verdict affects the run's verdict only if other replies went unchecked because of those
-    replies.
+    replies, or if the run is a compatibility test (--answers-as).
     """
-    verdict.judged, verdict.valid = unchecked > 0, UNKNOWN
+    must_match = recorded.record is not None and recorded.record.spec.answers_as is not None
+    verdict.judged, verdict.valid = unchecked > 0 or must_match, UNKNOWN
     if unchecked:
         verdict.why += f"; {describe_unchecked_count(unchecked, what)}"
     return verdict
@@ -202,8 +205,12 @@ class UnexplainedReplies:
                 reply=format_reply(reply_value),
             )
         if findings:
+            names = sorted({str(p.value[1][0][0]) for p in self._linearizable.unexplained})
+            verdict = findings.verdict({})
+            if len(names) > 1:
+                verdict.why += f" (commands concerned: {','.join(names)})"
             return mark_verdict_unknown(
-                findings.verdict({}), self._linearizable.unchecked, "operation"
+                verdict, self._linearizable.unchecked, "operation", recorded
             )
         return Verdict(
             valid=True,

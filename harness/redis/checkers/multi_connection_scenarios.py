@@ -156,6 +156,7 @@ class UnexplainedScenarioReplies:
             self._scenario_checker.unexplained.verdict({}),
             self._scenario_checker.unchecked,
             "scenario",
+            recorded,
         )
 
 

@@ -39,6 +39,7 @@ HARMLESS_ARGUMENTS: Final[Mapping[str, Sequence[Any]]] = {
     "CLIENT": ("GETNAME",),
     "CONFIG": ("GET", "maxmemory"),
     "DEBUG": ("HELP",),
+    "SELECT": (0,),
     "WAIT": (0, 1),
     "SCAN": (0, "MATCH", KEY, "COUNT", 1),
     "EVAL": ("return 1", 1, KEY),

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable
-from itertools import count
+from itertools import count, cycle
 
 import redis.exceptions as rx
 
@@ -33,7 +33,7 @@ async def await_write(
     deadline: int,
     sent: Counter[str],
 ) -> None:
-    """Wait until a shard's primary accepts a write.
+    """Wait until a shard's primary, or any node of a leaderless database, accepts a write.
 
     Args:
         sent: Incremented, by node, for each DEL that the probe sends.
@@ -42,18 +42,20 @@ async def await_write(
         EnvironmentFailed: If `now()` passes the deadline.
     """
     error = "no node is known to be the primary"
+    any_node = cycle(shard.nodes)
     while now() < deadline:
         current = database.topology().shard_named(shard.name)
         if current is None or not current.slots:
             return  # the shard's slots have migrated in the meantime
-        if current.primary is not None:
+        node = next(any_node) if database.leaderless else current.primary
+        if node is not None:
             keys = (f"harness:recovered:{i}" for i in count())
             key = next(key for key in keys if current.serves(slot_of(key)))
-            connection = open_to(current.primary)
+            connection = open_to(node)
             try:
                 async with asyncio.timeout(TIMEOUT_S):
                     await connection.open()
-                    sent[current.primary] += 1
+                    sent[node] += 1
                     await connection.call("DEL", key)
                 return
             except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
@@ -61,7 +63,7 @@ async def await_write(
                     error_code(e) in WRITE_REFUSAL_CODES or connection.is_declared_definite(e)
                 ):
                     return  # the server has no DEL, or this user may not send it
-                error = f"{current.primary}: {error_reason(e)}"
+                error = f"{node}: {error_reason(e)}"
             finally:
                 await connection.close()
         await asyncio.sleep(RETRY_S)

@@ -270,7 +270,8 @@ class ScenarioExecutor:
         if not isinstance(reply, Exception):
             return reply
         code = error_code(reply)
-        if code in REFUSAL_CODES or any(text in str(reply) for text in REFUSAL_TEXTS):
+        is_definite = code in REFUSAL_CODES or conn.connection.is_declared_definite(reply)
+        if is_definite or any(text in str(reply) for text in REFUSAL_TEXTS):
             self.error, conn.is_tainted = f"{code} {reply}", True
             conn.is_down |= CLUSTER_DOWN_TEXT in str(reply)
             return {"error": REFUSED}
