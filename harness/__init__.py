@@ -57,7 +57,15 @@ if TYPE_CHECKING:
     from harness.history.events import Difference, ReplicasCompared
     from harness.history.files import read_history
     from harness.history.operations import History, Op
-    from harness.history.record import Plan, PlannedFault, Results, RunRecord, TargetInfo, Verdict
+    from harness.history.record import (
+        Plan,
+        PlannedFault,
+        Promise,
+        Results,
+        RunRecord,
+        TargetInfo,
+        Verdict,
+    )
     from harness.history.recorded import Recorded
     from harness.host import Address
     from harness.hunting import Hunting, HuntScenario, Weakness
@@ -107,7 +115,9 @@ _EXPORTS: dict[str, tuple[str, str]] = {
             "harness.generators": ("Context", "Generator", "Step", "invocation"),
             "harness.history.files": ("read_history",),
             "harness.history.operations": ("History", "Op"),
-            "harness.history.record": ("Plan", "PlannedFault", "Results", "RunRecord", "Verdict"),
+            "harness.history.record": (
+                "Plan", "PlannedFault", "Promise", "Results", "RunRecord", "Verdict",
+            ),
             "harness.history.recorded": ("Recorded",),
             "harness.models.base": ("Model",),
             "harness.nemesis.protocol": (
@@ -176,6 +186,7 @@ __all__ = [
     "ProbeContext",
     "Probes",
     "ProcessSpec",
+    "Promise",
     "Reconfigurable",
     "Recorded",
     "RedisConnection",
