@@ -204,7 +204,8 @@ def _reason_crash_is_allowed(
     active = end is None or earliest <= end + EXIT_DELAY_NS
     may_have_loaded = alters_data and crash.after is not None  # a restart reads the altered data
     same_start = end is None or (crash.after or 0) <= end
-    gave_up = crash.kind == "assertion" and _DISK_ERROR.search(crash.quote)
+    # An unknown server may word its panic in any way, and exit long after the error.
+    gave_up = crash.kind == "assertion" and (guarantee is None or _DISK_ERROR.search(crash.quote))
     # Without a log line, as in runs of earlier releases, an abort may be a disk error panic.
     may_have_given_up = crash.cause == "SIGABRT" and not crash.quote
     if "fails" in details and same_start and (gave_up or may_have_given_up):

@@ -144,6 +144,13 @@ def test_a_deliberate_panic_on_a_failing_disk_is_no_violation() -> None:
     assert validity_with(replace(panic, quote="==> aof.c:1 'len > 0' is not true")) is False
 
 
+def test_an_unknown_server_may_panic_in_its_own_words_after_a_disk_error() -> None:
+    panic = replace(crash("assertion", 30), quote="PANIC")
+    for event, valid in [(panic, "unknown"), (replace(panic, process="n2"), False)]:
+        recorded = recorded_with_events(*fault_events("full-disk"), (60, event))
+        assert Crashes().check(recorded).valid == valid
+
+
 def test_exit_on_a_failing_disk_is_valid_only_if_the_target_declares_a_guarantee() -> None:
     events = fault_events("full-disk", node="n1", gave_up=True)
     assert Crashes().check(recorded_with_events(*events, full_disk=BINDING_PROMISE)).valid is True
