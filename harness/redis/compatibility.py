@@ -26,7 +26,7 @@ from harness.redis.requirements import (
     missing_among,
     names_in,
 )
-from harness.redis.workloads.server_info import model_of, modelled_commands, query_version
+from harness.redis.workloads.server_info import model_of, query_version
 from harness.workloads.base import Workload
 
 _VERSION: Final = re.compile(r"(redis|valkey)-[0-9]{1,3}\.[0-9]{1,3}(\.[0-9]+)?", re.IGNORECASE)
@@ -50,7 +50,8 @@ def validate_options(options: TargetOptions) -> None:
     known = {*HARMLESS_ARGUMENTS, *names_in(" ".join([_OTHER_COMMANDS, *FAULT_COMMANDS.values()]))}
     if not known.issuperset(options.without):  # loading the models takes a moment
         for newest in ("redis-99.0", "valkey-99.0"):
-            known |= {each.words[0] for each in modelled_commands(model_of(newest))}
+            _, info = model_of(newest).command_docs()
+            known |= {entry[0].upper() for entry in info}
     for command in options.without:
         name, *subcommand = command.split()
         if name not in known:
@@ -126,6 +127,8 @@ class Compatibility:
         }
         if len(self._run.env.nodes) > 1:
             uses["replica divergence"] = COMPARISON
+        if len(self._database.topology().shards) > 1:
+            uses["routing tables"] = "CLUSTER ROLE EXISTS READWRITE"
         if not isinstance(self._run.env, CanStart):
             uses["clock error"] = "TIME"
         if faults:

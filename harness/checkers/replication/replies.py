@@ -66,7 +66,7 @@ class AnsweredByReplica:
             "count": len(served_by_replica),
             "indices": [p.invoke.index for p in served_by_replica[:20]],
         }
-        if not recorded.fenced:
+        if not recorded.fenced and (served_by_replica or _queries_roles(recorded)):
             count = (
                 format_count(len(served_by_replica), "operation")
                 if served_by_replica
@@ -98,3 +98,11 @@ class AnsweredByReplica:
             "this check does not detect a replaced primary that still acts as the primary"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
+
+
+def _queries_roles(recorded: Recorded) -> bool:
+    """Return whether the clients queried the role of each replying node, as Redis' clients do."""
+    record = recorded.record
+    if record is None or record.asked is None:
+        return True
+    return record.asked.protocol == "redis" and "ROLE" not in record.target.missing

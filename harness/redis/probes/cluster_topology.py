@@ -120,7 +120,7 @@ async def _query_node(connection: RedisConnection, keys: Sequence[str]) -> _Node
                 *_QUERIES
             )
             # Without READWRITE, replicas would seem to serve the keys.
-            if isinstance(readwrite_reply, Exception):
+            if isinstance(readwrite_reply, Exception) or "EXISTS" in connection.missing:
                 keys = ()
             exists_replies = [(await connection.calls(("EXISTS", key)))[0] for key in keys]
             await connection.calls(("READONLY",))  # fails without cluster mode

@@ -178,7 +178,7 @@ class Keyspace(UsesCommands):
             reply, role = await self._keyless_read(connection, "RANDOMKEY")
             return None if reply is None else self._parse_key_number("RANDOMKEY", reply), role
         pattern = f"{self._prefix}*"
-        if op.how != "SCAN":
+        if op.how != "SCAN" and self.has("KEYS"):
             reply, role = await self._keyless_read(connection, "KEYS", pattern)
             return self._parse_key_numbers("KEYS", reply), role
         reply, role = await self._keyless_read(

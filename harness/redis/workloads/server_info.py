@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import Any, NamedTuple
 
 import redis.exceptions as rx
@@ -39,7 +40,7 @@ def model_of(server: str) -> Any:
 
 
 def modelled_commands(model: Any) -> list[CommandDoc]:
-    """Return the commands with keys that the model's version of Redis has."""
+    """Return the commands with keys that the model's version has, up to those of Redis 7.0."""
     return read_docs(*model.command_docs())
 
 
@@ -74,6 +75,11 @@ async def query_server(
         commands = await _query_commands(connection, workload, model)
     else:  # an imitation must accept the original's arguments, whatever it documents
         commands = modelled_commands(model)
+        # The model describes no arguments of the commands that are newer than Redis 7.0.
+        with contextlib.suppress(UsageError, ValueError, TypeError, LookupError):
+            described = {each.words for each in commands}
+            documented = await _query_commands(connection, workload, model)
+            commands += [each for each in documented if each.words not in described]
     commands = [each for each in commands if not is_missing(each.words, connection.missing)]
     if {c.writes for c in commands} != {False, True}:
         raise UsageError(
