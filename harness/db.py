@@ -506,7 +506,12 @@ class Probes:
     def unchecked(self) -> list[str]:
         """Return the names of the methods that checks need, but this class does not override."""
         needed = ("compare_replicas", "await_writes", "check_routes", "watch_clocks")
-        return [name for name in needed if getattr(type(self), name) is getattr(Probes, name)]
+        missing = [name for name in needed if getattr(type(self), name) is getattr(Probes, name)]
+        if "check_routes" in missing and len(self.run.target.topology().shards) == 1:
+            missing.remove("check_routes")
+        if "watch_clocks" in missing and isinstance(self.run.env, CanStart):
+            missing.remove("watch_clocks")
+        return missing
 
     async def ask_primary(
         self, shard: Shard, ask: Callable[[Any], Awaitable[None]], timeout_s: float = 5.0

@@ -34,8 +34,7 @@ for line in sys.argv[1:]:
     assert run_command(shlex.split(line)) in (0, 1, 2), "no verdict"
 """
 NOT_CHECKED = (
-    "not checked, because the target has no probe for it: replica divergence, writes after "
-    "recovery, routing tables, clock error"
+    "not checked, because the target has no probe for it: replica divergence, writes after recovery"
 )
 
 
@@ -275,7 +274,8 @@ def test_implemented_probe_is_not_listed_as_unchecked(tmp_path: Path) -> None:
     class ReplicaComparisonProbes(harness.Probes):
         async def compare_replicas(self) -> None: ...
 
-    run: Any = None
+    sharded = SimpleNamespace(topology=lambda: SimpleNamespace(shards=["s1", "s2"]))
+    run: Any = SimpleNamespace(env=None, target=sharded)
     assert ReplicaComparisonProbes(run).unchecked() == [
         "await_writes",
         "check_routes",

@@ -258,6 +258,8 @@ async def kill_on_heal(run: CompoundFaultState) -> None:
     system, node, heal_partition = run.system, run.values["node"], run.parts.pop()
 
     async def heal() -> Effect:
+        if node in system.departing:  # it began to leave the cluster during the partition
+            return Effect(False, {"node": node, **(await heal_partition()).measured})
         system.down.add(node)
         if await system.env.state(node) != "dead":
             await system.env.kill(node, drop_held=True)

@@ -28,6 +28,7 @@ class WorkerFactory:
         self._parts = parts
         self._keys_of = keys_of
         self._routing = routing_of(parts.spec, parts.target)
+        self._is_final = False
         self._limit = ConnectLimit()
         self._connected: dict[int, Worker] = {}  # connected in advance, and not yet in use
 
@@ -44,8 +45,9 @@ class WorkerFactory:
         for worker in self._connected.values():
             await worker.close()
 
-    def prefer_primaries(self) -> None:
-        """Route later workers to the primary, unless every node is known to serve them."""
+    def begin_final_reads(self) -> None:
+        """Make later workers seek a node that serves them, so that one node cannot hide a loss."""
+        self._is_final = True
         target = self._parts.target
         if self._routing == "any" and not (target.leaderless or target.features.any_node):
             self._routing = "following"
@@ -62,6 +64,7 @@ class WorkerFactory:
             prefix=parts.prefix,
             leaderless=self._routing == "any",
             number=worker,
+            rotates=self._is_final,
             sticky=self._routing == "stubborn" and worker % 4 > 1,
             concern=parts.concern,
             limit=self._limit,

@@ -69,7 +69,7 @@ async def run_final_reads(run: RunContext) -> None:
         return
     run.begin("read-again", "reading all data again for the final check")
     run.note(FinalBegan())
-    run.clients.prefer_primaries()
+    run.clients.begin_final_reads()
     limit = seconds(max(FINAL_READS_TIMEOUT_S, run.spec.time_limit_s))
     await _run_generators(run, TimeLimit(final, limit), "final/")
 

@@ -49,7 +49,8 @@ def generate_storm_plan(
 
     def end(fault: Fault, until_ms: int) -> None:
         for other in [each for each in active() if each is not fault and _heals_after(fault, each)]:
-            end(other, until_ms - 1)
+            if other.name in active_by_name:  # an earlier fault in this list may have ended it
+                end(other, until_ms - 1)
         _, at_ms, arguments = active_by_name.pop(fault.name)
         at_s, until_s = at_ms / 1000, max(at_ms + 1, until_ms) / 1000
         planned.append(

@@ -92,6 +92,7 @@ class WorkerOptions:
         prefix: The prefix of the run's keys.
         leaderless: Whether the worker stays on one node, whatever the role of that node.
         number: The index of the worker, which selects its node if `leaderless` is set.
+        rotates: Whether a `leaderless` worker moves to the next node after an error.
         sticky: Whether the worker ignores failovers and slot migrations until an operation fails. A
             sticky worker also reads from a stale primary, if one is known.
         concern: The acknowledgements required for each write.
@@ -104,6 +105,7 @@ class WorkerOptions:
     prefix: str = "h:"
     leaderless: bool = False
     number: int = 0
+    rotates: bool = False
     sticky: bool = False
     concern: WriteConcern | None = None
     limit: ConnectLimit = field(default_factory=ConnectLimit)
@@ -127,6 +129,7 @@ class Worker:
         self._replicas_must_be_current = (
             options.leaderless and "fenced" not in workload.options.promises
         )
+        self._node_number = options.number
         self._clients: dict[tuple[str, bool], Client] = {}  # by node and readonly
         self._primaries: dict[str, str] = {}  # the last known primary of each shard
         # for a worker that ignores migrations until it gets an error: each slot's last known shard
@@ -245,15 +248,17 @@ class Worker:
         The worker keeps its node during faults, so that both sides of a partition receive
         operations. It uses another node only while its own is not a member of the shard.
         """
-        number, nodes = self._options.number, self._database.env.nodes
+        number, nodes = self._node_number, self._database.env.nodes
         own = nodes[number % len(nodes)]
         return own if own in shard.nodes else shard.nodes[number % len(shard.nodes)]
 
     def _forget_route(self, op: Op, node: str | None) -> None:
         """After a failure at `node`, forget the cached primary and shard of the operation.
 
-        This applies only to sticky workers, which ignore failovers until an operation fails.
+        This applies only to sticky workers, which ignore failovers until an operation fails. A
+        worker that `rotates` moves to the next node instead.
         """
+        self._node_number += self._options.rotates
         # Called even if the result is not needed, because the call may refresh the topology.
         topology = self._database.topology()
         shard = self._shard(topology, op) if self._options.sticky else None

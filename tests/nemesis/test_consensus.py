@@ -79,8 +79,8 @@ def test_default_clients_find_stale_reads_on_an_isolated_follower(
 
 
 def test_reads_on_redis_replicas_are_checked_with_any_routing(tmp_path: Path) -> None:
-    spec = Spec(target="redis-model", environment="simulated", workload="set", clients="any", nodes=3,
-                time_limit_s=3, rate=200)  # fmt: skip
+    spec = Spec(target="redis-model", environment="simulated", workload="set", clients="any",
+                nodes=3, time_limit_s=3, rate=200)  # fmt: skip
     plan = Plan(faults=(PlannedFault(at_s=0.5, fault="partition-primary", until_s=2.5),))
     results = pipeline.run(spec, harness.Run(tmp_path / "run"), plan=plan)
     assert results.claims["linearizable"].valid is False
@@ -116,12 +116,31 @@ def test_healing_completes_a_removal_that_had_no_quorum(tmp_path: Path) -> None:
     assert Group.latest.ids["n3"] == 3
 
 
+@pytest.mark.parametrize("name", ["cut-and-kill", "full-disk", "kill", "pause", "power"])
+@pytest.mark.parametrize("at_s", [0.5, 2])
+def test_no_fault_restarts_a_removed_member(name: str, at_s: float, tmp_path: Path) -> None:
+    results, _ = simulate(tmp_path, fault(name, "n1", at_s, 3), fault("membership", "n1", 1, 4))
+    assert results.claims["recovers"].valid is True, results.why
+    assert sorted(Group.latest.ids) == ["n1", "n2", "n3"]
+
+
 @pytest.mark.parametrize("change", ["add", "remove"])
 def test_an_unconfirmed_change_makes_the_run_unknown(change: str, tmp_path: Path) -> None:
     results, _ = simulate(tmp_path, fault("membership", "n2"), options={"silent": change})
     assert results.valid == "unknown"
     assert f"n2 did not rejoin the cluster: could not {change} the member" in results.why
     assert "the reply was lost" in results.why
+
+
+def test_final_reads_avoid_a_node_that_stays_dead(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def restart(self: Group, node: str) -> None: ...
+
+    monkeypatch.setattr(Group, "restart", restart)
+    results, _ = simulate(tmp_path, fault("kill", "n1"))
+    assert "n1 exited" in results.why
+    assert "no final read" not in results.claims["coverage"].why
 
 
 def test_only_orderly_exits_of_the_departing_member_are_excused(tmp_path: Path) -> None:
@@ -157,6 +176,14 @@ def test_plans_include_every_fault_and_heal_membership_last(tmp_path: Path) -> N
             if one.fault == "membership":
                 assert all(f.until_s < one.until_s for f in overlapping if f is not one)
     assert {"primary", "replica 1", "majority", "all"} <= victims
+
+
+def test_storms_heal_membership_after_the_other_faults(tmp_path: Path) -> None:
+    for seed in range(30):
+        spec = make_spec(nemesis=FAULTS, seed=seed, storm=True, time_limit_s=60)
+        faults = assemble(spec, tmp_path).plan.faults
+        for end in (each.until_s for each in faults if each.fault == "membership"):
+            assert not any(each.at_s < end < each.until_s for each in faults)
 
 
 @pytest.mark.parametrize(
