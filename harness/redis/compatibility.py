@@ -18,6 +18,7 @@ from harness.errors import UsageError
 from harness.history.record import TargetInfo
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.client.connection import configured_for
+from harness.redis.client.version import query_version
 from harness.redis.probes.commands import HARMLESS_ARGUMENTS, TIMEOUT_S
 from harness.redis.requirements import (
     COMPARISON,
@@ -26,7 +27,7 @@ from harness.redis.requirements import (
     missing_among,
     names_in,
 )
-from harness.redis.workloads.server_info import model_of, query_version
+from harness.registry import load
 from harness.workloads.base import Workload
 
 _VERSION: Final = re.compile(r"(redis|valkey)-[0-9]{1,3}\.[0-9]{1,3}(\.[0-9]+)?", re.IGNORECASE)
@@ -45,12 +46,12 @@ def validate_options(options: TargetOptions) -> None:
             raise UsageError(
                 f"--answers-as {version}: expected a name like redis-7.0 or valkey-8.1"
             )
-        if model_of(version).is_too_old:
+        if _model_of(version).is_too_old:
             raise UsageError(f"--answers-as {version}: the oldest modelled version is redis-6.2")
     known = {*HARMLESS_ARGUMENTS, *names_in(" ".join([_OTHER_COMMANDS, *FAULT_COMMANDS.values()]))}
     if not known.issuperset(options.without):  # loading the models takes a moment
         for newest in ("redis-99.0", "valkey-99.0"):
-            _, info = model_of(newest).command_docs()
+            _, info = _model_of(newest).command_docs()
             known |= {entry[0].upper() for entry in info}
     for command in options.without:
         name, *subcommand = command.split()
@@ -63,6 +64,10 @@ def validate_options(options: TargetOptions) -> None:
             raise UsageError(
                 f"--without {command}: expected commands without arguments, as in WATCH,XADD"
             )
+
+
+def _model_of(version: str) -> Any:
+    return load("harness.models", "redis").of(version)
 
 
 class Compatibility:
@@ -99,7 +104,8 @@ class Compatibility:
         return configured_for(database, database.open_to(node, env.client_hosts[0]))
 
     async def _detect(self, commands: Sequence[str], prefix: str) -> None:
-        if not self._run.env.simulated:
+        # A target's own imitation of a connection knows only the commands of its workloads.
+        if not self._run.env.simulated and isinstance(self._connect(), RedisConnection):
             await self._database.detect_commands(
                 self._connect, names_in(" ".join(commands)), prefix
             )

@@ -29,7 +29,7 @@ from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, 
 from harness.history.sentences import format_count
 from harness.redis.client import ConnectFailed, RedisConnection, SupportsDiscovery
 from harness.redis.client.connection import configured_for
-from harness.redis.client.support import PING_ECHO, is_missing
+from harness.redis.client.support import PING_ECHO, is_missing, missing_on
 from harness.redis.compatibility import Compatibility, validate_options
 from harness.redis.probes.clocks import ClockProbe
 from harness.redis.probes.cluster_topology import check_reported_topology
@@ -382,7 +382,7 @@ class RedisProbes(Probes):
 
 async def _unlink_keys(keys: Sequence[str], connection: RedisConnection) -> None:
     """Delete keys with one command each, because they may be in different slots."""
-    command = "DEL" if "UNLINK" in connection.missing else "UNLINK"
+    command = "DEL" if "UNLINK" in missing_on(connection) else "UNLINK"
     for start in range(0, len(keys), UNLINK_BATCH):
         batch = keys[start : start + UNLINK_BATCH]
         for reply in await connection.calls(*((command, key) for key in batch)):

@@ -16,7 +16,6 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import NodeRole
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
-from harness.running.compatibility import describe_need
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, parse_info_fields
 from targets.replicated.attached import AttachedServers
@@ -111,10 +110,12 @@ class ReplicatedDatabase(RedisDatabase):
             await self.detect_commands(connect, ("INFO", "ROLE", "CONFIG"))
         self.control.missing = self.missing_commands
         if required in self.missing_commands and len(self.env.nodes) > 1:
+            excluded = required in self.options.without
+            why = "--without excludes" if excluded else "the server does not support"
             raise UsageError(
-                "finding the primary among several nodes "
-                f"{describe_need([required], self.options.without)}; pass a single node with "
-                "--nodes, or describe the cluster in the table [database] of a test file"
+                f"finding the primary among several nodes needs {required}, which {why}; pass a "
+                "single node with --nodes, or describe the cluster in the table [database] of a "
+                "test file"
             )
 
     async def restart(self, node: str) -> None:

@@ -61,18 +61,21 @@ def test_workload_is_refused_or_valid_without_any_of_its_commands(
     send = RedisConnection.send
 
     async def recording_send(self: RedisConnection, *commands: Any) -> None:
-        if self._is_definite is not None:  # not one of the target's own connections
+        if self.is_definite is not None:  # not one of the target's own connections
             attempted.update(c[0].decode() if type(c[0]) is bytes else c[0] for c in commands)
         await send(self, *commands)
 
     monkeypatch.setattr(RedisConnection, "send", recording_send)
     options: dict[str, Any] = {"workload": workload, "time_limit_s": 1.5, "rate": 200}
+    options["answers_as"] = "redis-7.0"  # so that INFO and COMMAND are optional
     declared = simulate(tmp_path / "all", **options).workload.required_commands
     # Without READONLY, the replicas of this target serve no reads.
     optional = sorted(attempted - {"READONLY", *names_in(declared)})
     rng = random_for(workload)
-    for seed in seeds(2):
-        without = tuple(rng.sample(optional, min(len(optional) // (1 + seed % 2), 20)))
+    for seed in seeds(1):
+        without = tuple(rng.sample(optional, min(len(optional) // (1 + seed % 3), 30)))
+        if workload in ("commands", "dialogues"):
+            without += ("ROLE",)  # or else replicas are compared, which needs a read of each type
         attempted.clear()
         if workload == "bank" and "EVAL" in without and {"WATCH", "UNWATCH", "MGET"} & {*without}:
             with pytest.raises(UsageError, match="needs EVAL"):

@@ -34,6 +34,7 @@ from harness.redis.client import (
     unwatched_transaction,
     with_role,
 )
+from harness.redis.client.support import missing_on
 from harness.redis.requirements import TRANSACTION, UsesCommands
 from harness.workloads.base import WorkloadOptions, final_reads, results_by_variant
 from harness.workloads.keyed import element_of
@@ -335,7 +336,7 @@ def keys_to_block_on(op: Op, name: str) -> list[str]:
 
 async def has_command(connection: RedisConnection, command: str) -> bool:
     """Return whether COMMAND INFO lists a command that may be sent."""
-    if command in connection.missing:
+    if command in missing_on(connection):
         return False
     try:
         return any(await connection.call("COMMAND", "INFO", command) or ())

@@ -29,8 +29,14 @@ from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.inputs.credentials import Credentials
 from harness.redis.client import replies
-from harness.redis.client.parsers import ASYNC_PARSER, inside_exec, rejection_text
-from harness.redis.client.support import INSPECTIONS, PING_ECHO, NotSent, is_missing
+from harness.redis.client.parsers import ASYNC_PARSER, inside_exec
+from harness.redis.client.support import (
+    INSPECTIONS,
+    PING_ECHO,
+    NotSent,
+    is_missing,
+    missing_on,
+)
 from harness.redis.client.tls import tls_arguments
 from harness.topology import Topology
 
@@ -84,10 +90,11 @@ class RedisConnection:
 
     Attributes:
         missing: The commands that are never sent; see `calls`.
+        is_definite: The database's `RedisDatabase.is_definite`.
     """
 
     missing: frozenset[str] = frozenset()
-    _is_definite: Callable[[str], bool] | None = None
+    is_definite: Callable[[str], bool] | None = None
 
     def __init__(
         self,
@@ -157,13 +164,8 @@ class RedisConnection:
             certified_as=self._certified_as,
         )
         connection.asking = self.asking
-        connection.missing, connection._is_definite = self.missing, self._is_definite
+        connection.missing, connection.is_definite = self.missing, self.is_definite
         return connection
-
-    def is_declared_definite(self, error: Exception) -> bool:
-        """Return whether the database declares that an error reply means "not executed"."""
-        text = rejection_text(error)
-        return bool(text and self._is_definite and self._is_definite(text))
 
     async def open(self, *, handshake: bool = True) -> None:
         """Connect and log in; raises `ConnectFailed`. Without `handshake`, send nothing else."""
@@ -306,7 +308,7 @@ def configured_for(database: object, connection: RedisConnection) -> RedisConnec
     """Apply a `RedisDatabase`'s missing commands and definite errors to one of its connections."""
     # The routers of earlier releases have neither attribute.
     connection.missing = getattr(database, "missing_commands", frozenset())
-    connection._is_definite = getattr(database, "is_definite", None)
+    connection.is_definite = getattr(database, "is_definite", None)
     return connection
 
 
@@ -401,7 +403,7 @@ async def transaction(
             Its error is omitted from the replies.
     """
     # Queue ROLE inside a slow transaction, because the role may change again right after EXEC.
-    queues_role = pause_s and "ROLE" not in connection.missing
+    queues_role = pause_s and "ROLE" not in missing_on(connection)
     if queues_role:
         commands = (*commands, ("ROLE",))
     if pause_s:

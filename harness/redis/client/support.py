@@ -7,6 +7,8 @@ from typing import Any, Final
 
 import redis.exceptions as rx
 
+from harness.redis.client.parsers import rejection_text
+
 PING_ECHO: Final = "PING message"  # the form of PING that returns its argument
 # Commands that change no data, so the rest of a pipeline means the same without them.
 INSPECTIONS: Final = frozenset(
@@ -25,6 +27,20 @@ def is_missing(command: Sequence[Any], missing: Container[str]) -> bool:
     """Return whether `missing` has a command's name, alone or with its subcommand."""
     name, *rest = map(_text, command[:2])
     return name in missing or " ".join([name, *rest]) in missing
+
+
+# A target may return its own imitation of `RedisConnection`, which has neither attribute below.
+
+
+def missing_on(connection: object) -> frozenset[str]:
+    """Return the commands that must not be sent on a connection."""
+    return getattr(connection, "missing", frozenset())
+
+
+def is_declared_definite(connection: object, error: Exception) -> bool:
+    """Return whether a connection's database declares that an error means "not executed"."""
+    text, is_definite = rejection_text(error), getattr(connection, "is_definite", None)
+    return bool(text and is_definite and is_definite(text))
 
 
 def _text(argument: Any) -> str:

@@ -18,8 +18,8 @@ from harness.history.operations import Op
 from harness.redis.client.connection import RedisConnection, configured_for
 from harness.redis.client.discovery import ConnectingDiscovery, SupportsDiscovery
 from harness.redis.client.errors import outcome_of
-from harness.redis.client.parsers import rejection_text
 from harness.redis.client.pool import ConnectionPool
+from harness.redis.client.support import is_declared_definite
 from harness.redis.client.write_concern import (
     Apply,
     WriteConcern,
@@ -130,7 +130,7 @@ class RedisWorker(Worker):
         forms: Any = self._workload.forms
         form = forms.get(op.how or "", forms.get(op.f, "command"))
         assert isinstance(client, RedisClient)
-        declared = bool(rejection_text(error)) and client.connection.is_declared_definite(error)
+        declared = is_declared_definite(client.connection, error)
         type, text = outcome_of(
             error, read=op.f in self._workload.reads, form=form, declared=declared
         )

@@ -17,6 +17,7 @@ import redis.exceptions as rx
 from harness.history.events import RoutesSeen
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.client.parsers import is_malformed_redirection
+from harness.redis.client.support import missing_on
 from harness.redis.probes.slot_owners import SLOT_AGREEMENT_TIMEOUT_S
 from harness.topology import SLOTS, slot_of
 
@@ -120,7 +121,7 @@ async def _query_node(connection: RedisConnection, keys: Sequence[str]) -> _Node
                 *_QUERIES
             )
             # Without READWRITE, replicas would seem to serve the keys.
-            if isinstance(readwrite_reply, Exception) or "EXISTS" in connection.missing:
+            if isinstance(readwrite_reply, Exception) or "EXISTS" in missing_on(connection):
                 keys = ()
             exists_replies = [(await connection.calls(("EXISTS", key)))[0] for key in keys]
             await connection.calls(("READONLY",))  # fails without cluster mode

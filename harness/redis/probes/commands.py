@@ -115,7 +115,10 @@ class CommandProbe:
         async with asyncio.timeout(TIMEOUT_S):
             if self._connection is None:
                 self._connection = self._connect()
-                await self._connection.open(handshake=False)
+                missing = self._connection.missing
+                self._connection.missing |= {"PING"}  # which is itself in question
+                await self._connection.open()
+                self._connection.missing = missing
             try:
                 (reply,) = await self._connection.calls(command)
             except (rx.AuthenticationError, rx.BusyLoadingError):

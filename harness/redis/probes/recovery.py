@@ -17,6 +17,7 @@ from harness.db import Database
 from harness.errors import EnvironmentFailed, error_reason
 from harness.redis.client import ConnectFailed, RedisConnection, error_code
 from harness.redis.client.errors import ROUTING_CODES
+from harness.redis.client.support import is_declared_definite
 from harness.topology import Shard, slot_of
 
 TIMEOUT_S, RETRY_S = 1.0, 0.05
@@ -60,7 +61,7 @@ async def await_write(
                 return
             except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
                 if isinstance(e, rx.ResponseError) and not (
-                    error_code(e) in WRITE_REFUSAL_CODES or connection.is_declared_definite(e)
+                    error_code(e) in WRITE_REFUSAL_CODES or is_declared_definite(connection, e)
                 ):
                     return  # the server has no DEL, or this user may not send it
                 error = f"{node}: {error_reason(e)}"

@@ -35,6 +35,7 @@ from msgspec.structs import replace
 
 from harness.history.events import Difference, ReplicasCompared
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
+from harness.redis.client.support import missing_on
 from harness.redis.probes import streams as copied_streams
 from harness.redis.probes.streams import as_tuple, parse_stream_info, read_in_parts
 from harness.topology import Shard
@@ -310,7 +311,7 @@ class _NodeReader:
         """Return whether the server knows a command. The first call sends the command to find
         out."""
         name = command[0]
-        if self._connection is not None and name in self._connection.missing:
+        if name in missing_on(self._connection):
             self._has_command[name] = False
         if name not in self._has_command:
             (reply,) = await self.calls(command)

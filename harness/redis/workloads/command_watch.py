@@ -16,6 +16,7 @@ import redis.exceptions as rx
 
 from harness.errors import error_reason
 from harness.redis.client import DEFINITE_CODES, RedisConnection, error_code, replies, with_roles
+from harness.redis.client.support import is_declared_definite
 from harness.redis.workloads.command_arguments import Word, pick
 
 WATCH: Final = "WATCH"
@@ -105,7 +106,7 @@ async def _send_first_command(
     """Send a command and append its reply. Raises the error if the node did not execute it."""
     (reply,) = await connection.calls([*map(encode, command)])
     if isinstance(reply, Exception) and (
-        error_code(reply) in NOT_EXECUTED_CODES or connection.is_declared_definite(reply)
+        error_code(reply) in NOT_EXECUTED_CODES or is_declared_definite(connection, reply)
     ):
         raise reply
     first_replies.append(reply)

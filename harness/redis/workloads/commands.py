@@ -45,7 +45,7 @@ from harness.redis.client import (
     error_code,
     with_roles,
 )
-from harness.redis.client.support import is_missing
+from harness.redis.client.support import is_declared_definite, is_missing
 from harness.redis.requirements import WATCHING, UsesCommands
 from harness.redis.workloads.command_arguments import KEYS_PER_KIND, STRING_KINDS, chance, pick
 from harness.redis.workloads.command_generator import (
@@ -481,8 +481,8 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
         else:
             (reply,), role = await with_roles(connection, [*map(self._model.bytes_of, args)])
             if isinstance(reply, Exception):
-                if error_code(reply) in NOT_EXECUTED_CODES or connection.is_declared_definite(
-                    reply
+                if error_code(reply) in NOT_EXECUTED_CODES or is_declared_definite(
+                    connection, reply
                 ):
                     raise reply
                 if "wrong number of arguments" in str(reply):

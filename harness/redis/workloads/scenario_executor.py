@@ -36,6 +36,7 @@ from harness.redis.client import (
     RedisConnection,
     error_code,
 )
+from harness.redis.client.support import is_declared_definite
 from harness.topology import Shard
 
 REFUSAL_CODES: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT", "EXECABORT"}
@@ -270,7 +271,7 @@ class ScenarioExecutor:
         if not isinstance(reply, Exception):
             return reply
         code = error_code(reply)
-        is_definite = code in REFUSAL_CODES or conn.connection.is_declared_definite(reply)
+        is_definite = code in REFUSAL_CODES or is_declared_definite(conn.connection, reply)
         if is_definite or any(text in str(reply) for text in REFUSAL_TEXTS):
             self.error, conn.is_tainted = f"{code} {reply}", True
             conn.is_down |= CLUSTER_DOWN_TEXT in str(reply)

@@ -10,7 +10,8 @@ import redis.exceptions as rx
 
 from harness.errors import UsageError
 from harness.redis.client import RedisConnection, error_code, replies
-from harness.redis.client.support import is_missing
+from harness.redis.client.support import is_missing, missing_on
+from harness.redis.client.version import query_version
 from harness.redis.workloads.command_docs import CommandDoc, fill_in_subcommands, read_docs
 from harness.registry import load
 
@@ -80,7 +81,7 @@ async def query_server(
             described = {each.words for each in commands}
             documented = await _query_commands(connection, workload, model)
             commands += [each for each in documented if each.words not in described]
-    commands = [each for each in commands if not is_missing(each.words, connection.missing)]
+    commands = [each for each in commands if not is_missing(each.words, missing_on(connection))]
     if {c.writes for c in commands} != {False, True}:
         raise UsageError(
             f"--workload {workload}: the server's COMMAND reply must list commands that read keys "
@@ -104,19 +105,6 @@ async def _query_commands(
         docs, fallback_info = model.command_docs()
         info = fill_in_subcommands(info, fallback_info)
     return read_docs(docs, info)
-
-
-async def query_version(connection: RedisConnection) -> str:
-    """Return a server's name and version, or an empty string if it does not report them."""
-    try:
-        info = str(await connection.call("INFO", "server"))
-    except rx.ResponseError:
-        return ""
-    for name in ("valkey", "redis"):
-        for line in info.splitlines():
-            if line.startswith(f"{name}_version:"):
-                return f"{name} {line.partition(':')[2].strip()}"
-    return ""
 
 
 async def _measure_clock_offset_ms(connection: RedisConnection) -> float:
