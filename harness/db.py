@@ -28,6 +28,7 @@ from harness.environments.protocol import (
     prepare_ports,
 )
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.crash_reports import find_crashes
 from harness.history.events import Digests, EventPayload, LogEntry, NodeRole
 from harness.history.record import Promise, TargetInfo
 from harness.host import Address
@@ -335,11 +336,19 @@ class Database:
             return f"{node} is not ready{describe_error(e)}"
 
     async def _describe_exit(self, node: str) -> str:
+        """Describe a node's last exit. The end of a crash report rarely names the cause."""
+        log = ""
         with contextlib.suppress(EnvironmentFailed):
-            await self.env.logs()  # waits until the exit is recorded
+            log = (await self.env.logs()).get(node) or ""  # also waits until the exit is recorded
         exits = [each for each in self.env.exits if each.process == node]
-        code = f" with code {exits[-1].code}" if exits and exits[-1].code_known else ""
-        return f"{node} exited{code}{await self._quote_log(node)}"
+        code = exits[-1].code if exits and exits[-1].code_known else None
+        first = exits[-2].log_lines if len(exits) > 1 else 0  # of the lines since the last start
+        lines = [] if first is None else log.split("\n")[first:]
+        patterns = self.features.crash_patterns
+        crashes = find_crashes(node, lines, code=code, exited=True, patterns=patterns)
+        quote = next((f": {each.quote}" for each in reversed(crashes) if each.quote), "")
+        with_code = "" if code is None else f" with code {code}"
+        return f"{node} exited{with_code}{quote or await self._quote_log(node)}"
 
     async def _quote_log(self, node: str) -> str:
         """Return the end of a node's log as a message suffix, or "" if there is no log."""

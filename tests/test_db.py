@@ -260,6 +260,20 @@ def test_a_failed_start_quotes_the_error_and_the_log(tmp_path: Path) -> None:
     simulate(Stuck, tmp_path, steps)
 
 
+def test_an_exit_is_explained_by_the_crash_line(tmp_path: Path) -> None:
+    async def logs() -> dict[str, str]:
+        return {"n1": "BROKEN log index\n" + "a stack frame\n" * 20}
+
+    async def steps(database: Any) -> None:
+        await database.start()
+        await database.env.kill("n1")
+        database.features, database.env.logs = harness.Features(crash_patterns="^BROKEN"), logs
+        with pytest.raises(EnvironmentFailed, match=r"n1 exited with code -9: BROKEN log index$"):
+            await database.settle(1)
+
+    simulate(Listening, tmp_path, steps)
+
+
 def test_every_node_that_claims_leadership_has_the_primary_role(tmp_path: Path) -> None:
     async def steps(database: Any) -> None:
         database.elected = ["n3", "n1"]
