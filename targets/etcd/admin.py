@@ -67,6 +67,8 @@ class EtcdProbes(Probes):
     async def compare_replicas(self) -> None:
         env, data, revision = self.run.env, {}, 0
         leader, *others = dict.fromkeys([*await find_leaders(env, env.nodes, 2), *env.nodes])
+        if not others:
+            return None
         prefix = next(iter(self.run.keys), "h:").rpartition(":")[0].encode()
         span = {"key": prefix + b":", "range_end": prefix + b";"}
         for node in (leader, *others):

@@ -12,7 +12,6 @@ from typing import Any, cast
 
 import harness
 from harness import CanStart, EnvironmentFailed, HasNamedPorts, Hunting, HuntScenario, UsageError
-from harness.history.record import Promise
 from targets.etcd.admin import PROBE_KEY, EtcdProbes, find_leaders, request, request_all
 from targets.etcd.clients import LockClient, RegisterClient, SetClient, TransactionClient
 
@@ -137,9 +136,9 @@ class Etcd(harness.Reconfigurable):
         if done.code:
             raise UsageError("etcd rejects an --option: " + done.stderr.partition("\n")[0])
 
-    def promise_under(self, fault: str, disturbs: Collection[str], /) -> Promise | None:
+    def promise_under(self, fault: str, disturbs: Collection[str], /) -> harness.Promise | None:
         says = "unless fsync is disabled, members restart and retain all acknowledged writes"
-        return Promise(says) if fault in ("power", "power-all") else None
+        return harness.Promise(says) if fault in ("power", "power-all") else None
 
     async def ready(self, node: str) -> bool:
         return bool(await request(self.env, node, "kv/range", key=PROBE_KEY))

@@ -113,7 +113,9 @@ class TestCluster:
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         follower = partition_arguments("primary", "replica 1", ["primary", "replica 2"])
-        result = run(tmp_path, "register", ("partition", follower), "--option=reads=serializable")
+        # A write blocks a client of the isolated member, so that member needs many clients.
+        options = "--option=reads=serializable", "--concurrency=30"
+        result = run(tmp_path, "register", ("partition", follower), *options)
         assert "A stale read" in result.out, result.out + result.err
         monkeypatch.setitem(sys.modules, "aetcd", None)  # checking needs no etcd
         monkeypatch.setenv("PATH", str(tmp_path))
