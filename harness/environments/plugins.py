@@ -125,7 +125,10 @@ def find_program(env: Environment, name: str, given: str | None = None) -> str:
 def _find_on_path(name: str, given: str | None) -> Path:
     found = shutil.which(given or name)
     if found is None:
-        raise UsageError(f"cannot find {given or name}: pass --binary, or put the server on PATH")
+        raise UsageError(
+            f"cannot find {given or name}: install it on the PATH, or give its full path, such as "
+            "with --binary"
+        )
     return Path(found).absolute()
 
 

@@ -284,7 +284,7 @@ class CanExecute(CanStart, Protocol):
         """Run `spec.argv` to completion, on the host and in the data directory of `spec.name`.
 
         That process need not be running. The program reaches every process at the address that
-        `spec.name` uses, and partitions or a kill of that process may affect it. No argument is
+        `spec.name` uses, and faults on that process may block or kill it. No argument is
         interpreted by a shell. The result has the last MiB of each output stream.
 
         Disk and clock faults do not apply to the program. Files that it writes before the process

@@ -57,6 +57,7 @@ class RealTimeEnvironment:
         self._links: dict[tuple[str, str], int] = {}  # the proxy's port for each link
         self._credentials = options.credentials
         self.admits = False  # whether applications may connect
+        self._parses_traffic = True
         self.followed: str | None = None
         self._keeps_connections = False
         self.trusted: Path | None = None
@@ -104,6 +105,13 @@ class RealTimeEnvironment:
         # hosts, so that no fault is wasted on unused links.
         self.client_hosts = self.client_hosts[:1]
 
+    def forward_unchanged(self) -> None:
+        """Neither record nor rewrite the applications' traffic. Call it between `admit` and `open`.
+
+        A failover then resets no connections, because a former leader may continue to serve.
+        """
+        self._parses_traffic, self._recording_path = False, None
+
     def public_address(self, process: str) -> Address:
         """Return the proxy's address for applications, or else the process's direct address."""
         port = self._application_ports.get(process)
@@ -137,7 +145,7 @@ class RealTimeEnvironment:
 
     async def _point_endpoint(self, process: str) -> None:
         # Before the first `follow`, the endpoint leads to an arbitrary node, not a former primary.
-        reset = self.followed is not None and not self._keeps_connections
+        reset = self.followed is not None and self._parses_traffic and not self._keeps_connections
         self._application_ports[PRIMARY] = await self.proxy.follow(
             self.client_hosts[0], process, reset=reset
         )
@@ -188,18 +196,22 @@ class RealTimeEnvironment:
             )
             self._links[link_end_names((source, process), port)] = number
         if self.admits and process not in self._application_ports:
-            # Collect all names of the server, so that the proxy can rewrite them in replies.
-            hosts = [self.control_address(process)[0]]
-            if isinstance(self, HasMonitors):
-                hosts += self.known_as(process)
-            if not isinstance(self, CanStart):
-                address = self.control_address(process)
-                hosts += await asyncio.to_thread(announced_hosts, address, self._credentials)
+            hosts = await self._host_names(process) if self._parses_traffic else None
             self._application_ports[process] = await self.proxy.open_application_port(
                 self.client_hosts[0], process, hosts
             )
         if self.admits and PRIMARY not in self._application_ports:
             await self._point_endpoint(process)
+
+    async def _host_names(self, process: str) -> list[str]:
+        """Return all names of a server, so that the proxy can rewrite them in replies."""
+        address = self.control_address(process)
+        hosts = [address[0]]
+        if isinstance(self, HasMonitors):
+            hosts += self.known_as(process)
+        if not isinstance(self, CanStart):
+            hosts += await asyncio.to_thread(announced_hosts, address, self._credentials)
+        return hosts
 
     async def helpers_ended(self) -> list[str]:
         helpers = {"the fault proxy": self.proxy.ended, "the guard": self.guard.ended}

@@ -126,6 +126,17 @@ class Scenario:
         assert task.cancelled()
         assert not running(duration)
 
+    async def check_pauses(self) -> None:
+        """Pause a node at each stage of a program's start."""
+        for delay_ms in range(0, 150, 10):
+            task = asyncio.create_task(self.execute("n1", "echo done"))
+            await asyncio.sleep(delay_ms / 1000)
+            await self.env.pause("n1")
+            with contextlib.suppress(EnvironmentFailed):
+                assert (await asyncio.wait_for(task, TIMEOUT_S / 2)).stdout == "done\n"
+            await self.env.resume("n1")
+            assert await self.env.state("n1") == "running"
+
     async def check_all(self) -> None:
         await self.start_server("n1")  # n2 never runs
         for node in self.env.nodes:
@@ -134,6 +145,8 @@ class Scenario:
             await self.check_cleanup(node)
         for seed in seeds(2):
             await self.check_arguments(seed)
+        if self.env.name == "docker":  # elsewhere, a pause does not affect the program
+            await self.check_pauses()
         await self.env.pause("n1")
         assert (await self.execute("n1", "echo paused")).stdout == "paused\n"
         assert await self.env.state("n1") == "paused"

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -17,6 +18,52 @@ from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed
 
 KILL_RETRY_S = 0.2
+
+
+class RunningCommands:
+    """The programs that run next to one container's server.
+
+    If a container is paused while a program starts in it, Docker 20.10 stops replying to requests
+    for that container, including the request to resume it. So faults stop the programs first.
+
+    Attributes:
+        lock: Held from checking that the container runs until `add`.
+    """
+
+    def __init__(self) -> None:
+        self.lock = asyncio.Lock()
+        self._tasks: set[asyncio.Task[CommandResult]] = set()
+
+    def add(self, program: Coroutine[Any, Any, CommandResult]) -> asyncio.Task[CommandResult]:
+        task = asyncio.create_task(program)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def result_of(
+        self, task: asyncio.Task[CommandResult], spec: ProcessSpec
+    ) -> CommandResult:
+        """Wait for a program. Raises `EnvironmentFailed`."""
+        try:
+            await asyncio.wait([task])
+        finally:
+            await _cancel(task)
+        if task.cancelled():
+            raise EnvironmentFailed(f"{spec.name} was paused or killed while {spec.argv[0]} ran")
+        return task.result()
+
+    @contextlib.asynccontextmanager
+    async def excluded(self) -> AsyncIterator[None]:
+        """Kill the programs, and delay new programs until the block ends."""
+        async with self.lock:
+            await asyncio.gather(*map(_cancel, self._tasks))
+            yield
+
+
+async def _cancel(task: asyncio.Task[Any]) -> None:
+    if not task.cancelling():  # a second cancellation would interrupt the task's cleanup
+        task.cancel()
+    await asyncio.wait([task])
 
 
 async def execute_in_running(
@@ -89,7 +136,8 @@ async def _collect(
 
     async def stop() -> None:
         # The first attempt may come before the program has started.
-        for _ in range(round(CALL_TIMEOUT_S / KILL_RETRY_S)):
+        deadline = time.monotonic() + CALL_TIMEOUT_S
+        while time.monotonic() < deadline:
             with contextlib.suppress(EnvironmentFailed):
                 await kill()
             await asyncio.wait([reading], timeout=KILL_RETRY_S)

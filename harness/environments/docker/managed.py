@@ -9,6 +9,7 @@ import os
 import secrets
 import shutil
 import sys
+from collections import defaultdict
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -67,6 +68,7 @@ class DockerEnvironment(ContainerEnvironment):
         self._spare_addresses: Iterator[str] = iter(())  # for the containers of `execute`
         self._server_variables: dict[str, Collection[str]] = {}  # variable names, by process
         self._image_variables: dict[str, str] = {}
+        self._commands = defaultdict[str, command.RunningCommands](command.RunningCommands)
         self._image = ""
         self._process_names: dict[str, str] = {}  # by container id
         # By process: the logs of the containers that it had before it was restarted.
@@ -163,14 +165,28 @@ class DockerEnvironment(ContainerEnvironment):
     async def execute(self, spec: ProcessSpec, *, timeout_s: float) -> CommandResult:
         require_command_line(spec)
         write_files(Path(self.data_dir(spec.name)), spec)
-        container = self._containers.get(spec.name)
-        if container is not None and await state_of(container) == "running":
-            variables = self._without_server_variables(spec)
-            return await command.execute_in_running(container, spec, variables, timeout_s)
+        task, commands = None, self._commands[spec.name]
+        async with commands.lock:
+            container = self._containers.get(spec.name)
+            if container is not None and await state_of(container) == "running":
+                variables = self._without_server_variables(spec)
+                task = commands.add(
+                    command.execute_in_running(container, spec, variables, timeout_s)
+                )
+        if task is not None:
+            return await commands.result_of(task, spec)
         # The node may start meanwhile, so its name and address must stay free.
         name, address = f"command-{secrets.token_hex(4)}", next(self._spare_addresses)
         container = await in_thread(self._create_container, spec, name, address)
         return await command.execute_as_container(container, spec, timeout_s)
+
+    async def pause(self, process: str) -> None:
+        async with self._commands[process].excluded():
+            await super().pause(process)
+
+    async def kill(self, process: str, *, drop_held: bool = False) -> None:
+        async with self._commands[process].excluded():
+            await super().kill(process, drop_held=drop_held)
 
     def _without_server_variables(self, spec: ProcessSpec) -> list[str]:
         """Return the variables for `docker exec`, where a name without a value unsets it.
@@ -188,7 +204,7 @@ class DockerEnvironment(ContainerEnvironment):
         if old is not None:
             self._earlier_logs[spec.name] = await self._whole_log(spec.name, old)
             await in_thread(old.remove, force=True, v=True)
-        started, address = self.preloaded(spec), self._addresses[spec.name]
+        started, address = await self.intercepted(spec), self._addresses[spec.name]
         container = await in_thread(self._create_container, started, spec.name, address)
         self._server_variables[spec.name] = started.env.keys()
         self._containers[spec.name] = container

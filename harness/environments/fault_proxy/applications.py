@@ -54,15 +54,17 @@ class ApplicationPorts:
         self._primary: Pair | None = None  # the link to the current primary
         self._recording_path: str | None = None  # the recording to delete if the harness is killed
 
-    async def do_public(self, source: str, sink: str, hosts: Sequence[str]) -> int:
+    async def do_public(self, source: str, sink: str, hosts: Sequence[str] | None) -> int:
         """Open a port on which applications reach the process `sink`, and return its number.
 
         The traffic is recorded, and is subject to the faults of the link from `source` to `sink`.
         `hosts` are the names under which other servers know `sink`. Replies that contain those
-        names are rewritten to point to the new port.
+        names are rewritten to point to the new port. With None, replies are not parsed.
         """
         link = self._links[source, sink]
         port = await self._open_port(sink, partial(self._accept, (source, sink)))
+        if hosts is None:
+            return port
         if not self._rewriters:
             self._rewriters = rewriters()
             # Avoid a bound method: the garbage collector cannot free a reference cycle through the

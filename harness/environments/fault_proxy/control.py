@@ -113,11 +113,13 @@ class ProxyControl:
             )
         )
 
-    async def open_application_port(self, source: str, sink: str, hosts: Sequence[str]) -> int:
+    async def open_application_port(
+        self, source: str, sink: str, hosts: Sequence[str] | None
+    ) -> int:
         """Open a local port on which applications reach `sink`, and return it.
 
         Their traffic is recorded, and is subject to the faults of the link from `source` to `sink`.
-        `hosts` are the names under which other servers know `sink`.
+        `hosts` are the names under which other servers know `sink`; None to rewrite no replies.
         """
         return int(await self.send_command("public", source=source, sink=sink, hosts=hosts))
 
