@@ -16,11 +16,13 @@ from harness.cli.application_options import (
 )
 from harness.cli.background import NAME_OPTION
 from harness.cli.completion import name_completer
+from harness.cli.file_options import TEST_FILE_ARGUMENT, CommandWithTestFile
 from harness.cli.output.text import RESULTS, LiveLine
-from harness.cli.parameters import Command, Time
+from harness.cli.parameters import Time
 from harness.cli.server_options import (
     ANSWERS_AS_OPTION,
     BINARY_OPTION,
+    DATABASE_OPTION,
     ENVIRONMENT_OPTION,
     FAULT_COMMAND_OPTION,
     PASSWORD_OPTION,
@@ -43,12 +45,18 @@ from harness.testing.options import spec_from_options
 from harness.testing.state_file import StateFile, default_database_name
 
 # These variables may contain secrets, so they are hidden from the terminal and CI logs.
-SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN")
+SECRET_VARIABLES = (
+    "REDIS_URL",
+    "REDIS_PASSWORD",
+    "DATABASE_PASSWORD",
+    "HARNESS_URL",
+    "HARNESS_TOKEN",
+)
 
 
 @click.command(
     name="up",
-    cls=Command,
+    cls=CommandWithTestFile,
     refused={
         "--application": "`harness up` only starts the database: start your program after "
         '`eval "$(harness up --export)"`, or use `harness run --application`',
@@ -69,6 +77,7 @@ SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN
         ),
     },
 )
+@TEST_FILE_ARGUMENT
 @click.option(
     "--target",
     default=None,
@@ -88,6 +97,7 @@ SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN
 @deployment_options(lambda option: option.help)
 @FAULT_COMMAND_OPTION
 @SERVER_CONFIG_OPTION
+@DATABASE_OPTION
 @BINARY_OPTION
 @click.option(
     "--command",
@@ -139,7 +149,7 @@ SECRET_VARIABLES = ("REDIS_URL", "REDIS_PASSWORD", "HARNESS_URL", "HARNESS_TOKEN
     "--export",
     "form",
     flag_value="export",
-    help="Print shell commands that set REDIS_URL and related variables.",
+    help="Print shell commands that set REDIS_URL or DATABASE_NODES, and related variables.",
 )
 @click.option("--json", "form", flag_value="json", help="Print only one line of JSON.")
 @RESULTS
@@ -153,9 +163,11 @@ def command(
 ) -> int:
     """Start a database in the background and print its addresses.
 
-    The command returns when the database is ready. The commands that your programs send to it are
-    recorded. Use `harness fault` to inject faults, and `harness down` to stop the database and
-    check the recorded commands.
+    The command returns when the database is ready. The Redis commands that your programs send to it
+    are recorded. Use `harness fault` to inject faults, and `harness down` to stop the database and
+    check the recorded commands. With other protocols, only crashes and recovery are checked.
+
+    FILE is a test file, as for `harness run`.
     """
     state_file = StateFile(default_database_name() if name is None else name)
     try:
@@ -197,7 +209,9 @@ def _start_database(
 
 
 def _print_status(name: str, status: Mapping[str, Any]) -> None:
-    echo(Styled(name, bold=True), f"  {status['target']}, {status['version']}, accepting writes")
+    is_recorded = "REDIS_URL" in status["variables"]
+    ready = "accepting writes" if is_recorded else "ready; operations are not recorded"
+    echo(Styled(name, bold=True), f"  {status['target']}, {status['version']}, {ready}")
     name_width = max(map(len, status["nodes"]))
     for node, details in status["nodes"].items():
         state = "" if details["state"] == "running" else details["state"]
@@ -216,4 +230,5 @@ def _print_status(name: str, status: Mapping[str, Any]) -> None:
             f"  fault {fault['number']}  {fault['fault']}: "
             f"{describe_fault_action(fault['fault'], fault['did'])}"
         )
-    echo("next  `harness fault kill primary`, `harness heal`, `harness down`")
+    victim = "primary" if any(node["role"] for node in status["nodes"].values()) else "n1"
+    echo(f"next  `harness fault kill {victim}`, `harness heal`, `harness down`")

@@ -21,11 +21,13 @@ from harness.nemesis.nemesis import ELECTION_WAIT_S, INJECT_RETRY_INTERVAL_S
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary, Skipped
 from harness.printing import echo
 from harness.random_streams import stream
+from harness.running.compatibility import compatibility_of, describe_need
 from harness.running.context import RunContext
 from harness.running.phases import RecordingWorkload
 from harness.running.plan import MIN_FAULT_S
 from harness.running.record import build_run_record
 from harness.spec import NONE
+from harness.testing import unrecorded
 from harness.testing.fault_syntax import parse_fault
 
 # limits the wait for the database to settle after a heal
@@ -73,7 +75,8 @@ class Node(msgspec.Struct, kw_only=True):
     """The status of one process of the database.
 
     Attributes:
-        role: `primary` or `replica`; None for a process that stores no data, such as a Sentinel.
+        role: `primary` or `replica`; None for a process that stores no data, such as a Sentinel,
+            and in a database without a leader.
     """
 
     address: str
@@ -152,7 +155,7 @@ class FaultController:
             process: Node(
                 address=format_server_addresses([self._address(process)]),
                 role="primary" if process in primaries
-                else "replica" if process in run.env.nodes else None,
+                else "replica" if process in run.env.nodes and not run.target.leaderless else None,
                 state=await run.env.state(process),
             )
             for process in run.env.processes
@@ -164,7 +167,9 @@ class FaultController:
 
     def _variables(self) -> dict[str, str]:
         workload = self._run.workload
-        return workload.variables(self._run) if isinstance(workload, RecordingWorkload) else {}
+        if isinstance(workload, RecordingWorkload):
+            return workload.variables(self._run)
+        return unrecorded.variables(self._run)
 
     async def inject(self, text: str, given: Mapping[str, Any], for_s: float | None) -> ActiveFault:
         """Inject a fault.
@@ -242,6 +247,11 @@ class FaultController:
             fault, arguments = await self._resolve_fault(text, given, number)
         except Skipped as e:
             raise UsageError(f"cannot inject the fault {text!r} now: {e}") from e
+        if (servers := compatibility_of(self._run)) and (
+            missing := servers.missing_for(fault.name)
+        ):
+            why = describe_need(missing, self._run.spec.without)
+            raise UsageError(f"the fault {fault.name} {why}")
         self._register_fault_kind(fault)
         at_s = self._run.now() / 1e9
         self._planned.append(

@@ -33,11 +33,15 @@ from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageError
 from harness.history.record import Plan
 from harness.inputs.user_errors import describe_exception, locate_user_error
+from harness.registry import load
 from harness.results import Run, plan_run
 from harness.running.assembly import assemble
 from harness.running.context import RunContext
 from harness.running.healing import await_recovery
 from harness.running.phases import RecordingWorkload, recording_phases
+from harness.running.resolving import TARGETS
+from harness.spec import APPLICATION
+from harness.testing import unrecorded
 from harness.testing.controller import FaultController
 from harness.testing.fixture_controller import FixtureController
 from harness.testing.http_api import application
@@ -130,7 +134,7 @@ class BackgroundDatabase:
             pipeline.run(
                 self._launch.spec, self._folder, plan=Plan(), password=self._launch.password,
                 say=lambda text: self._parent.send(progress=text),
-                phases=recording_phases(self._recording_phase),
+                phases=(unrecorded.configure_proxy, *recording_phases(self._recording_phase)),
             )  # fmt: skip
         except Exception as e:
             if not self._state.url:
@@ -152,8 +156,11 @@ class BackgroundDatabase:
             os.dup2(log.fileno(), 2)
         for number in (signal.SIGINT, signal.SIGTERM):  # the HTTP server handles them, and exits
             signal.signal(number, signal.SIG_IGN)
-        assert isinstance(run.workload, RecordingWorkload)
-        async with run.workload.recording(run):
+        workload = run.workload
+        serving = (
+            workload.recording if isinstance(workload, RecordingWorkload) else unrecorded.serving
+        )
+        async with serving(run):
             await self._serve(run, FaultController(run))
 
     async def _serve(self, run: RunContext, controller: FaultController) -> None:
@@ -227,7 +234,10 @@ def _run_fixture(launch: LaunchRequest, parent: ParentPipe) -> None:
     # Only the end of standard input stops this database. That also happens if pytest is killed.
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, signal.SIG_IGN)
-    parts = assemble(launch.spec, Path(launch.folder), password=launch.password)
+    spec, target = launch.spec, load(TARGETS, launch.spec.target)
+    if not target.protocol and spec.workload not in target.clients:
+        spec = msgspec.structs.replace(spec, workload=APPLICATION)  # which needs no client
+    parts = assemble(spec, Path(launch.folder), password=launch.password)
     if parts.env.simulated:
         raise UsageError(
             "a database for your own tests needs real servers; the simulated environment is "
@@ -258,6 +268,7 @@ async def _start_and_serve(
 ) -> None:
     try:
         run.folder.path.mkdir(parents=True, exist_ok=True)
+        await unrecorded.configure_proxy(run)
         await run.env.open()
         await run.target.start()
         server = _FixtureServer(controller)

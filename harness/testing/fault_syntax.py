@@ -46,6 +46,8 @@ def parse_fault(
         name, victim = f"partition-{victim}", ""
     fault = catalogue.fault(name, commands)
     reason = fault.available(system.target, system.env)
+    if name == "command" and not system.target.protocol:
+        reason = "it acts only on Redis commands"
     if reason is not None:
         raise UsageError(
             f"the fault {name} is not available for this target and environment: {reason}"

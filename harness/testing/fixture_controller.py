@@ -62,7 +62,7 @@ class FixtureController(FaultController):
         """Return the variables of an application; none if the target cannot serve applications."""
         run = self._run
         if run.target.protocol != "redis" or not isinstance(run.env, ServesApplications):
-            return {}
+            return super()._variables()
         spec = structs.replace(run.spec, workload=APPLICATION)
         workload = make_workload(spec, run.env.nodes, run.target.describe())
         assert isinstance(workload, RecordingWorkload)

@@ -7,6 +7,7 @@ An option has its command-line name (`time_limit`, `env`, `command`) or its fiel
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping
 from typing import Any
 
@@ -16,6 +17,7 @@ from harness.errors import UsageError
 from harness.inputs.addresses import parse_server_addresses
 from harness.inputs.credentials import merge_credentials
 from harness.inputs.deployment_options import DECLARED_OPTIONS
+from harness.inputs.description_file import read_description
 from harness.inputs.env_options import Option
 from harness.inputs.quantities import (
     parse_byte_size,
@@ -70,6 +72,8 @@ def spec_from_options(options: Mapping[str, Any]) -> tuple[Spec, str | None]:
 def _convert_option(field: str, value: Any, name: str) -> Any:
     """Convert an option's value to the type of its field."""
     several = isinstance(value, list | tuple)
+    if field == "database" and isinstance(value, str | os.PathLike):
+        return read_description(os.fspath(value))
     if isinstance(value, str) and field.endswith("_s"):
         return parse_duration_s(value, name)
     if isinstance(value, str) and field == "rate":
@@ -78,7 +82,7 @@ def _convert_option(field: str, value: Any, name: str) -> Any:
         return parse_byte_size(value, name)
     if isinstance(value, str) and field == "keys":
         return parse_whole_number(value, name)
-    if isinstance(value, str) and field in ("may_lose", "must_keep"):
+    if isinstance(value, str) and field in ("may_lose", "must_keep", "without"):
         return (value,)
     if field in ("options", "env_options") and (several or isinstance(value, str)):
         return parse_options(tuple(value) if several else (value,), name)

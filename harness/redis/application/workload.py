@@ -45,23 +45,29 @@ from harness.redis.client import Form, RedisConnection
 from harness.redis.drivers import command_of
 from harness.redis.drivers.calls import CACHE, COMMANDS, REPEATABLE
 from harness.redis.drivers.phase import run_driver_phase
+from harness.redis.requirements import UsesCommands
 from harness.running.context import RunContext
 from harness.running.phases import PHASES, Phase, recording_phases
 from harness.running.resolving import model_of_commands
 from harness.spec import Spec
-from harness.workloads.base import Workload, WorkloadOptions
+from harness.workloads.base import WorkloadOptions
 
 
-class Application(Workload):
+class Application(UsesCommands):
     """Checks that an application receives linearizable replies and loses no acknowledged write."""
 
     name = "application"
     reads = frozenset({"read"})
     forms: Mapping[str, Form] = {"script": "script", "exec": "exec"}
+    optional_commands: Mapping[str, str] = {
+        "final values in databases other than 0": "SELECT",
+        "final values other than strings": "TYPE",
+        "final TTLs": "PTTL",
+    }
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
-        self._model = model_of_commands(options.server)
+        self._model = model_of_commands(options.target.answers_as or options.server)
         self.analyzer = Analyzer(self._model)
 
     @staticmethod

@@ -90,7 +90,7 @@ def confirm(record: RunRecord, recorded: Recorded, found: SearchViolations) -> R
 def _replay_counterexamples(
     run: RunContext, record: RunRecord, recorded: Recorded, found: SearchViolations
 ) -> Replayed:
-    model = model_of_commands(record.target.version)
+    model = model_of_commands(record.target.answers_as or record.target.version)
     model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
     rejected = counterexamples(found)
     address = run.env.control_address(run.env.nodes[0])

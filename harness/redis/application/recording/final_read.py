@@ -65,7 +65,11 @@ _UNKNOWN_COMMAND_ERRORS: Final = (b"-ERR unknown command", b"-ERR unknown subcom
 
 
 def read_all(
-    server: socket.socket, node: str, keys: Mapping[int, Sequence[bytes]], number: int
+    server: socket.socket,
+    node: str,
+    keys: Mapping[int, Sequence[bytes]],
+    number: int,
+    missing: Iterable[str] = (),
 ) -> Generator[Batch, None, dict[Key, str]]:
     """Read keys on a connection to a node, and yield the traffic as frames for the recording.
 
@@ -75,6 +79,7 @@ def read_all(
         keys: Key names by database. `ANY` adds all keys that the server lists, and `FUNCTIONS` the
             function libraries.
         number: The number of the connection in the frames.
+        missing: The commands that the server is known to lack.
 
     Returns:
         The keys that the server refused to read, each with its error.
@@ -85,7 +90,7 @@ def read_all(
     refused: dict[Key, str] = {}
     yield Batch(OPENED, number, time.monotonic_ns(), [node.encode()])
     with server.makefile("rb") as replies:
-        reader = _FinalReader(server, replies, number)
+        reader = _FinalReader(server, replies, number, missing)
         for database, names in keys.items():
             errors = yield from reader.read_database(database, names)
             refused.update({(database, key): error for key, error in errors.items()})
@@ -153,16 +158,22 @@ def _error_text(error: bytes) -> str:
 class _FinalReader:
     """Reads the final state over one connection, and yields that traffic for the recording."""
 
-    def __init__(self, server: socket.socket, replies: IO[bytes], number: int) -> None:
+    def __init__(
+        self, server: socket.socket, replies: IO[bytes], number: int, missing: Iterable[str]
+    ) -> None:
         self._server, self._replies, self._number = server, replies, number
         self._recorded = 0  # number of replies passed on to the recording so far
-        self._unsupported: set[bytes] = set()
+        self._missing = {name.encode() for name in missing}
+        self._unsupported = self._missing & _OPTIONAL_COMMANDS
 
     def read_database(
         self, database: int, names: Sequence[bytes]
     ) -> Generator[Batch, None, dict[bytes, str]]:
         """Read keys of a database; return the errors by key."""
-        (select_reply,) = yield from self._send_pipeline([(b"SELECT", b"%d" % database)])
+        if b"SELECT" in self._missing:
+            select_reply = b"-ERR SELECT is not available" if database else b"+OK"
+        else:
+            (select_reply,) = yield from self._send_pipeline([(b"SELECT", b"%d" % database)])
         # A MOVE or COPY to a nonexistent database must have failed, so there is nothing to read.
         if select_reply.startswith(_NO_SUCH_DATABASE):
             return {}
@@ -171,14 +182,18 @@ class _FinalReader:
             return dict.fromkeys(names, _error_text(select_reply))
         errors: dict[bytes, str] = {}
         keys = dict.fromkeys(names)
-        if ANY in keys:
+        if ANY in keys and b"KEYS" in self._missing:
+            errors[ANY] = "KEYS is not available"
+        elif ANY in keys:
             (keys_reply,) = yield from self._send_pipeline([(b"KEYS", b"*")])
             if type(listed_keys := decode(keys_reply)) is list:
                 keys.update((key, None) for key in listed_keys if type(key) is bytes)
             else:
                 errors[ANY] = _error_text(keys_reply)
+        # GET fails for a key of another type, which is then reported as unread.
+        first = b"GET" if b"TYPE" in self._missing else b"TYPE"
         initial_reads = (
-            (key, (b"FUNCTION", b"LIST", b"WITHCODE") if key == FUNCTIONS else (b"TYPE", key))
+            (key, (b"FUNCTION", b"LIST", b"WITHCODE") if key == FUNCTIONS else (first, key))
             for key in keys
             if key != ANY
         )
@@ -204,7 +219,14 @@ class _FinalReader:
                         errors.setdefault(key, _error_text(reply))
                 elif command[0] in _COMMANDS_WITH_FOLLOW_UPS:
                     for follow_up in _next_reads(key, command, reply, self._unsupported):
-                        follow_ups.append((key, follow_up))
+                        if (
+                            name := follow_up[0]
+                        ) in self._missing and name not in _OPTIONAL_COMMANDS:
+                            errors.setdefault(key, f"{name.decode()} is not available")
+                        else:
+                            follow_ups.append((key, follow_up))
+                elif command[0] == b"GET" and b"TYPE" in self._missing:
+                    follow_ups.append((key, (b"PTTL", key)))
             yield from self._read_with_follow_ups(follow_ups, errors)
 
     def _send_pipeline(self, commands: Sequence[Command]) -> Generator[Batch, None, list[bytes]]:

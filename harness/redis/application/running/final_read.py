@@ -20,6 +20,7 @@ from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import Credentials
 from harness.redis.resp import pack, read_reply
 from harness.running.context import RunContext
+from harness.topology import Shard, Topology
 
 TIMEOUT_S: Final = 10.0
 # Reads are retried because a key may be temporarily unreadable, as while a server loads its data.
@@ -55,11 +56,12 @@ def _read_keys_once(
 ) -> Generator[Batch, None, dict[Key, str]]:
     """Try once to read keys, yielding the traffic; return the unread keys, each with the reason."""
     credentials = credentials_of(run.target)
+    missing = getattr(run.target, "missing_commands", ())
     by_node, unread = _group_keys_by_primary(run, keys_to_read)
     for node, keys in by_node.items():
         try:
             with open_authenticated_socket(run.env.control_address(node), credentials) as server:
-                refused = yield from read_all(server, node, keys, next(numbers))
+                refused = yield from read_all(server, node, keys, next(numbers), missing)
                 unread.update({key: f"{node} replied {error}" for key, error in refused.items()})
         except (OSError, EnvironmentFailed) as e:
             unread.update(
@@ -75,6 +77,8 @@ def _group_keys_by_primary(
     by_primary: dict[str, dict[int, list[bytes]]] = {}
     unroutable: dict[Key, str] = {}
     topology = run.target.topology()
+    if run.target.leaderless:  # any node must have the acknowledged writes
+        topology = Topology((Shard(nodes=run.env.nodes, primary=run.env.nodes[0]),))
     for database, key in keys:
         if key == ANY and not isinstance(run.env, CanStart):
             # Skip KEYS on a server that the run did not start: it may have millions of unrelated

@@ -164,6 +164,8 @@ def observe_nodes(run: RunContext) -> Iterator[MonitorObserver]:
     output goes to unnamed temporary files, so the application's values cannot outlive the harness.
     """
     nodes = run.env.nodes if run.spec.environment == "local" and not run.spec.addresses else ()
+    if "MONITOR" in run.spec.without:
+        nodes = ()
     with contextlib.ExitStack() as stack:
         files: dict[str, IO[bytes]] = {
             node: stack.enter_context(tempfile.TemporaryFile(dir=run.folder.path)) for node in nodes

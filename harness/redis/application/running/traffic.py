@@ -73,7 +73,8 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     ahead_ms = await _clock_ahead_ms(run)
     if ahead_ms is None:  # assume that the servers share this machine's wall clock
         ahead_ms = (time.time_ns() - time.monotonic_ns()) / 1e6
-    model = model_of_commands(run.target.describe().version)
+    server = run.workload.options.target.answers_as or run.target.describe().version
+    model = model_of_commands(server)
     foreign_activity = await track_foreign_activity(run, env)
     observer = run.undo.enter_context(observe_nodes(run))
     run.undo.push_async_callback(run.primaries.stop_polling)
@@ -157,10 +158,13 @@ async def write(
     offset = run.now() - time.monotonic_ns()
     file = run.folder.path / TRAFFIC
     check = StreamingVerifier(model, ahead_ms) if commands >= MIN_STREAMED_COMMANDS else None
+    # If every node serves every command, no read is excused as a possibly stale replica read.
+    any_node = run.target.leaderless or run.target.features.any_node
+    primaries = () if any_node else run.primaries.changes
     with _reduce_gc_frequency():
         recording = operations(
             file, since=lambda at: at + offset, ahead_ms=ahead_ms, server=model,
-            primaries=run.primaries.changes, said=run.primaries.roles, whole=run.spec.keep_values,
+            primaries=primaries, said=run.primaries.roles, whole=run.spec.keep_values,
             last=last, monitor=lambda: observer.monitor() if observer else None, commands=commands,
             check=check, concern=run.concern if run.workload.options.exposes else None,
             shards={node: s.name for s in run.target.topology().shards for node in s.nodes},

@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 from msgspec import structs
 
+from harness.db import Features
 from harness.errors import EnvironmentFailed
 from harness.history import History
 from harness.history.events import Doubt, operations
@@ -60,6 +61,35 @@ def serve(
 
 def frames_of(batches: Any) -> list[Any]:
     return [frame for batch in batches for frame in batch.frames()]
+
+
+@pytest.mark.parametrize(
+    ("missing", "unread"),
+    [("PTTL", []), ("SELECT", [(1, b"a")]), ("TYPE", [(0, b"l")]), ("LRANGE", [(0, b"l")]),
+     ("KEYS", [(0, ANY)])],
+)  # fmt: skip
+def test_a_missing_command_is_not_sent_and_its_keys_are_reported(missing: str, unread) -> None:
+    received, reported = [], {}
+    special = {(b"GET", b"l"): b"-WRONGTYPE\r\n", (b"KEYS", b"*"): b"*0\r\n"}
+
+    def reply(arguments: tuple[bytes, ...]) -> bytes:
+        received.append(arguments)
+        return special.get(arguments) or default_reply(arguments)
+
+    def read():
+        keys = {0: [b"a", b"l", ANY], 1: [b"a"]}
+        reported.update((yield from read_all(client_socket, "n1", keys, 1, [missing])))
+
+    client_socket, server_socket = socket.socketpair()
+    server = Thread(target=serve, args=(server_socket, reply))
+    server.start()
+    with client_socket:
+        frames_of(read())
+    server.join()
+    assert list(reported) == unread
+    assert missing.encode() not in [name for name, *_ in received]
+    assert (b"GET", b"a") in received
+    assert (b"PTTL", b"a") in received or missing == "PTTL"
 
 
 def test_keys_with_unknown_names_are_found_with_the_keys_command() -> None:
@@ -253,7 +283,7 @@ def test_unreadable_keys_are_reported_as_a_reason_for_an_unknown_verdict(
         thread.start()
         run = SimpleNamespace(
             note=notes.append,
-            target=SimpleNamespace(topology=lambda: Topology(shards)),
+            target=SimpleNamespace(topology=lambda: Topology(shards), leaderless=False),
             env=SimpleNamespace(control_address=lambda _: server.getsockname()),
         )
         frames = frames_of(
@@ -282,7 +312,10 @@ def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> N
 
     run = SimpleNamespace(
         probes=SimpleNamespace(ask_primary=ask_primary),
-        target=SimpleNamespace(topology=lambda: Topology([Shard(nodes=["n1"], primary="n1")])),
+        target=SimpleNamespace(
+            topology=lambda: Topology([Shard(nodes=["n1"], primary="n1")]),
+            leaderless=False, features=Features(),
+        ),
         begin=lambda *_: None, now=lambda: 0, note=notes.append, keys_of=lambda _: (),
         folder=SimpleNamespace(path=tmp_path), primaries=SimpleNamespace(changes=(), roles=()),
         spec=Spec(), recorder=SimpleNamespace(release=found.extend),
