@@ -49,12 +49,6 @@ def likely_cause(
         span: The interval of the whole counterexample, if `begin` to `end` is only part of it.
     """
     span = span or (begin, end)
-    if (
-        not timed
-        and acked_by is not None
-        and (found := _explaining_promotion(recorded, begin, end, acked_by, exposed_by, span))
-    ):
-        return found
     candidates = [
         (began, healed)
         for began, healed in recorded.events.faults()
@@ -65,6 +59,17 @@ def likely_cause(
         if began.time >= begin
         or (has_tag(began.what.fault, "lasting") and _is_active(healed, begin))
     ]
+    if (
+        not timed
+        and acked_by is not None
+        and (found := _explaining_promotion(recorded, begin, end, acked_by, exposed_by, span))
+    ):
+        # An election that follows a crash of both nodes is only a consequence of that crash.
+        for began, healed in candidates:
+            hit = began.what.did.get("nodes", ()) if has_tag(began.what.fault, "kills") else ()
+            if began.time <= found.time and {acked_by, exposed_by} <= {*hit}:
+                return _describe_fault(began, healed, begin, end)
+        return found
     preferred: list[Tag] = ["clock", "kills"] if timed else ["kills"]
     for tag in (*preferred, None):
         tagged = [each for each in candidates if tag is None or has_tag(each[0].what.fault, tag)]

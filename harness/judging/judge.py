@@ -234,9 +234,12 @@ def _generic_checkers(
 def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Iterator[str]:
     """Yield the caveats to print with the verdict. `bug_hits` counts the triggers of `--bug`."""
     spec = record.spec
+    yield from record.omissions
     if record.asked is not None and record.asked.unchecked:
         checks = [PROBE_SUBJECTS.get(probe, probe) for probe in record.asked.unchecked]
-        yield f"not checked, because the target has no probe for it: {', '.join(checks)}"
+        explained = {what for each in record.target.missing.values() for what in each}
+        if checks := [each for each in checks if each not in explained]:
+            yield f"not checked, because the target has no probe for it: {', '.join(checks)}"
     errors = (pair.done.error for pair in recorded.pairs if pair.done is not None)
     if crashes := [error[error.index(CRASHED) :] for error in errors if error and CRASHED in error]:
         yield f"the outcome of {format_count(len(crashes), 'operation')} is unknown: {crashes[0]}"

@@ -74,6 +74,14 @@ def test_a_promotion_is_preferred_to_a_partition_as_the_cause() -> None:
     assert found.headline == f"{expected}nothing"
 
 
+@pytest.mark.parametrize("nodes", [["n1"], ["n1", "n2"]])
+def test_a_crash_of_both_nodes_is_preferred_to_the_election_after_it(nodes: list[str]) -> None:
+    primaries = Primaries(changes=[(0, "s1", "n1"), (20 * MS, "s1", "n2")])
+    power = FaultBegan(fault="power-all", did={"nodes": nodes})
+    found = check_history(with_events(lost_write_history(), (15, power), (40, primaries)))
+    assert ("lost power" if "n2" in nodes else "n2 was promoted") in (found.headline or "")
+
+
 @pytest.mark.parametrize(("at_ms", "named"), [(5, False), (15, True), (35, False)])
 def test_a_fault_is_named_only_if_it_began_between_the_write_and_the_read(
     at_ms: int, named: bool
