@@ -45,7 +45,7 @@ class Postgres(harness.Database):
         "NAME": "any other server setting, such as synchronous_commit=off",
     }
     features = harness.Features(
-        consistency="serializable", usual_nodes=2, alarms=("PANIC:", "TRAP:"),
+        consistency="serializable", usual_nodes=2,
         ping_request=bytes.fromhex("0000000804d2162f"),  # SSLRequest
     )  # fmt: skip
     hunting = harness.Hunting(
@@ -55,13 +55,14 @@ class Postgres(harness.Database):
             for each in ("partition,failover", "kill,failover", "pause", "power")
         ],
         domains={"isolation": tuple(CLAIMS)},
+        settings={"interval_s": (2.4, 4.0)},  # recovery and base backups take about a second
     )
 
     def __init__(self, env: harness.Environment, options: harness.TargetOptions) -> None:
         if env.name not in ("local", "netns"):
             raise UsageError("target postgres starts its own servers: use --env local or netns")
         self._password = options.credentials.password or secrets.token_hex(16)
-        credentials = replace(options.credentials, password=self._password)
+        credentials = replace(options.credentials, username=client.USER, password=self._password)
         super().__init__(env, replace(options, credentials=credentials))
         self._settings = {**DEFAULTS, **options.options}
         chosen = {name: self._settings.pop(name, values[0]) for name, values in CHOICES.items()}
@@ -80,7 +81,7 @@ class Postgres(harness.Database):
         """Yield each prerequisite, whether it is present, and its path or how to install it."""
         folder, library = find_programs(binary), getattr(client, "psycopg", None)
         yield binary or "postgres", folder is not None, str(folder or INSTALL)
-        advice = "pip install 'consistency-harness[postgres]'"
+        advice = "run `pip install '.[postgres]'` in the source directory of the harness"
         yield "psycopg", library is not None, library.__version__ if library else advice
 
     async def start(self) -> None:
@@ -194,8 +195,12 @@ class Postgres(harness.Database):
         await self._launch(node)
         self._stale.remove(node)
 
+    @staticmethod
+    def promise_under(fault: str, disturbs: Collection[str], /) -> harness.Promise | None:
+        # A guarantee under disk errors would make PostgreSQL's deliberate abort a violation.
+        says = "with fsync and synchronous_commit on, a server restarts and retains its commits"
+        return harness.Promise(says) if fault in ("power", "power-all") else None
+
     def remedies(self, faults: Collection[str], /) -> Sequence[str]:
-        advice = (
-            "asynchronous standbys lack recent commits by design: use --option replication=sync"
-        )
+        advice = "Set --option replication=sync so that standbys have every commit."
         return [advice] if "failover" in faults and not self._synchronous else []

@@ -103,8 +103,8 @@ def test_promoting_an_asynchronous_standby_loses_commits(installed, tmp_path):
 @pytest.mark.real
 @pytest.mark.parametrize("nodes", [2, soak(3)])
 def test_promoting_a_synchronous_standby_loses_nothing(installed, tmp_path, nodes):
-    plan = [*failover(1.5), *failover(4)]
-    results = run(tmp_path, plan, 6.5, f"--workload list-append --nodes {nodes}")
+    plan = [*failover(2.5), *failover(5)]
+    results = run(tmp_path, plan, 7.5, f"--workload list-append --nodes {nodes}")
     assert results["valid"] is True, results["why"]
     assert results["tested"]["faults"]["failover"]["effective"] == 2
 
@@ -113,9 +113,9 @@ def test_promoting_a_synchronous_standby_loses_nothing(installed, tmp_path, node
 def test_commits_survive_process_faults_and_a_pause_stops_all_backends(installed, tmp_path):
     plan = [
         {"at_s": at_s, "until_s": at_s + 0.8, "fault": fault, "arguments": PRIMARY}
-        for at_s, fault in ((1, "pause"), (2.5, "power"), (4, "kill"))
+        for at_s, fault in ((3, "pause"), (4.5, "power"), (6, "kill"))
     ]
-    results = run(tmp_path, plan, 5, "--workload bank --nodes 1 --option isolation=repeatable-read")
+    results = run(tmp_path, plan, 7, "--workload bank --nodes 1 --option isolation=repeatable-read")
     assert results["valid"] is True, results["why"]
     recorded = harness.Recorded(harness.read_history(next(tmp_path.glob("latest/history.*")))[0])
     paused, resumed = next(iter(recorded.events.faults()))
