@@ -7,12 +7,14 @@ With `--clients any`, each worker stays on one node instead.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 
 from harness.history.operations import Op
 from harness.random_streams import stream
 from harness.running.assembly import RunParts
 from harness.running.worker import MAX_CONNECTING, ConnectLimit, Worker, WorkerOptions, routing_of
+from harness.workloads.register import WORKERS_PER_KEY
 
 TIMEOUTS_S = (0.25, 0.4, 0.7, 1.0, 1.5, 2.5, 5.0)
 
@@ -63,7 +65,7 @@ class WorkerFactory:
             keys_of=self._keys_of,
             prefix=parts.prefix,
             leaderless=self._routing == "any",
-            number=worker,
+            number=node_number(worker, parts.workload.options.concurrency, len(parts.env.nodes)),
             rotates=self._is_final,
             sticky=self._routing == "stubborn" and worker % 4 > 1,
             concern=parts.concern,
@@ -91,3 +93,14 @@ class WorkerFactory:
             return spec.timeout_s
         minimum = self._parts.workload.least_timeout_s + (concern.least_timeout_s if concern else 0)
         return max(minimum, stream(spec.seed, f"timeout/{worker}").choice(TIMEOUTS_S))
+
+
+def node_number(worker: int, concurrency: int, nodes: int) -> int:
+    """Return the number that, modulo `nodes`, selects a worker's node if clients use any node.
+
+    Workers are assigned round-robin both to nodes and to groups of keys (`in_worker_groups`). If
+    the two periods have a common factor, all clients of a key may share one node, and would never
+    observe a stale read. The assignment then shifts by one node whenever it would repeat.
+    """
+    groups = max(1, concurrency // WORKERS_PER_KEY)
+    return worker if math.gcd(groups, nodes) == 1 else worker + worker // math.lcm(groups, nodes)
