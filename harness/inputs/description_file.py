@@ -43,7 +43,7 @@ def read_description(path: str) -> Description:
         raise UsageError(f"{path} has no table [{TABLE}]; see docs/my-database.md")
     try:
         fields = _read_table((), table, _READERS)
-        actions = {name: fields.pop(name) for name in ACTIONS if name in fields}
+        actions: dict[str, Any] = {name: fields.pop(name) for name in ACTIONS if name in fields}
         durations = {f"{name}_s": fields.pop(name) for name in _DURATIONS if name in fields}
         fields.setdefault("name", re.sub(r"[^\w-]", "-", Path(path).stem)[:64])
         description = Description(file=path, actions=actions, **durations, **fields)

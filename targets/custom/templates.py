@@ -57,7 +57,7 @@ class Templates:
         ]
         names = (argv[0] for argv in commands if argv and isinstance(env, CanStart))
         self._programs = {name: self._find_program(name) for name in dict.fromkeys(names)}
-        self.server = self._programs.get(description.start[0]) if description.start else None
+        self.server = self._programs.get(description.start[0], "") if description.start else ""
 
     def _check_names(self) -> None:
         description = self._description
