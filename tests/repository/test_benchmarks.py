@@ -32,6 +32,7 @@ QUICK_ARGUMENTS = {
     "memorydb.py": ["--rounds", "1", "--seconds", "0.2"],
     "moves.py": ["--keys", "500"],
     "porcupine_data.py": ["--rounds", "1", str(TEST_DATA)],
+    "supervisor.py": ["--rounds", "1", "--requests", "20"],
     "preload.py": ["--rounds", "1", "--requests", "500"],
     "python_model.py": ["--operations", "2000", "--rounds", "1"],
     "recording.py": ["--rounds", "1", "--seconds", "0.2"],
@@ -50,6 +51,7 @@ SAMPLE = ("isolation.py", "recovery.py")
 REQUIRED_PROGRAMS = {
     "bars.py": "redis-benchmark",
     "memorydb.py": "redis-benchmark",
+    "supervisor.py": "etcd",
     "preload.py": "redis-benchmark",
     "recording.py": "redis-benchmark",
     "shards.py": "redis-benchmark",

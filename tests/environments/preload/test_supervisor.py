@@ -212,7 +212,9 @@ def test_a_stalled_sync_blocks_one_thread_and_covers_only_earlier_writes(
     disk: SupervisedDisk, heals: bool
 ) -> None:
     disk.order("slow", 10**6)
-    disk.python(f"""import threading
+    # SIGCHLD would restart the sync, which would then cover the second write too.
+    disk.python(f"""import signal, threading
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGCHLD])
 f = open('a', 'wb', 0)
 f.write(b'before')
 thread = threading.Thread(target=os.fsync, args=(f,), daemon=True)
