@@ -19,7 +19,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 from dataclasses import dataclass, field
 from typing import Any, Final, Literal, Protocol
 
-from harness.client import Client
+from harness.client import Client, ClientOptions
 from harness.environments.protocol import (
     CanRevive,
     CanStart,
@@ -38,7 +38,7 @@ from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.topology import Shard, Topology
 
 START_TIMEOUT_S: Final = 20.0
-QUERY_TIMEOUT_S: Final = 2.0  # for one call of `ready` or `leaders`
+QUERY_TIMEOUT_S: Final = 2.0
 POLL_S: Final = 0.05
 LEADERS_MAX_AGE_NS: Final = 250_000_000
 QUOTED_LOG_LINES: Final = 5
@@ -47,6 +47,15 @@ QUOTED_LOG_LINES: Final = 5
 # depend. `clock-rate` is the rate of monotonic clocks, which affects leases. `wall-clock` is the
 # time of day, which affects key expiry.
 Disturbance = Literal["links", "processes", "disks", "roles", "clock-rate", "wall-clock"]
+
+
+class AdminDriver(Protocol):
+    """A process of the --driver program that receives requests outside the workload."""
+
+    async def request(self, address: Address, options: ClientOptions, f: str, value: Any) -> Any:
+        """Connect if necessary, and return a request's result. Raises `EnvironmentFailed`."""
+
+    async def stop(self) -> None: ...
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -64,6 +73,7 @@ class TargetOptions:
         without: The commands that must not be sent, in upper case (--without).
         answers_as: The product and version that the server imitates (--answers-as).
         description: The table `[database]` of the test file, for the targets that it configures.
+        new_driver: Creates a process of the --driver program for administrative requests.
     """
 
     binary: str | None = None
@@ -76,6 +86,7 @@ class TargetOptions:
     without: Sequence[str] = ()
     answers_as: str | None = None
     description: Description | None = None
+    new_driver: Callable[[], AdminDriver] | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -202,6 +213,8 @@ class Database:
         clients: The `Client` class for each supported workload, by the workload's name.
         protocol: The plug-in that provides the clients instead, such as `redis`.
         features: Facts about the database; may be a property.
+        query_timeout_s: The time allowed for one call of `ready` or `leaders`.
+        leaders_error: Why the latest call of `leaders` failed, as a message suffix, or "".
         removed_members: The nodes that the fault `membership` has removed, and that are not ready
             again yet; see `Reconfigurable`. The harness sets it.
     """
@@ -214,6 +227,8 @@ class Database:
     clients: Mapping[str, type[Client]] = {}
     protocol: str = ""
     features: Features = Features()
+    query_timeout_s: float = QUERY_TIMEOUT_S
+    leaders_error: str = ""
     removed_members: frozenset[str] = frozenset()
 
     _leaders: Sequence[str] = ()
@@ -330,7 +345,7 @@ class Database:
         if await self.env.state(node) == "dead":
             return await self._describe_exit(node)
         try:
-            async with asyncio.timeout(QUERY_TIMEOUT_S):
+            async with asyncio.timeout(self.query_timeout_s):
                 return None if await self.ready(node) else f"{node} is not ready"
         except Exception as e:  # each driver has its own types for network errors
             return f"{node} is not ready{describe_error(e)}"
@@ -403,13 +418,14 @@ class Database:
         self._polled_at = self.env.now()
         leaders: Sequence[str] = ()
         try:
-            async with asyncio.timeout(QUERY_TIMEOUT_S):
+            async with asyncio.timeout(self.query_timeout_s):
                 leaders, cause = list(await self.leaders()), ""
         except Exception as e:
             cause = describe_error(e)
         if any(node not in self.env.nodes for node in leaders):
             leaders, cause = (), f" (leaders() must return node names, not {leaders!r:.60})"
         self._leaders = list(dict.fromkeys(leaders))  # several nodes may report the same leader
+        self.leaders_error = cause
         return cause
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:

@@ -10,7 +10,7 @@ import pytest
 
 from harness import Database, Op, TargetOptions, UsageError
 from harness.running import driver_worker
-from harness.running.driver_worker import DriverWorker
+from harness.running.driver_worker import DriverProcess, DriverWorker
 from harness.running.worker import WorkerOptions
 from harness.workloads.register import Register
 from tests.conftest import ROOT
@@ -48,7 +48,8 @@ def worker_for(folder, *arguments):
     env = SimpleNamespace(nodes=("n1",), address=lambda node, seen_from: ("unused", 0))
     options = WorkerOptions(host="c1", timeout_s=2, keys_of=lambda op: ["k"], leaderless=True)
     command = shlex.join([sys.executable, "-S", *map(str, arguments)])
-    return DriverWorker(command, folder, WithoutServers(env, TargetOptions()), Register(), options)
+    process = DriverProcess(command, folder, env, None)
+    return DriverWorker(lambda: process, WithoutServers(env, TargetOptions()), Register(), options)
 
 
 def test_each_behaviour_affects_only_its_own_operation(nothing_left):

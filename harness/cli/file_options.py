@@ -33,6 +33,7 @@ from harness.cli.file_faults import (
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.inputs.description_file import TABLE as DATABASE
+from harness.inputs.description_file import driver_of
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.toml_file import KeyPath, TomlFile
 from harness.printing import echo
@@ -161,6 +162,10 @@ class _Translator:
         shared = {k: v for k, v in content.items() if k not in (*COMMANDS, FAULTS)}
         if isinstance(shared.get(DATABASE), dict):
             shared[DATABASE] = str(self._file.path)  # --database reads the table from this file
+        if driver := driver_of(self._file):
+            shared["driver"] = driver
+        if self._name == "up" and DATABASE in shared:
+            shared.pop("driver", None)  # the description includes it, for its own steps
         settings = self._read_table((), shared, (self._name, *COMMANDS))
         for name in COMMANDS:
             table = content.get(name, {})

@@ -565,6 +565,8 @@ def read_application(given: dict[str, Any]) -> None:
     given["application_variables"] = parse_options(variables, "--application-variable")
     description = given["database"]
     target = given["target"] if description is None else description.target
+    if description is not None and not given["application"]:
+        given["driver"] = given["driver"] or description.driver
     if given["driver"] is not None and not load(TARGETS, target).protocol:
         given |= {"driver": None, "client_program": given["driver"]}
     if not (given["workload"] or given["application"] or given["driver"]):

@@ -64,6 +64,7 @@ class Op(msgspec.Struct, omit_defaults=True, gc=False):
 _UNCLASSIFIED = "unclassified: "
 CRASHED = "the client crashed"  # error text for an exception in a workload's code
 DRIVER_FAILED = "driver failure"  # begins the error if a --driver exits or violates its protocol
+DRIVER_TIMED_OUT = "timeout: the driver program did not reply"  # begins the error if it hangs
 
 
 _WRONG_REPLY = "wrong reply: "

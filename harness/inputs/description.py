@@ -16,13 +16,14 @@ ACTIONS: Final = ("setup", "init", "join", "ready", "version", "leader", "member
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """One administrative request about a node. Exactly one of `run`, `send` and `get` is set.
+    """One administrative request about a node. Exactly one of the first four fields is set.
 
     Attributes:
         run: A program and its arguments.
         send: A Redis command and its arguments.
+        driver: The name and arguments of a request to the driver program.
         get: The path of an HTTP GET request.
-        port: The named port that receives `send` or `get`.
+        port: The named port that receives a request.
         on: Whether the node itself or the leader executes the step; None for the action's default.
         match: A regular expression that the output must contain. Its named groups become
             placeholders for the following steps.
@@ -30,6 +31,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     run: tuple[str, ...] = ()
     send: tuple[str, ...] = ()
+    driver: tuple[str, ...] = ()
     get: str = ""
     port: str = "client"
     on: Literal["node", "leader"] | None = None
@@ -38,7 +40,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     @property
     def templates(self) -> tuple[str, ...]:
         """The texts that may contain placeholders."""
-        return *self.run, *self.send, self.get, self.match
+        return *self.run, *self.send, *self.driver, self.get, self.match
 
 
 class Description(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -46,11 +48,13 @@ class Description(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
 
     Attributes:
         file: The test file, as the user named it.
+        driver: The top-level key `driver` of that file, unless the database has a `protocol`.
         actions: The steps of each key in `ACTIONS` that the file sets.
     """
 
     file: str
     name: str
+    driver: str | None = None
     protocol: Literal["", "redis"] = ""
     consistency: str = ""
     clients: Literal["leader", "any"] = "leader"
@@ -67,6 +71,7 @@ class Description(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     not_executed: tuple[str, ...] = ()
     crash_patterns: tuple[str, ...] = ()
     start_timeout_s: float = 30.0
+    query_timeout_s: float = 5.0
     failover_time_s: float = 0.0
     min_lease_s: float = 0.0
 

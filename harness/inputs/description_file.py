@@ -22,7 +22,7 @@ from harness.registry import did_you_mean
 
 TABLE: Final = "database"
 MAX_NAMES: Final = 10  # of named ports, and of auxiliary processes
-_DURATIONS: Final = ("start_timeout", "failover_time", "min_lease")
+_DURATIONS: Final = ("start_timeout", "query_timeout", "failover_time", "min_lease")
 _SHELL_OPERATORS: Final = ("|", "||", "&&", ";", "&", ">", ">>", "<", "2>&1")
 _NODE: Final = re.compile(r"n[1-9]\d*")
 # Names that placeholders, nodes, client hosts or the harness' own logs already use.
@@ -46,6 +46,7 @@ def read_description(path: str) -> Description:
         actions: dict[str, Any] = {name: fields.pop(name) for name in ACTIONS if name in fields}
         durations = {f"{name}_s": fields.pop(name) for name in _DURATIONS if name in fields}
         fields.setdefault("name", re.sub(r"[^\w-]", "-", Path(path).stem)[:64])
+        fields["driver"] = None if "protocol" in fields else driver_of(file)
         description = Description(file=path, actions=actions, **durations, **fields)
         _check_actions(description, wants_leader=fields.get("clients") == "leader")
         _check_placeholders(description)
@@ -53,6 +54,18 @@ def read_description(path: str) -> Description:
         key, message = e.args
         raise file.error((TABLE, *key), f"{'.'.join((TABLE, *key))}: {message}") from None
     return description
+
+
+def driver_of(file: TomlFile) -> str | None:
+    """Return the top-level key `driver`, with `{here}` expanded. Raises `UsageError`."""
+    command = file.content.get("driver")
+    if isinstance(command, str) and "{here}" in command:
+        try:
+            argv = shlex.split(command)
+        except ValueError as e:
+            raise file.error(("driver",), f"driver: {e}") from e
+        return shlex.join(each.replace("{here}", str(file.path.parent)) for each in argv)
+    return command if isinstance(command, str) else None
 
 
 # --- values
@@ -173,8 +186,8 @@ def _step(key: KeyPath, value: Any) -> Step:
     if not isinstance(value, dict):
         return Step(run=_command(key, value))
     fields = _read_table(key, value, _STEP_READERS)
-    if len(fields.keys() & {"run", "send", "get"}) != 1:
-        raise _Mistake(key, "a step needs exactly one of the keys run, send and get")
+    if len(fields.keys() & {"run", "send", "get", "driver"}) != 1:
+        raise _Mistake(key, "a step needs exactly one of the keys run, send, get and driver")
     if not fields.get("get", "/").startswith("/"):
         raise _Mistake(key, 'get takes a path on the node, such as "/health"')
     return Step(**fields)
@@ -183,6 +196,7 @@ def _step(key: KeyPath, value: Any) -> Step:
 _STEP_READERS: Final[Mapping[str, Reader]] = {
     "run": _command,
     "send": _command,
+    "driver": _command,
     "get": _text,
     "port": _text,
     "on": partial(_one_of, ("node", "leader")),

@@ -30,7 +30,7 @@ from harness.host import Address
 from harness.inputs.addresses import format_server_addresses
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
-from harness.running.driver_worker import DriverWorker
+from harness.running.driver_worker import DriverProcess, DriverWorker
 from harness.running.plan import check_operations, complete_plan, generate_plan, read_whole_plan
 from harness.running.resolving import Resolved, make_workload, resolve
 from harness.running.user_program import find_executable
@@ -100,7 +100,7 @@ def assemble(
     if isinstance(env, HasMonitors) and env.monitors:
         resolved = resolved.with_sentinels()
     spec = resolved.spec
-    target = _create_database(resolved, env)
+    target = _create_database(resolved, env, folder)
     moves_slots = spec.nemesis != ALL and any(
         f.traits.moves_slots for f in resolved.faults.values()
     )
@@ -144,18 +144,27 @@ def _intercept_system_calls(env: Environment, faults: Sequence[Fault]) -> None:
 
 def _worker_type(resolved: Resolved, env: Environment, folder: Path) -> WorkerType:
     """Return the constructor of the run's workers. Raises `UsageError`."""
-    command = resolved.spec.client_program
-    if command is None:
+    new_process = _driver_factory(resolved, env, folder)
+    if resolved.spec.client_program is None or new_process is None:
         return resolved.worker
     if env.simulated:
         raise UsageError("--driver cannot connect to simulated servers: remove --env simulated")
     if resolved.spec.client_processes is not None:
         raise UsageError("--driver already has a process per client: remove --client-processes")
-    find_executable(command, "--driver")
-    return partial(DriverWorker, command, folder / "logs")
+    find_executable(resolved.spec.client_program, "--driver")
+    return partial(DriverWorker, new_process)
 
 
-def _create_database(resolved: Resolved, env: Environment) -> Database:
+def _driver_factory(
+    resolved: Resolved, env: Environment, folder: Path
+) -> Callable[[], DriverProcess] | None:
+    """Return the constructor of the driver's processes. `harness up` has only the file's driver."""
+    spec, password = resolved.spec, resolved.credentials.password
+    command = spec.client_program or (spec.database.driver if spec.database else None)
+    return partial(DriverProcess, command, folder, env, password) if command else None
+
+
+def _create_database(resolved: Resolved, env: Environment, folder: Path) -> Database:
     """Create the database of a run. Raises `UsageError` for options that it does not support."""
     spec = resolved.spec
     target: Database = resolved.target(
@@ -171,6 +180,7 @@ def _create_database(resolved: Resolved, env: Environment) -> Database:
             without=spec.without,
             answers_as=spec.answers_as,
             description=spec.database,
+            new_driver=_driver_factory(resolved, env, folder),
         ),
     )
     if spec.clients is not None and target.features.client_discovery:

@@ -12,7 +12,7 @@ import contextlib
 import itertools
 import os
 import signal
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,8 +20,8 @@ from msgspec.structs import replace
 
 from harness.client import Client, ClientOptions, ConnectFailed
 from harness.db import Database
-from harness.environments.protocol import ServesApplications
-from harness.errors import UsageError
+from harness.environments.protocol import Environment, ServesApplications
+from harness.errors import EnvironmentFailed, UsageError
 from harness.history.operations import DRIVER_FAILED, Op
 from harness.host import Address
 from harness.running.driver_protocol import DRIVER_EXITED, DriverPipes, DriverReply
@@ -30,6 +30,7 @@ from harness.running.worker import BACKOFF_S, Worker, WorkerOptions
 from harness.workloads.base import Workload
 
 FLAG: Final = "--driver"
+LOG: Final = "logs/driver.log"
 START_TIMEOUT_S: Final = 15.0  # from the start of the program to its first reply
 # A program's own timeout expires just after the worker's. It is restarted only if it takes longer.
 LATE_REPLY_S: Final = 1.0
@@ -42,15 +43,23 @@ class DriverFailed(Exception):
 
 
 class DriverProcess:
-    """One worker's instance of the program, which is restarted after a failure.
+    """One instance of the program, which is restarted after a failure.
 
     Attributes:
         client: The client whose connection the program currently has.
         has_replied: Whether the program has sent any reply during this run.
     """
 
-    def __init__(self, program: UserProgram) -> None:
-        self._program = program
+    def __init__(self, command: str, folder: Path, env: Environment, password: str | None) -> None:
+        """Prepare to run `command` for the run in `folder`. Raises `UsageError`."""
+
+        async def guard(pid: int, guard: bool) -> None:
+            if isinstance(env, ServesApplications):
+                await env.guard_group(pid, guard=guard)
+
+        variables = {**os.environ, **({"HARNESS_PASSWORD": password} if password else {})}
+        self._log = folder / LOG
+        self._program = UserProgram(command, self._log, variables, guard, FLAG, password)
         self._stack = contextlib.AsyncExitStack()
         self._running: tuple[asyncio.subprocess.Process, DriverPipes] | None = None
         self._reply: asyncio.Future[DriverReply] | None = None
@@ -97,6 +106,26 @@ class DriverProcess:
             raise DriverFailed('the driver program replied with the type ok and an "error"')
         self.has_replied = True
         return reply
+
+    async def request(self, address: Address, options: ClientOptions, f: str, value: Any) -> Any:
+        """Send a request outside the workload; see `harness.db.AdminDriver`."""
+        client = self.client
+        try:
+            if client is None or (client.address, client.options) != (address, options):
+                await (client := DriverClient(address, options, self)).open()
+            self.client = None  # unless the request succeeds, the next request reconnects
+            reply = await self.call({"f": f, "value": value})
+        except (ConnectFailed, DriverFailed) as e:
+            raise EnvironmentFailed(f"{e}{self.quote_log()}") from e
+        if reply.type != "ok":
+            raise EnvironmentFailed(reply.error or f"the driver program replied {reply.type}")
+        self.client = client
+        return reply.value
+
+    def quote_log(self) -> str:
+        """Return the end of the program's log as a message suffix, or "" if it is empty."""
+        lines = self._program.output_tail()
+        return f"; {self._log} ends with: {' | '.join(lines)}" if lines else ""
 
     def describe_timeout(self, timeout_s: float) -> str:
         """Return the error for a request without a reply, and quote any other output."""
@@ -170,27 +199,14 @@ class _ErrorReply(Exception):
 
 
 class DriverWorker(Worker):
-    """A worker whose client is a user's program.
-
-    Args:
-        command: The program's command line.
-        logs: The directory for the program's output.
-    """
+    """A worker whose client is a user's program."""
 
     def __init__(
-        self, command: str, logs: Path, database: Database, workload: Workload,
+        self, new_process: Callable[[], DriverProcess], database: Database, workload: Workload,
         options: WorkerOptions,
     ) -> None:  # fmt: skip
         super().__init__(database, workload, options)
-        password = database.options.credentials.password
-        environment = {**os.environ, **({"HARNESS_PASSWORD": password} if password else {})}
-        self._command, self._log = command, logs / "driver.log"
-        self._program = UserProgram(command, self._log, environment, self._guard, FLAG, password)
-        self._process = DriverProcess(self._program)
-
-    async def _guard(self, pid: int, guard: bool) -> None:
-        if isinstance(self._database.env, ServesApplications):
-            await self._database.env.guard_group(pid, guard=guard)
+        self._process = new_process()
 
     async def connect(self) -> None:
         """Start the program. Raises `UsageError` if it does not implement the protocol."""
@@ -199,11 +215,9 @@ class DriverWorker(Worker):
         except ConnectFailed as e:
             if not self._process.has_replied:
                 await self._process.stop()
-                lines = "".join(f"\n  {line}" for line in self._program.output_tail())
-                output = f"; {self._log} ends with:{lines}" if lines else ""
                 raise UsageError(
-                    f"{FLAG} {self._command}: {e}. It must reply to the request `open` with one "
-                    f"line of JSON, and flush its output{output}"
+                    f"{FLAG}: {e}. It must reply to the request `open` with one line of JSON, and "
+                    f"flush its output{self._process.quote_log()}"
                 ) from e
         await super().connect()
 
@@ -228,7 +242,7 @@ class DriverWorker(Worker):
             return op.completed("info", error=self._describe_failure(e))
 
     def _describe_failure(self, error: Exception) -> str:
-        return f"{DRIVER_FAILED}: {error} (its output is in logs/{self._log.name})"
+        return f"{DRIVER_FAILED}: {error} (its output is in {LOG})"
 
     async def _complete_after_error(
         self, op: Op, node: str, client: Client, error: Exception

@@ -216,7 +216,8 @@ class Worker:
             return known
         node = known if self._options.sticky and known is not None else shard.primary or known
         if node is None:
-            raise ConnectFailed("no node claims to be the primary")
+            cause = getattr(self._database, "leaders_error", "")  # a plain router has none
+            raise ConnectFailed(f"no node claims to be the primary{cause}")
         if known is not None and known != node:
             sometimes("a client went over to a new primary")
             await self._disconnect(known)

@@ -1,15 +1,24 @@
-"""Executes the steps of a description: programs, HTTP requests and Redis commands."""
+"""Executes the steps of a description: programs, HTTP requests, Redis commands, driver requests."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import http.client
+import json
 from collections.abc import Sequence
 from typing import Any, Final
 
 import harness
-from harness import Address, CanExecute, Credentials, Environment, EnvironmentFailed
+from harness import (
+    Address,
+    CanExecute,
+    ClientOptions,
+    Environment,
+    EnvironmentFailed,
+    TargetOptions,
+)
+from harness.db import AdminDriver
 from harness.inputs.description import Step
 from targets.custom.templates import Scope, Templates
 
@@ -24,8 +33,13 @@ class NoMatch(EnvironmentFailed):
 class StepRunner:
     """Executes single steps."""
 
-    def __init__(self, env: Environment, templates: Templates, credentials: Credentials) -> None:
-        self._env, self._templates, self._credentials = env, templates, credentials
+    def __init__(self, env: Environment, templates: Templates, options: TargetOptions) -> None:
+        self._env, self._templates, self._options = env, templates, options
+        self._credentials = options.credentials
+        self._drivers: dict[str, tuple[AdminDriver, asyncio.Lock]] = {}  # by node
+
+    async def close(self) -> None:
+        await asyncio.gather(*(driver.stop() for driver, _ in self._drivers.values()))
 
     async def run(self, action: str, step: Step, scope: Scope, timeout_s: float) -> dict[str, str]:
         """Execute a step and return the named groups of its pattern. Raises `EnvironmentFailed`."""
@@ -58,8 +72,26 @@ class StepRunner:
         async with asyncio.timeout(timeout_s):
             if step.send:
                 return await self._send(address, templates.arguments(step.send, scope), timeout_s)
+            if step.driver:
+                request = templates.arguments(step.driver, scope)
+                return await self._call_driver(scope.local, address, request, timeout_s)
             path = templates.text(step.get, scope)
             return await asyncio.to_thread(_get, address, path, timeout_s)
+
+    async def _call_driver(
+        self, node: str, address: Address, request: Sequence[str], timeout_s: float
+    ) -> str:
+        if node not in self._drivers:
+            assert self._options.new_driver is not None
+            self._drivers[node] = self._options.new_driver(), asyncio.Lock()
+        driver, lock = self._drivers[node]
+        options = ClientOptions(
+            node=node, timeout_s=timeout_s, credentials=self._credentials,
+            options=self._options.options,
+        )  # fmt: skip
+        async with lock:
+            result = await driver.request(address, options, request[0], request[1:])
+        return result if isinstance(result, str) else json.dumps(result)
 
     async def _send(self, address: Address, command: Sequence[str], timeout_s: float) -> str:
         # The attribute is loaded lazily, so other databases do not need the Redis plug-in.

@@ -25,8 +25,7 @@ from harness.inputs.description import Description
 from targets.custom.steps import NoMatch, StepRunner
 from targets.custom.templates import Scope, Templates
 
-POLL_TIMEOUT_S: Final = 1.8  # below the time that `Database` allows for `ready` and `leaders`
-CHANGE_TIMEOUT_S: Final = 5.0  # for one step of a membership change
+STATE_POLL_S: Final = 0.5
 RETRY_S: Final = 0.1
 # These actions concern a node that is not a member, or soon will not be.
 RUN_ON_LEADER: Final = ("add", "remove")
@@ -41,7 +40,9 @@ class CustomDatabase(Database):
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         self._description = description = _usable_description(env, options)
         self._actions = description.actions
-        self.name = self.version = description.name
+        self.name = description.name
+        self._timeout_s = description.query_timeout_s
+        self.query_timeout_s = 2 * self._timeout_s  # so that a step reports its own timeout
         self.ports = ("client", *description.ports)
         super().__init__(env, options)
         self.features = replace(
@@ -57,7 +58,7 @@ class CustomDatabase(Database):
                 env.declare(process, process)
         self._templates = Templates(description, env, options)
         self.executable = self._templates.server
-        self._steps = StepRunner(env, self._templates, options.credentials)
+        self._steps = StepRunner(env, self._templates, options)
         self._last_leader = env.nodes[0]
         self._claimants: list[str] = []  # the nodes that claim leadership, the latest first
         self._removed: set[str] = set()  # nodes that still have the id of a removed member
@@ -93,12 +94,23 @@ class CustomDatabase(Database):
         """Perform an action on several nodes at once, and return each node's groups or error."""
 
         async def query(scope: Scope) -> Mapping[str, str] | EnvironmentFailed:
+            task = None
             try:
-                if (state := await self.env.state(scope.local)) != "running":
-                    return EnvironmentFailed(f"{scope.local} is {state}")
-                return await self._perform(action, scope, POLL_TIMEOUT_S)
+                # Waiting for a paused node would hide the election of its successor.
+                while (state := await self.env.state(scope.local)) == "running":
+                    task = task or asyncio.create_task(
+                        self._perform(action, scope, self._timeout_s)
+                    )
+                    await asyncio.wait([task], timeout=STATE_POLL_S)
+                    if task.done():
+                        return task.result()
+                return EnvironmentFailed(f"{scope.local} is {state}")
             except EnvironmentFailed as e:
                 return e
+            finally:
+                if task is not None:
+                    task.cancel()
+                    await asyncio.gather(task, return_exceptions=True)
 
         return await asyncio.gather(*map(query, scopes))
 
@@ -146,8 +158,12 @@ class CustomDatabase(Database):
                     perform = partial(self._perform, action, self._scope(node), timeout_s)
                     await self._retry(node, perform, timeout_s)
         await self.settle(timeout_s)
-        found = await self._perform("version", self._scope(first), timeout_s)
-        self.version = " ".join([self.name, *found.values()])
+        if found := await self._perform("version", self._scope(first), timeout_s):
+            self.version = " ".join([self.name, *found.values()])
+
+    async def close(self) -> None:
+        await super().close()
+        await self._steps.close()
 
     async def _start_empty_node(self, node: str) -> None:
         assert isinstance(self.env, CanStart)
@@ -158,7 +174,7 @@ class CustomDatabase(Database):
 
     async def _require_listening(self, process: str) -> None:
         try:
-            async with asyncio.timeout(POLL_TIMEOUT_S):
+            async with asyncio.timeout(self._timeout_s):
                 await Database.ready(self, process)
         except OSError as e:
             host, port = self.env.control_address(process)
@@ -168,7 +184,7 @@ class CustomDatabase(Database):
 
     async def ready(self, node: str) -> bool:
         await self._require_listening(node)
-        await self._perform("ready", self._scope(node), POLL_TIMEOUT_S)
+        await self._perform("ready", self._scope(node), self._timeout_s)
         return True
 
     # --- leaders
@@ -188,7 +204,7 @@ class CustomDatabase(Database):
             if not isinstance(reply, EnvironmentFailed)
         }
         if not terms:
-            raise EnvironmentFailed(str(replies[0]))
+            raise EnvironmentFailed(str(min(replies, key=lambda each: isinstance(each, NoMatch))))
         # Without terms, the node that began to claim leadership last is taken to be the newest.
         known = self._claimants
         self._claimants = [n for n in terms if n not in known] + [n for n in known if n in terms]
@@ -219,12 +235,12 @@ class CustomDatabase(Database):
         scope = replace(self._scope(node), captured=groups)
         others = [n for n in scope.members if n != node and await self.env.state(n) == "running"]
         leader, *_ = *await self.leaders(), *others, node
-        await self._perform(action, replace(scope, leader=leader), CHANGE_TIMEOUT_S)
+        await self._perform(action, replace(scope, leader=leader), self._timeout_s)
 
     async def remove_member(self, node: str) -> None:
         if (groups := await self._membership(node)) is not None:
             await self._change("remove", node, groups)
-            deadline = self.env.now() + int(POLL_TIMEOUT_S * 1e9)
+            deadline = self.env.now() + int(self._timeout_s * 1e9)
             while await self._membership(node) is not None:
                 if self.env.now() > deadline:
                     raise EnvironmentFailed(f"database.member still lists {node} after its removal")
@@ -265,11 +281,13 @@ def _usable_description(env: Environment, options: TargetOptions) -> Description
             f"{file}: set database.start, or pass the addresses of running servers with --nodes"
         )
     for action, steps in description.actions.items():
+        if options.new_driver is None and any(step.driver for step in steps):
+            raise UsageError(f"{file}: database.{action} needs the top-level key driver")
         is_used = isinstance(env, CanStart) or action in ("ready", "version", "leader")
         needs_host = any(step.run or step.port != "client" for step in steps)
         if is_used and needs_host and not isinstance(env, CanExecute):
             raise UsageError(
                 f"{file}: database.{action} uses run or port, which --env {env.name} does not "
-                "support; use get or send on the client port"
+                "support; use get, send or driver on the client port"
             )
     return description

@@ -55,6 +55,12 @@ def test_the_newest_leader_comes_first(tmp_path):
     assert asyncio.run(database.leaders()) == ["n1", "n3"]
 
 
+def test_a_failed_leader_query_is_reported_before_a_followers_reply(tmp_path):
+    database = scripted(tmp_path, lambda node, _: None if node == "n2" else "follows")
+    with pytest.raises(EnvironmentFailed, match="leader on n2 failed: exit code 1"):
+        asyncio.run(database.leaders())
+
+
 def test_a_node_counts_as_removed_only_if_a_majority_confirms_it(tmp_path):
     """The command `remove` always fails here, so only the members' lists can confirm a removal."""
     lists = {}
@@ -111,6 +117,35 @@ def test_a_described_redis(nothing_left, redis_server, command, line, code, text
     file.write_text(f"binary = {json.dumps(str(redis_server))}{REDIS}{line}")
     found, output = harness(nothing_left, *command.split(), file)
     assert (found, text in output) == (code, True), output
+
+
+ROLE_DRIVER = """
+import json, sys
+for request in map(json.loads, sys.stdin):
+    if request["f"] == "open":
+        node = request["value"]["node"]
+    elif request["f"] != "role":
+        sys.exit(3)
+    value = {"primary": [node] == request["value"]}
+    print(json.dumps({"id": request["id"], "type": "ok", "value": value}), flush=True)
+"""
+
+
+@pytest.mark.real
+def test_a_driver_finds_the_leader_and_its_crash_makes_the_run_unknown(nothing_left, redis_server):
+    (nothing_left / "driver.py").write_text(ROLE_DRIVER)
+    (nothing_left / "db.toml").write_text(f"""
+        driver = "'{sys.executable}' -S {{here}}/driver.py"
+        [database]
+        workloads = ["counter"]
+        start = "'{redis_server}' --bind {{host}} --port {{port}}"
+        leader = {{ driver = "role n2", match = '"primary": true' }}""")
+    options = "--time-limit", 1, "--concurrency", 1, "--nodes", 2
+    code, output = harness(nothing_left, "run", "--database", nothing_left / "db.toml", *options)
+    assert (code, "the driver program exited with code 3" in output) == (2, True), output
+    history = map(json.loads, (nothing_left / "latest/history.jsonl").read_text().splitlines())
+    done = [op for op in history if op["f"] in ("add", "read") and op["type"] != "invoke"]
+    assert {(op["type"], op["node"]) for op in done} == {("info", "n2")}
 
 
 @pytest.mark.real
