@@ -112,6 +112,7 @@ def plan_power_loss(
     """
     files, lines = dict(listed), ["set -e", f"cd {shlex.quote(data)}"]
     lost_bytes = lost_names = 0
+    _forget_reused_inodes(cache, listed)
     durable = {inode: file.clean for inode, file in cache.files.items()}
     bypassed = (
         cache.audit.bypass_reasons(listed, durable, written_by_harness) if cache.is_known else ()
@@ -136,6 +137,19 @@ def plan_power_loss(
                 lost_bytes += count
     lines.append(f"rm -rf {STATE_DIR}/journal {STATE_DIR}/before {STATE_DIR}/kept")
     return Loss("\n".join(lines) + "\n", lost_bytes, lost_names, bypassed)
+
+
+def _forget_reused_inodes(cache: PageCache, listed: Mapping[str, FileStat]) -> None:
+    """Forget the removed files whose inodes belong to new, empty files.
+
+    A creation is recorded after the call, so a process may be killed in between.
+    """
+    saved = (file.inode for name, file in listed.items() if name.startswith(f"{STATE_DIR}/kept/"))
+    in_use = {*cache.audit.expected.values(), *saved}
+    for file in listed.values():
+        if not file.size and file.inode not in in_use:
+            cache.files.pop(file.inode, None)
+            cache.audit.untouched.pop(file.inode, None)
 
 
 def _surviving_count(count: int, rng: random.Random | None) -> int:

@@ -19,7 +19,8 @@ from types import SimpleNamespace
 import pytest
 
 from harness.environments.local import LocalEnvironment
-from harness.environments.preload import binaries, control
+from harness.environments.preload import binaries, control, journal, power
+from harness.environments.preload.audit import FileStat
 from harness.environments.process_tree import ProcessTree
 from harness.environments.protocol import EnvironmentOptions, ProcessSpec
 from harness.environments.shell import LocalShell
@@ -153,6 +154,12 @@ def test_interrupted_threads_lose_no_acknowledged_write(
         for record in records:
             assert files["log"].count(record) == files["table"].count(record) == 1, seed
             assert files[f"replaced{record[:1].decode()}"] >= record, seed
+
+
+def test_a_kill_may_precede_the_record_of_a_creation_that_reuses_an_inode() -> None:
+    removed = "N 1 7 16 0 61\nS 2 7 16\nB 3\nW 4 7 16 0 4 0\nU 5 7 61\nD 6 2 0\n"
+    loss = power.plan_power_loss("d", journal.replay_journal(removed), {"a": FileStat(7, 0)}, None)
+    assert (loss.bypassed, loss.bytes) == ((), 0)
 
 
 def test_unobservable_writes_are_reported(disk: SupervisedDisk, static: str) -> None:
