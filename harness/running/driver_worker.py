@@ -32,8 +32,9 @@ from harness.workloads.base import Workload
 FLAG: Final = "--driver"
 LOG: Final = "logs/driver.log"
 START_TIMEOUT_S: Final = 15.0  # from the start of the program to its first reply
-# A program's own timeout expires just after the worker's. It is restarted only if it takes longer.
-LATE_REPLY_S: Final = 1.0
+# The program gets a shorter timeout than the worker, so that only a hang leaves no reply.
+PROGRAM_TIMEOUT_SHARE: Final = 0.8
+LATE_REPLY_S: Final = 1.0  # a program that has not replied this long after a timeout is restarted
 RESTART_DELAY_S: Final = 0.2  # keeps a program that always crashes from starving the servers
 MAX_ERROR_CHARS: Final = 300
 
@@ -162,7 +163,8 @@ class DriverClient(Client):
         settings = {
             "host": self.address[0], "port": self.address[1], "node": options.node,
             "workload": options.workload, "parameters": dict(options.parameters),
-            "prefix": options.prefix, "timeout_ms": round(options.timeout_s * 1000),
+            "prefix": options.prefix,
+            "timeout_ms": round(options.timeout_s * PROGRAM_TIMEOUT_SHARE * 1000),
             "options": dict(options.options), "user": options.credentials.username,
         }  # fmt: skip
         timeout_s = options.timeout_s + (START_TIMEOUT_S if await process.ensure_idle() else 0)
