@@ -34,7 +34,8 @@ for line in sys.argv[1:]:
     assert run_command(shlex.split(line)) in (0, 1, 2), "no verdict"
 """
 NOT_CHECKED = (
-    "not checked, because the target has no probe for it: replica divergence, writes after recovery"
+    "for this database, the harness cannot check whether all nodes end with the same data, or "
+    "whether writes succeed again after the last fault"
 )
 
 
@@ -72,6 +73,7 @@ def assert_valid_under_faults(run: harness.Run) -> None:
     assert results.tested.nodes.answered == ["n1", "n2", "n3"]
     assert NOT_CHECKED in results.warnings
     assert not results.claims["copies"].judged
+    assert "roles of the replying nodes were not recorded" in results.claims["demoted"].why
     assert results.claims["recovers"].why.startswith("every node was ready")
     assert NOT_CHECKED in (run.path / "report.html").read_text()
 

@@ -80,6 +80,11 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     application_undecided: bool = False
 
     @property
+    def reason(self) -> str:
+        """The explanation of the verdict, or the error that prevented a verdict."""
+        return self.error or self.headline
+
+    @property
     def signature(self) -> Signature:
         """The `Signature` that groups this run with equivalent failures.
 

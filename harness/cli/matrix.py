@@ -276,7 +276,7 @@ def _print_for_terminal(found: Sequence[Entry], folder: Path, outputs: Outputs) 
         colour = "yellow" if first.verdict == "unknown" else "red"
         label = Styled(first.verdict, colour)
         heading = Styled(f"{group.what} ({format_count(len(group.runs), 'run')})", bold=True)
-        screen.show([()], screen.paragraph(label, heading, first.why))
+        screen.show([()], screen.paragraph(label, heading, group.why))
         for name, text in _report_and_rerun_links(first, folder).items():
             screen.show(screen.copyable_line(name, text))
     screen.show([()], screen.copyable_line("all runs", display_path(folder / "index.html")))
@@ -292,7 +292,7 @@ def _print_plain(found: Sequence[Entry], folder: Path) -> None:
     for group in group_failures(found):
         first = group.runs[0]
         echo()
-        echo(f"{len(group.runs)} x {group.what}: {first.why}")
+        echo(f"{len(group.runs)} x {group.what}: {group.why}")
         for name, text in _report_and_rerun_links(first, folder).items():
             echo(f"  {name:8}{text}")
     echo()

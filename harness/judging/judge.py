@@ -21,6 +21,7 @@ from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.guarantees import apply_guarantees
 from harness.checkers.health.availability import Availability, Recovers, low_availability_warning
 from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
+from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.exit_code import ExitCode
 from harness.checkers.health.performance import Performance, rate_warning
 from harness.checkers.replication.divergence import ConsumersMatchPrimary, ReplicasMatchPrimary
@@ -68,6 +69,13 @@ PROBE_SUBJECTS = {
     "await_writes": "writes after recovery",
     "check_routes": "routing tables",
     "watch_clocks": "clock error",
+}
+# The same subjects for a reader who knows nothing about probes.
+PROBE_QUESTIONS = {
+    "replica divergence": "whether all nodes end with the same data",
+    "writes after recovery": "whether writes succeed again after the last fault",
+    "routing tables": "whether the nodes' routing tables are correct",
+    "clock error": "whether the nodes' clocks agree",
 }
 
 
@@ -144,8 +152,17 @@ def _scope_caveats(
     workload: Workload,
 ) -> list[str]:
     """Return the warnings about what a run tested weakly or not at all."""
-    caveats = [*barely_tested(scope, record), *unaffected_clocks(recorded)]
-    low_availability = low_availability_warning(checked["availability"], faults=bool(record.faults))
+    driver_errors = count_driver_errors(recorded)
+    caveats = [
+        *driver_errors.warnings(),
+        *barely_tested(scope, record),
+        *unaffected_clocks(recorded),
+    ]
+    low_availability = low_availability_warning(
+        checked["availability"],
+        faults=bool(record.faults),
+        by_driver=driver_errors.may_explain_outages,
+    )
     # A workload that is a fixed script blocks its few clients on purpose, so low availability does
     # not weaken its result.
     if low_availability is not None and not isinstance(workload, Scripted):
@@ -239,7 +256,8 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
         checks = [PROBE_SUBJECTS.get(probe, probe) for probe in record.asked.unchecked]
         explained = {what for each in record.target.missing.values() for what in each}
         if checks := [each for each in checks if each not in explained]:
-            yield f"not checked, because the target has no probe for it: {', '.join(checks)}"
+            questions = ", or ".join(PROBE_QUESTIONS.get(each, each) for each in checks)
+            yield f"for this database, the harness cannot check {questions}"
     errors = (pair.done.error for pair in recorded.pairs if pair.done is not None)
     if crashes := [error[error.index(CRASHED) :] for error in errors if error and CRASHED in error]:
         yield f"the outcome of {format_count(len(crashes), 'operation')} is unknown: {crashes[0]}"

@@ -35,6 +35,12 @@ class FailureGroup(NamedTuple):
     what: str
     runs: Sequence[Entry]
 
+    @property
+    def why(self) -> str:
+        """The first run's explanation, marked as an example unless all runs share it."""
+        first = self.runs[0].why
+        return first if all(run.why == first for run in self.runs) else f"For example: {first}"
+
 
 class Test(NamedTuple):
     """The runs of one target, workload and nemesis with different seeds, and their statistics.

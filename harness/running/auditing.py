@@ -13,7 +13,7 @@ from harness.running.invariants import broken_invariants
 
 async def probe_nodes(run: RunContext) -> None:
     """Compare the nodes' data, and record the role changes that were observed during the run."""
-    run.begin("ask-nodes", "comparing the data on all nodes")
+    run.begin("ask-nodes", "inspecting the nodes")
     await run.probes.check_routes([node for _, _, node in run.primaries.changes])
     await run.probes.compare_replicas()
     await run.probes.record_takeovers()

@@ -35,7 +35,7 @@ def test_combinations_run_and_are_shown_together(
     output = capsys.readouterr().out
     assert "memorydb-set-partition,failover     2 of 2" in output
     assert "redis-model-set-partition,failover  0 of 2" in output
-    assert "\n2 x redis-model set: set, linearizable: A lost write on key " in output
+    assert "\n2 x redis-model set: set, linearizable: For example: A lost write on key " in output
     assert len(ET.parse(folder / "j.xml").getroot()) == 4
     assert (folder / "s.md").read_text().count("\n| ") == 5
     (matrix_folder,) = (folder / "results" / "matrix").iterdir()

@@ -77,6 +77,15 @@ def test_the_page_begins_with_the_verdict_and_has_every_part() -> None:
         assert part in text, part
 
 
+@pytest.mark.parametrize(("clients", "notes"), [(2, 1), (3, 0)])
+def test_high_client_numbers_are_explained_once(clients: int, notes: int) -> None:
+    record = msgspec.structs.replace(RECORD, spec=Spec(concurrency=clients))
+    claims = {"coverage": Verdict(valid=True, why="x")}
+    results = Results(valid=True, why="x", expect="valid", claims=claims)
+    page = render(document(record, results, Recorded(stale_read_history(2))), Path("results/x"))
+    assert page.count("a client continues under a new number") == notes
+
+
 def test_the_timeline_is_between_failed_and_passed_checks() -> None:
     claims = {"copies": Verdict(valid=True, why="x"), "coverage": Verdict(valid=True, why="x"),
               "open": Verdict(valid="unknown", why="z"),

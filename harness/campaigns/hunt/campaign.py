@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from concurrent.futures import CancelledError, Future
 from functools import partial
 from pathlib import Path
@@ -135,6 +135,11 @@ class RunEntry(msgspec.Struct, frozen=True):
     number: int
     spent_s: float
     outcome: Outcome
+
+
+def latest_unknown(runs: Sequence[RunEntry]) -> Outcome | None:
+    """Return the outcome of the last run whose verdict is unknown, if there is one."""
+    return next((run.outcome for run in reversed(runs) if run.outcome.verdict == UNKNOWN), None)
 
 
 class HuntListener(Protocol):

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import quote
 
-from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntry
+from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntry, latest_unknown
 from harness.campaigns.hunt.groups import COMMANDS, CRASHED, FOUND, SHRUNK, Group
 from harness.campaigns.journal import read_entries
 from harness.history.sentences import format_count
@@ -75,6 +75,7 @@ def write_page(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         excused=state.verdicts["invalid"]
         - sum(group.times for group in state.groups)
         + only_application,
+        unknown=latest_unknown(runs),
         workloads=_verdicts_by_workload(runs),
         crashes={
             report.parent.name: _relative_url(report, folder)

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
+from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.outages import (
     OUTAGE_ENDING_IDLE_NS,
     Outages,
@@ -79,7 +80,9 @@ class Availability:
             return owner(keys[0]) if owner is not None and keys else ""
 
         pairs = list(self._primary_attempts(recorded)) if self._attempts is None else []
-        measured = _measure_availability(recorded, pairs, shard_of) if self._steady else None
+        measured = (
+            _measure_availability(recorded, pairs, shard_of, self._reads) if self._steady else None
+        )
         if self._max_outage_s is None and measured is not None:
             return measured
         writes: dict[str, list[Attempt]] = {}  # by shard; the key is "" if the shard is unknown
@@ -247,7 +250,10 @@ def _longest_gap_across_fault(
 
 
 def _measure_availability(
-    recorded: Recorded, pairs: Sequence[Pair], shard_of: Callable[[Pair], str]
+    recorded: Recorded,
+    pairs: Sequence[Pair],
+    shard_of: Callable[[Pair], str],
+    reads: frozenset[str],
 ) -> Verdict:
     """Return the availability measurement for the operations meant for the primary.
 
@@ -273,11 +279,9 @@ def _measure_availability(
             )
     share = _available_share(windows, begin, end)
     slowest = max((r["ms"] for r in recoveries if r["ms"] is not None), default=None)
-    outages = format_count(len(windows), "outage") if windows else "no outage"
-    why = (
-        f"the primary was available {share:.0%} of the time, with {outages} of "
-        f"{MIN_OUTAGE_NS / 1e9} s or longer"
-    )
+    write_windows = _outage_windows([p for p in pairs if p.invoke.f not in reads], begin, end)
+    by_driver = bool(windows) and count_driver_errors(recorded).may_explain_outages
+    why = _describe_availability(share, windows, write_windows, by_driver=by_driver)
     if slowest is not None:
         why += (
             f"; after a fault was healed, it took at most {slowest:,.0f} ms until an operation "
@@ -303,6 +307,30 @@ def _measure_availability(
             **({"by_shard": by_shard} if by_shard else {}),
         },
     )
+
+
+def _describe_availability(
+    share: float, windows: Sequence[Window], write_windows: Sequence[Window], *, by_driver: bool
+) -> str:
+    """Describe the outages, or the periods without a successful write if reads hide them.
+
+    `by_driver` means that the driver program may have caused the outages.
+    """
+    length = f"of {MIN_OUTAGE_NS / 1e9} s or longer"
+    outages = f"{format_count(len(windows), 'outage') if windows else 'no outage'} {length}"
+    if by_driver:
+        return (
+            f"operations succeeded {share:.0%} of the time, with {outages} that the driver "
+            "program may have caused"
+        )
+    write_outages_ns = [b - a for a, b in write_windows]
+    if sum(write_outages_ns) - sum(b - a for a, b in windows) >= MIN_OUTAGE_NS:
+        return (
+            f"reads or writes succeeded {share:.0%} of the time, but no write succeeded in "
+            f"{format_count(len(write_windows), 'period')} {length} (at most "
+            f"{max(write_outages_ns) / 1e9:.1f} s)"
+        )
+    return f"the primary was available {share:.0%} of the time, with {outages}"
 
 
 def _outage_windows(pairs: Sequence[Pair], begin: int, end: int) -> list[tuple[int, int]]:
@@ -335,7 +363,9 @@ def _available_share(windows: Sequence[tuple[int, int]], begin: int, end: int) -
     return 1 - sum(b - a for a, b in windows) / max(1, end - begin)
 
 
-def low_availability_warning(verdict: Verdict, *, faults: bool = False) -> str | None:
+def low_availability_warning(
+    verdict: Verdict, *, faults: bool = False, by_driver: bool = False
+) -> str | None:
     """Return a warning if no primary was available for most of the run, else None.
 
     Such a run tested little, however long it took.
@@ -343,12 +373,19 @@ def low_availability_warning(verdict: Verdict, *, faults: bool = False) -> str |
     Args:
         verdict: The result of the `Availability` check.
         faults: Whether the run injected any faults.
+        by_driver: Whether the driver program may have caused the outages.
     """
     shares: dict[str, float] = verdict.evidence.get("by_shard", {})
     worst = min(shares, key=shares.__getitem__, default="")
     share = min(shares.get(worst, 1.0), verdict.evidence.get("available", 1.0))
     if share >= LOW_AVAILABILITY_SHARE:
         return None
+    if by_driver:
+        where = f" in {worst}" if worst else ""
+        return (
+            f"no operation succeeded{where} for {1 - share:.0%} of the time, so this run tested "
+            "little; the driver program may be the cause: see logs/driver.log"
+        )
     advice = "increase --interval or choose other faults" if faults else "see the server logs"
     return (
         f"{worst or 'the database'} had no available primary for {1 - share:.0%} of the time, so "

@@ -6,6 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import Any, Final
 
+from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Healed
@@ -89,9 +90,12 @@ def rate_warning(recorded: Recorded, rate: float) -> str | None:
     peak_rate = max(Counter(time // width for time in times).values()) * NS_PER_S / width
     if peak_rate >= rate * RATE_TOLERANCE:
         return None
+    cause = "because each client waits for its reply and all clients share one CPU"
+    if count_driver_errors(recorded).may_explain_outages:
+        cause = "possibly because the driver program failed or did not reply"
     return (
         f"--rate {rate:g} was not reached: the harness sent at most {peak_rate:,.0f} operations "
-        "per second, because each client waits for its reply and all clients share one CPU"
+        f"per second, {cause}"
     )
 
 

@@ -6,9 +6,10 @@ import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.campaigns.hunt.campaign import HuntState
+from harness.campaigns.hunt.campaign import LOG, HuntState, RunEntry, latest_unknown
 from harness.campaigns.hunt.groups import CRASHED, PROGRESS, Group
 from harness.campaigns.hunt.page import PAGE
+from harness.campaigns.journal import read_entries
 from harness.campaigns.selftest import NO_BUG, SearchResult
 from harness.cli.output import screen
 from harness.cli.output.screen import closing_block, copyable_line, paragraph
@@ -94,9 +95,26 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
     echo(_format_hunt_totals(state))
     if state.crashed:
         echo(f"crashed     {crashes}: {display_path(folder / CRASHED)}")
-    if state.error:
-        echo(f"last error  {state.error}")
+    _print_unknown_and_error(state, folder)
     echo(f"report      {display_path(folder / PAGE)}")
+
+
+def _print_unknown_and_error(state: HuntState, folder: Path) -> None:
+    """Print the latest error, and the reason and command of the latest unknown run."""
+    unknown = latest_unknown(read_entries(folder / LOG, RunEntry))
+    if state.error and screen.is_terminal():
+        screen.show(paragraph("error", f"most recent: {state.error}"))
+    elif state.error:
+        echo(f"last error  {state.error}")
+    if unknown is None:
+        return
+    reason = "ended with the error above" if unknown.reason == state.error else unknown.reason
+    text, command = f"most recent: {reason}", unknown.spec.command()
+    if screen.is_terminal():
+        screen.show(paragraph("unknown", text), copyable_line("again", command))
+    else:
+        echo(f"unknown     {text}")
+        echo(f"again       {command}")
 
 
 def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interrupted: bool) -> None:
@@ -108,8 +126,7 @@ def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interru
     echo()
     if state.crashed:
         screen.show(paragraph("crashed", crashes, display_path(folder / CRASHED)))
-    if state.error:
-        screen.show(paragraph("error", f"most recent: {state.error}"))
+    _print_unknown_and_error(state, folder)
     verdict = state.label(interrupted=interrupted)
     if state.groups:
         kinds = format_count(len(state.groups), "distinct failure")

@@ -121,7 +121,8 @@ declare namespace data {
    *     storm: Start and heal faults independently instead of in cycles.
    *     timeout_s: The timeout of an operation; None for a random timeout per client.
    *     clients: With `stubborn`, half the clients stay with a primary until it fails. With
-   *         `following`, all switch to the newest primary. None chooses by the target's guarantees.
+   *         `following`, all switch to the newest primary. With `any`, each client stays on one node
+   *         in any role. None chooses by the target's guarantees.
    *     program: The command template that starts a node (--command); None for the target's own.
    *     place: The deployment options, which environments declare through entry points.
    *     env_options: The options that the environment's class declares (--env-option).
@@ -148,6 +149,12 @@ declare namespace data {
    *     may_lose: Glob patterns of an application's keys whose writes may be lost.
    *     must_keep: Glob patterns of keys whose writes must not be lost, regardless of `may_lose`
    *         and `max_loss_s`.
+   *     without: Commands that must not be sent, although the server replies to them.
+   *     answers_as: The product and version that the server imitates, such as `redis-7.0`.
+   *     consistency: The consistency model to check; None for the model that the target claims.
+   *     database: The cluster that a test file describes. It determines `target`.
+   *     client_program: The program that performs abstract operations. A `driver` moves here if the
+   *         target has no wire protocol that the harness can record.
    */
   interface Spec {
     target: string;
@@ -161,7 +168,7 @@ declare namespace data {
     time_limit_s: number;
     interval_s: number | null;
     timeout_s: number | null;
-    clients: "following" | "stubborn" | null;
+    clients: "any" | "following" | "stubborn" | null;
     seed: number;
     binary: string | null;
     first_port: number | null;
@@ -200,6 +207,11 @@ declare namespace data {
     application_must_pass: boolean;
     may_lose: Array<string>;
     must_keep: Array<string>;
+    without: Array<string>;
+    answers_as: string | null;
+    consistency: string | null;
+    database: Description | null;
+    client_program: string | null;
   }
 
   /**
@@ -242,6 +254,62 @@ declare namespace data {
   }
 
   /**
+   * How to operate a cluster. The fields are the keys in docs/database-reference.md.
+   *
+   * Attributes:
+   *     file: The test file, as the user named it.
+   *     driver: The top-level key `driver` of that file, unless the database has a `protocol`.
+   *     actions: The steps of each key in `ACTIONS` that the file sets.
+   */
+  interface Description {
+    file: string;
+    name: string;
+    driver: string | null;
+    protocol: "" | "redis";
+    consistency: string;
+    clients: "any" | "leader";
+    workloads: Array<string>;
+    ports: Array<string>;
+    start: Array<string>;
+    rejoin_arguments: Array<string>;
+    peer: string;
+    peer_separator: string;
+    files: Record<string, string>;
+    variables: Record<string, string>;
+    processes: Record<string, Array<string>>;
+    actions: Record<string, Array<Step>>;
+    not_executed: Array<string>;
+    crash_patterns: Array<string>;
+    start_timeout_s: number;
+    query_timeout_s: number;
+    failover_time_s: number;
+    min_lease_s: number;
+  }
+
+  /**
+   * One administrative request about a node. Exactly one of the first four fields is set.
+   *
+   * Attributes:
+   *     run: A program and its arguments.
+   *     send: A Redis command and its arguments.
+   *     driver: The name and arguments of a request to the driver program.
+   *     get: The path of an HTTP GET request.
+   *     port: The named port that receives a request.
+   *     on: Whether the node itself or the leader executes the step; None for the action's default.
+   *     match: A regular expression that the output must contain. Its named groups become
+   *         placeholders for the following steps.
+   */
+  interface Step {
+    run: Array<string>;
+    send: Array<string>;
+    driver: Array<string>;
+    get: string;
+    port: string;
+    on: "leader" | "node" | null;
+    match: string;
+  }
+
+  /**
    * One scheduled fault.
    *
    * Attributes:
@@ -278,6 +346,11 @@ declare namespace data {
    *
    * Attributes:
    *     clock_error_ms: The largest error of a node's clock when no fault changes it.
+   *     consistency: The consistency model that the database claims; see `Features.consistency`.
+   *     min_lease_ms: The shortest TTL that the database grants for a lock.
+   *     missing: The commands that the server lacks or that --without excludes, each with what was
+   *         not checked as a result. Only the commands that the run could use are probed.
+   *     answers_as: The product and version whose replies are expected; empty for `version`.
    */
   interface TargetInfo {
     target: string;
@@ -285,6 +358,10 @@ declare namespace data {
     binary: string | null;
     options: Record<string, string>;
     clock_error_ms: number;
+    consistency: string;
+    min_lease_ms: number;
+    missing: Record<string, Array<string>>;
+    answers_as: string;
   }
 
   /**
@@ -496,31 +573,6 @@ declare namespace data {
     values: any;
     place: string;
     parts: Array<Array<string>>;
-  }
-
-  /**
-   * One step in the explanation of a violation.
-   *
-   * Attributes:
-   *     kind: `did` (an operation), `stuck` (an operation that no order explains), `edge` (of a
-   *         cycle) or `mark` (a fault or promotion).
-   *     what: The description of the operation, edge or fault.
-   *     time: The time of the step in nanoseconds.
-   *     who: The client and the node.
-   *     when: The time as text.
-   *     then: The state after the step, or the reason why the step is impossible.
-   *     operations: The history indices of the invocations that the step refers to.
-   *     fault: The number of the fault that the step refers to.
-   */
-  interface Step {
-    kind: string;
-    what: string;
-    time: number;
-    who: string;
-    when: string;
-    then: string;
-    operations: Array<number>;
-    fault: number | null;
   }
 
   /**

@@ -15,6 +15,8 @@ from harness.campaigns.hunt.groups import Group
 from harness.campaigns.journal import append_entry
 from harness.campaigns.outcome import Outcome
 from harness.cli import hunt, run_command
+from harness.cli.output import screen
+from harness.cli.output.hunts import print_hunt
 from harness.spec import Spec
 
 
@@ -64,6 +66,27 @@ def test_the_page_counts_runs_and_describes_each_group(tmp_path: Path) -> None:
     links = re.findall(r'<a href="([^"]*)"', path.read_text())
     assert len(links) == 6
     assert all((tmp_path / link).is_file() for link in links)
+
+
+@pytest.mark.parametrize("terminal", [False, True])
+@pytest.mark.parametrize("field", ["headline", "error"])
+def test_the_latest_unknown_run_and_unsupported_choices_are_explained(
+    tmp_path, capsys, monkeypatch, field: str, terminal: bool
+) -> None:
+    for seed, verdict in enumerate(["unknown", "unknown", True]):
+        outcome = Outcome(spec=Spec(seed=seed), verdict=verdict, **{field: f"reason {seed}"})
+        append_entry(tmp_path / LOG, RunEntry(seed, 1, outcome))
+    unsupported = {"workload=set": "set needs SADD"}
+    options = HuntOptions(spec=Spec(seed=9), fixed=[], simulated=False, unsupported=unsupported)
+    state = HuntState(asked=options, error="reason 1" if field == "error" else "")
+    monkeypatch.setattr(screen, "is_terminal", lambda *_, **__: terminal)
+    page.write_page(state, tmp_path)
+    print_hunt(state, tmp_path)
+    page_text = read_page_text(tmp_path / page.PAGE)
+    assert "Not tested set needs SADD" in page_text
+    for text in (page_text, capsys.readouterr().out):
+        assert re.findall(r"reason \d", text) == ["reason 1"]
+        assert re.search(r"(?s)harness run .*--seed 1", text)
 
 
 @pytest.mark.parametrize(

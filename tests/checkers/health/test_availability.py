@@ -68,6 +68,21 @@ def test_failed_limit_reports_write_outages_although_reads_succeeded(
     assert verdict.evidence["available"] < 0.5
 
 
+@pytest.mark.parametrize(
+    ("ret", "why"),
+    [
+        (400, "the primary was available 100% of the time, with no outage of 0.5 s or longer"),
+        (1300, "but no write succeeded in 1 period of 0.5 s or longer (at most 1.2 s)"),
+    ],
+)
+def test_successful_reads_do_not_hide_a_write_outage(ret: int, why: str) -> None:
+    writes = [write(0, 1), write(100, ret, "info"), write(ret, ret + 1)]
+    run = overlapping([*writes, *map(read, range(10, 2500, 50))])
+    verdict = Availability(reads=frozenset({"read"})).check(run)
+    assert verdict.why.endswith(why)
+    assert (verdict.valid, verdict.evidence["available"]) == (True, 1)
+
+
 def test_an_idle_application_has_no_outage() -> None:
     rows = [write(0, 1), write(100, 300, "fail"), write(5000, 5001)]
     steady = Availability(1.0).check(overlapping(rows))
