@@ -237,6 +237,7 @@ def _client_exception(recorded: Recorded) -> Iterator[str]:
 def _driver_failures(recorded: Recorded) -> Iterator[str]:
     """Yield the first failure of a driver program. A wrong reply may have caused it."""
     errors = (pair.done.error or "" for pair in recorded.pairs if pair.done is not None)
+    errors = (each.removeprefix("connect: ") for each in errors)
     if failures := [each for each in errors if each.startswith(DRIVER_FAILED)]:
         count = format_count(len(failures), "operation")
         yield f"{count} ended with a {failures[0]}"

@@ -300,7 +300,7 @@ def _reject_login_options(spec: Spec) -> None:
     if spec.tls and not spec.is_recorded:
         raise UsageError(
             "--tls requires either running servers (--nodes host:port,…) or your own client "
-            "program (--application or --driver)"
+            "program for Redis (--application or --driver)"
         )
 
 

@@ -22,7 +22,7 @@ from harness.client import Client, ClientOptions, ConnectFailed
 from harness.db import Database
 from harness.environments.protocol import Environment, ServesApplications
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.operations import DRIVER_FAILED, Op
+from harness.history.operations import DRIVER_FAILED, DRIVER_TIMED_OUT, Op
 from harness.host import Address
 from harness.running.driver_protocol import DRIVER_EXITED, DriverPipes, DriverReply
 from harness.running.user_program import UserProgram
@@ -132,7 +132,7 @@ class DriverProcess:
         """Return the error for a request without a reply, and quote any other output."""
         other = self._running and self._running[1].other_output
         printed = f", and printed {other!r}, which is not a JSON object" if other else ""
-        return f"timeout: the driver program did not reply within {timeout_s:g} s{printed}"
+        return f"{DRIVER_TIMED_OUT} within {timeout_s:g} s{printed}"
 
     async def stop(self) -> None:
         """Stop the program. A program that has failed or hangs gets no time to exit."""
@@ -174,7 +174,7 @@ class DriverClient(Client):
         except TimeoutError as e:
             raise ConnectFailed(process.describe_timeout(timeout_s)) from e
         except DriverFailed as e:
-            raise ConnectFailed(str(e)) from e
+            raise ConnectFailed(f"{DRIVER_FAILED}: {e}") from e
         if reply.type != "ok":
             raise ConnectFailed(_one_line(reply.error or "the driver program could not connect"))
         process.client = self

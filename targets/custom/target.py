@@ -36,6 +36,9 @@ class CustomDatabase(Database):
 
     name = "custom"
     announce = True
+    settings: Mapping[str, str] = {
+        "NAME": "a value for the placeholder {option.NAME} and the driver"
+    }
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         self._description = description = _usable_description(env, options)
@@ -158,6 +161,9 @@ class CustomDatabase(Database):
                     perform = partial(self._perform, action, self._scope(node), timeout_s)
                     await self._retry(node, perform, timeout_s)
         await self.settle(timeout_s)
+        if "remove" in self._actions and others and isinstance(self.env, CanStart):
+            for node in self.env.nodes:
+                await self._retry(node, partial(self._require_listed, node), timeout_s)
         if found := await self._perform("version", self._scope(first), timeout_s):
             self.version = " ".join([self.name, *found.values()])
 
@@ -217,8 +223,8 @@ class CustomDatabase(Database):
     async def _membership(self, node: str) -> Mapping[str, str] | None:
         """Return the groups of `member` if a node is a member, or else None.
 
-        One member's list may be stale or uncommitted, so a majority must agree. Raises
-        `EnvironmentFailed` if none does.
+        One member's list may be stale or uncommitted, so only a majority proves a removal. Raises
+        `EnvironmentFailed` if the replies are inconclusive.
         """
         scope = self._scope(node)
         others = [each for each in scope.members if each != node]
@@ -229,6 +235,13 @@ class CustomDatabase(Database):
         if not listed:
             raise EnvironmentFailed("; ".join(map(str, replies)))
         return listed[0]
+
+    async def _require_listed(self, node: str) -> None:
+        """Verify `member`: if it never matched, live members would be erased as removed."""
+        scope = self._scope(node)
+        for other in scope.members:
+            if other != node:
+                await self._perform("member", replace(scope, local=other), self._timeout_s)
 
     async def _change(self, action: str, node: str, groups: Mapping[str, str]) -> None:
         """Perform an action that needs the leader, or any other member if there is no leader."""

@@ -40,6 +40,8 @@ VIOLATION_ID_BY_CRASH_KIND: Final[Mapping[CrashKind, str]] = {
 }
 # How late an exit may be recorded: the server writes its crash report first, and hosts are polled.
 EXIT_DELAY_NS: Final = 2 * 10**9
+# The same for a deliberate panic: the crash report of a Redis module includes a memory test.
+PANIC_DELAY_NS: Final = 10 * 10**9
 # Crash patterns in the logs of Redis and Valkey. Earlier releases stored only these matches, not
 # the log lines.
 _CRASH_PATTERNS: Final[Mapping[str, CrashKind]] = {
@@ -204,8 +206,9 @@ def _reason_crash_is_allowed(
     active = end is None or earliest <= end + EXIT_DELAY_NS
     may_have_loaded = alters_data and crash.after is not None  # a restart reads the altered data
     same_start = end is None or (crash.after or 0) <= end
-    # An unknown server may word its panic in any way, and exit long after the error.
-    gave_up = crash.kind == "assertion" and (guarantee is None or _DISK_ERROR.search(crash.quote))
+    # An unknown server may word its panic in any way, so only the time links it to the disk error.
+    is_prompt = guarantee is None and (end is None or earliest <= end + PANIC_DELAY_NS)
+    gave_up = crash.kind == "assertion" and (is_prompt or _DISK_ERROR.search(crash.quote))
     # Without a log line, as in runs of earlier releases, an abort may be a disk error panic.
     may_have_given_up = crash.cause == "SIGABRT" and not crash.quote
     if "fails" in details and same_start and (gave_up or may_have_given_up):

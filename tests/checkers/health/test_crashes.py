@@ -145,8 +145,9 @@ def test_a_deliberate_panic_on_a_failing_disk_is_no_violation() -> None:
 
 
 def test_an_unknown_server_may_panic_in_its_own_words_after_a_disk_error() -> None:
-    panic = replace(crash("assertion", 30), quote="PANIC")
-    for event, valid in [(panic, "unknown"), (replace(panic, process="n2"), False)]:
+    panic = replace(crash("assertion", 25), quote="PANIC")
+    late = replace(panic, until=50 * SECOND_NS)
+    for event, valid in [(panic, "unknown"), (late, False), (replace(panic, process="n2"), False)]:
         recorded = recorded_with_events(*fault_events("full-disk"), (60, event))
         assert Crashes().check(recorded).valid == valid
 

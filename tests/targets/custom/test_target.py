@@ -31,6 +31,12 @@ protocol = "redis"
 workloads = ["counter"]
 start = "redis-server --bind {host} --port {port}"
 """
+MISTAKEN_MEMBER = """
+member = { send = "PING", match = "{node}" }
+remove.send = "PING"
+add.send = "PING"
+start-timeout = 3
+"""
 
 
 def scripted(folder, reply, nodes=3):
@@ -108,6 +114,7 @@ def harness(folder, command, *arguments):
     [
         ("matrix", "", 0, "db-counter-none"),
         ("hunt --runs 1 --nemesis none", "", 0, "1 valid"),
+        ("run --nodes 2", MISTAKEN_MEMBER, 253, "member on n2 returned 'PONG', without `{node}`"),
         ("run", 'crash-patterns = ["Ready to accept"]', 1, "Ready to accept connections"),
         ("run", 'init.send = "BOOT"\nstart-timeout = 3', 253, "init on n1 failed: unknown command"),
     ],
