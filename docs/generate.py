@@ -118,7 +118,7 @@ def targets() -> str:
     found, _ = find_deployments()
     rows = [
         [f"`{n}`", (load("harness.targets", n).__doc__ or "").split("\n\n")[0],
-         ", ".join(e.name for _, e in found[n])]
+         ", ".join(e.name for _, e in found.get(n, ())) or "all except simulated"]
         for n in names("harness.targets")
     ]  # fmt: skip
     return markdown_table(("target", "what it is", "environments"), rows)

@@ -90,6 +90,10 @@ def recheck_and_compare_verdicts(
     fields = set(json_key_paths("", json.loads(run.results.read_text())["claims"]))
     rechecked = pipeline.recheck_run(run)
     claims = msgspec.to_builtins(rechecked.results.claims)
+    # Earlier releases reported the wait for a dropped request as an outage. If that was a run's
+    # only outage, the list of windows is now empty, and its items' fields are absent.
+    if claims.get("availability", {}).get("evidence", {}).get("windows") == []:
+        fields = {each for each in fields if "availability.evidence.windows." not in each}
     # Runs of d120ed1 have no format number. For the fields that were removed since that release,
     # see [gone] in surface.txt.
     if json.loads(run.test.read_text()).get("format"):
