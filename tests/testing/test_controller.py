@@ -73,7 +73,7 @@ def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: 
     run: Any = SimpleNamespace(
         spec=SimpleNamespace(seed=seed, fault_commands={}), parts=SimpleNamespace(system=system),
         target=SimpleNamespace(settle=settle, features=Features()), faults=[], nemesis=nemesis,
-        recorder=recorder, now=lambda: len(recorder), records=True,
+        recorder=recorder, now=lambda: len(recorder), probes=None, records=True,
     )  # fmt: skip
     run.perform = partial(RunContext.perform, run)
 
