@@ -111,9 +111,10 @@ def test_up_on_ssh_hosts(tmp_path: Path, ssh) -> None:
 
 
 def test_an_image_runs_whatever_its_entry_point(tmp_path: Path, engine) -> None:
-    program = Path(shutil.which("etcd"))
-    files = server_files(program)
-    files["/own/etcd"] = files.pop(str(program))
+    files = {}
+    for program in map(Path, map(shutil.which, ("etcd", "etcdctl"))):
+        files |= server_files(program)
+        files[f"/own/{program.name}"] = files.pop(str(program))
     changes = ['ENTRYPOINT ["/absent"]', 'CMD ["--absent"]', "USER absent", "ENV PATH=/own"]
     name = image.build_if_missing(engine.client(), files, changes)
     run = harness(
