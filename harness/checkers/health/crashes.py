@@ -40,7 +40,7 @@ VIOLATION_ID_BY_CRASH_KIND: Final[Mapping[CrashKind, str]] = {
 }
 # How late an exit may be recorded: the server writes its crash report first, and hosts are polled.
 EXIT_DELAY_NS: Final = 2 * 10**9
-# The same for a deliberate panic: the crash report of a Redis module includes a memory test.
+# The same for a deliberate panic. Redis-Raft was measured to exit 5 s after a failed fsync.
 PANIC_DELAY_NS: Final = 10 * 10**9
 # Crash patterns in the logs of Redis and Valkey. Earlier releases stored only these matches, not
 # the log lines.
