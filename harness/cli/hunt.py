@@ -152,6 +152,9 @@ def command(
 
 def _run_hunt(state: HuntState, folder: Path, executor: Executor) -> HuntState:
     spec = state.asked.spec
+    if not state.runs:  # a resumed hunt must generate the same runs as before
+        unsupported = _unsupported_choices(spec, state.asked.fixed)
+        state.asked = msgspec.structs.replace(state.asked, unsupported=unsupported)
     generator = SpecGenerator(
         spec.target, spec.seed, state.asked.fixed_values, state.asked.unsupported
     )
@@ -193,17 +196,10 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
     fixed = _fixed_fields(spec)
     if chooses_workload and not spec.is_recorded:  # a target's own default must not limit the hunt
         fixed = [name for name in fixed if name != "workload"]
-    return HuntOptions(
-        spec=spec,
-        fixed=fixed,
-        simulated=simulated,
-        unsupported=_unsupported_choices(spec, fixed, password),
-    )
+    return HuntOptions(spec=spec, fixed=fixed, simulated=simulated)
 
 
-def _unsupported_choices(
-    spec: Spec, fixed: Collection[str], password: str | None
-) -> dict[str, str]:
+def _unsupported_choices(spec: Spec, fixed: Collection[str]) -> dict[str, str]:
     """Return `HuntOptions.unsupported` for a user's server, which may lack commands.
 
     The user's own choices are not listed, so that the first run rejects them with the reason.
@@ -216,7 +212,7 @@ def _unsupported_choices(
         spec,
         () if "workload" in fixed else workloads,
         () if "nemesis" in fixed else names("harness.faults"),
-        password,
+        os.environ.get(PASSWORD_ENV_VAR),
     )
     return {
         **{f"workload={name}": reason for name, reason in found.workloads.items()},

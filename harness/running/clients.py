@@ -59,13 +59,15 @@ class WorkerFactory:
         if worker in self._connected:
             return self._connected.pop(worker)
         parts = self._parts
+        # With --client-processes, a workload has only some workers. A user's may lack `options`.
+        concurrency = getattr(parts.workload, "options", parts.spec).concurrency
         options = WorkerOptions(
             host=self._host(worker),
             timeout_s=self._timeout_s(worker),
             keys_of=self._keys_of,
             prefix=parts.prefix,
             leaderless=self._routing == "any",
-            number=node_number(worker, parts.workload.options.concurrency, len(parts.env.nodes)),
+            number=node_number(worker, concurrency, len(parts.env.nodes)),
             rotates=self._is_final,
             sticky=self._routing == "stubborn" and worker % 4 > 1,
             concern=parts.concern,

@@ -127,7 +127,7 @@ class Worker:
         self._options = options
         # A fenced replica must not reply at all, and the check for that needs the role.
         self._replicas_must_be_current = (
-            options.leaderless and "fenced" not in workload.options.promises
+            options.leaderless and "fenced" not in database.features.promises
         )
         self._node_number = options.number
         self._clients: dict[tuple[str, bool], Client] = {}  # by node and readonly

@@ -204,7 +204,7 @@ def test_the_doctor_lists_the_servers_of_this_machine(tmp_path: Path) -> None:
 USAGE_ERRORS = {
     "run --binary /no/such/server": "--binary: /no/such/server is not an executable file",
     "run --binary /bin/true": "/bin/true is not a Redis or Valkey server",
-    "run --target mysql": "unknown target 'mysql'; available: cluster, memorydb,",
+    "run --target mysql": "unknown target 'mysql'; available: cluster, custom,",
     "run --target nowhere:Thing": "cannot load the target 'nowhere:Thing'",
     "run --workload chess": "unknown workload 'chess'; available: application, bank, commands,",
     "run --nemesis meteor": "unknown fault 'meteor'; available: ambush, client-pause,",

@@ -124,6 +124,7 @@ def test_a_random_file_resolves_to_the_same_specification_as_its_flags(seed):
 
 def test_every_flag_of_run_is_a_key():
     samples = {"--fault-command": "{f = {begin = 'a', heal = 'b', probe = 'c'}}"}
+    Path("2").write_text("[database]")  # --database reads the file that it names
     group = click.Context(run)
     for option in run.params:
         flag = max(option.opts, key=lambda each: each.startswith("--"))

@@ -51,7 +51,7 @@ READER_FILES = Path(__file__).with_name("reader_files")
 # Only commands that stay on this machine may run. Add a program after checking its defaults.
 PROGRAMS = {"harness", "python", "pytest", "redis-server", "redis-cli", "openssl", "cat", "echo",
             "eval", "export", "until", "kill", "wait"}  # fmt: skip
-PROGRAMS_NOT_RUN = {"make", "python3", "pip", "npm", "docker", "dask", "strace"}
+PROGRAMS_NOT_RUN = {"apt", "make", "python3", "pip", "npm", "docker", "dask", "strace"}
 REMOTE = re.compile(
     r"--hosts|--env (docker|netns)|--compose-project|--label|--image|--scheduler|--listen 0\.|://"
     r"|\b(ssh|docker|pip|npm|npx|curl|wget) |redis-cli(?!( -\w)* -p \d)"
