@@ -160,6 +160,38 @@ def test_wrong_balances_decide_only_if_the_level_forbids_them():
 
 
 @pytest.mark.parametrize(
+    ("level", "outcome", "possible"),
+    [
+        (RC, "ok", {10, 7}),
+        (RC, "info", {10, 7, 4}),
+        (RC, "fail", {10}),
+        ("read-uncommitted", "fail", {10, 7, 4}),
+    ],
+)
+def test_a_balance_needs_a_transfer_that_can_have_written_it(level, outcome, possible):
+    requests = [{"from": 0, "to": 1, "amount": 3, "number": n} for n in range(2)]
+    reply = {"balances": [7, 13]} if outcome == "ok" else {}
+    rows = [("transfer", outcome, [0, each], [0, each | reply]) for each in requests]
+    for balance in range(-5, 15):
+        final = {"0": balance, "1": 10, "2": 10, "transfers": []}
+        found = failures(check("bank", level, sequential_history(*rows, final=[(0, final)])))
+        assert found.get("transfers", True) is (balance in possible), balance
+
+
+@pytest.mark.parametrize("f", ["read", "transfer"])
+def test_an_invented_balance_is_invalid_under_read_committed(f):
+    for seed in seeds(3):
+        recorded = record("bank", RC, seed)
+        replies = [p.value[1] for p in recorded.pairs if p.type == "ok" and p.invoke.f == f]
+        random.Random(seed).choice(replies).update(
+            {"1": 999} if f == "read" else {"balances": [999, 999]}
+        )
+        claims = check("bank", RC, recorded)
+        assert failures(claims) == {"transfers": False}
+        true_headline(claims, recorded)
+
+
+@pytest.mark.parametrize(
     ("asked", "moved", "valid"), [(11, 0, True), (11, 11, False), (10, 0, False), (10, 10, True)]
 )
 def test_a_transfer_is_refused_exactly_if_funds_are_insufficient(asked, moved, valid):
@@ -199,10 +231,10 @@ def test_only_the_final_read_of_a_register_must_be_current(model, second, final,
         Row("write", "ok", [0, 1], [0, 1], 0, 2),
         Row("read", "ok", [0, None], [0, 1], 5, 6),
     )
-    assert (
-        failures(check("register", model, overlapping([first, second, read], final=final)))
-        == expected
-    )
+    recorded = overlapping([first, second, read], final=final)
+    for op in recorded.history[recorded.pairs[-1].invoke.index :]:
+        op.time += 60 * 10**9  # the last read follows the convergence time
+    assert failures(check("register", model, recorded)) == expected
 
 
 @pytest.mark.parametrize(

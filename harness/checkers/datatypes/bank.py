@@ -26,6 +26,7 @@ TRANSFERS_FIELD = "transfers"  # field of a read: the numbers of the applied tra
 
 TRANSFERS_REORDERED = TYPES["transfers-reordered"]
 WRONG_BALANCE = TYPES["wrong-balance"]
+IMPOSSIBLE_BALANCE = TYPES["impossible-balance"]
 WRONG_FUNDS_CHECK = TYPES["wrong-funds-check"]
 
 
@@ -74,7 +75,8 @@ class SnapshotBalances:
     """Checks that each operation saw the balances that follow from a prefix of the transfers.
 
     All transfers of a bank write its list, so a level that forbids lost updates serializes them.
-    Weaker levels allow wrong balances, which are then only reported.
+    Weaker levels allow balances that do not match the list, which are then only reported. No level
+    allows a balance that no transfer can have written.
     """
 
     def __init__(self, initial: Mapping[int, int], level: str) -> None:
@@ -82,9 +84,14 @@ class SnapshotBalances:
         self._level = level
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        judged = "lost-update" in forbidden_anomalies(self._level)
+        forbidden = forbidden_anomalies(self._level)
+        judged = "lost-update" in forbidden
         findings = Findings(recorded)
         ledgers = [each for each in _transfer_lists(recorded, findings) if each.has_commits]
+        for ledger in () if judged else ledgers:
+            ledger.check_origins(self._initial, dirty_reads="G1a" not in forbidden)
+        if findings:
+            return findings.verdict({})
         unordered = sum(not ledger.check_snapshots(self._initial) for ledger in ledgers)
         if findings:
             allowed = "" if judged else f"not snapshot-isolation, but allowed by {self._level}: "
@@ -171,6 +178,18 @@ class _TransferList:
                 self._report_decision(p, refused=True)
         return True
 
+    def check_origins(self, initial: Mapping[int, int], *, dirty_reads: bool) -> None:
+        """Check that some transfers lead to each returned balance, allowing lost updates."""
+        transfers = [p for p in self._by_number.values() if dirty_reads or p.type != "fail"]
+        possible = {str(k): _possible_balances(k, n, transfers) for k, n in initial.items()}
+        for p in self._pairs:
+            for account, balance in _returned_balances(p).items():
+                if account in possible and balance not in possible[account]:
+                    self._findings.report(
+                        IMPOSSIBLE_BALANCE, [(p, _describe_operation(p))], key=self._bank,
+                        wrong=p, value=balance, account=account,
+                    )  # fmt: skip
+
     def _report_decision(self, pair: Pair, *, refused: bool) -> None:
         rows = [(pair, _describe_operation(pair))]
         self._findings.report(WRONG_FUNDS_CHECK, rows, key=self._bank, wrong=pair, refused=refused)
@@ -212,6 +231,43 @@ class _TransferList:
                     account=account,
                     expected=expected[account],
                 )
+
+
+def _returned_balances(pair: Pair) -> dict[str, int]:
+    """Return the balances in the reply to a read or a transfer, by account."""
+    if pair.type != "ok":
+        return {}
+    request, reply = pair.invoke.value[1], pair.value[1]
+    if pair.invoke.f == "read":
+        return {name: n for name, n in reply.items() if name != TRANSFERS_FIELD}
+    accounts = str(request["from"]), str(request["to"])
+    return dict(zip(accounts, reply.get("balances") or (), strict=False))
+
+
+def _possible_balances(account: int, initial: int, transfers: Sequence[Pair]) -> set[int]:
+    """Return a superset of the balances that an account can have had if updates may be lost.
+
+    A transfer that returned its balance is a step between two known values. Any subset of the other
+    transfers may have been applied before or after each such step.
+    """
+    steps: dict[int, list[int]] = {}
+    offsets = {0}
+    for p in transfers:
+        request = p.invoke.value[1]
+        change = request["amount"] * ((request["to"] == account) - (request["from"] == account))
+        if not change or (p.type == "ok" and not p.value[1]["amount"]):
+            continue
+        if (after := _returned_balances(p).get(str(account))) is None:
+            offsets |= {each + change for each in offsets}
+        else:
+            steps.setdefault(after - change, []).append(after)
+    possible, pending = set[int](), [initial]
+    while pending:
+        base = pending.pop()
+        for offset in offsets:
+            possible.add(base + offset)
+            pending += steps.pop(base + offset, ())
+    return possible
 
 
 def _explains_refusal(balances: Mapping[str, int], transfer: Pair) -> bool:
