@@ -142,6 +142,10 @@ class Recorder:
         for each in digests:
             self.note(each, time)
 
+    def flush(self) -> None:
+        """Write buffered lines to the file, so that the run can read its own history."""
+        self._writer.flush()
+
     def _flush(self) -> None:
         self._timer = None
         self._tick()

@@ -207,6 +207,7 @@ def _generic_checkers(
     wait_checker = WaitDurability(
         _faults_that_harm("memory", record), _faults_that_harm("slots", record)
     )
+    recovers = Recovers(spec.max_recovery_s, getattr(workload, "wrote", None))
     expects_recovery = record.faults or recorded.events.of(Settled)
     resolved = record.asked or ResolvedSpec()
     broken_invariants = recorded.events.of(InvariantBroken)
@@ -224,7 +225,7 @@ def _generic_checkers(
         **({"waited": wait_checker} if waited else {}),
         "crashes": Crashes(),
         "damage": UnexplainedDamage(_faults_that_harm("disks", record)),
-        **({"recovers": Recovers(spec.max_recovery_s)} if expects_recovery else {}),
+        **({"recovers": recovers} if expects_recovery else {}),
         "coverage": Coverage(
             minimum=workload.minimum if resolved.minimum is None else resolved.minimum,
             faults=_required_faults(record),

@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
+from functools import partial
+
+from harness.checkers.durability.commits import DurableCommits, convergence_deadline
 from harness.environments.protocol import CanReplay
-from harness.generators import Generator, Nothing, TimeLimit, rate, seconds
+from harness.generators import Generator, Nothing, On, Once, TimeLimit, phases, rate, seconds
 from harness.history.events import FinalBegan
+from harness.history.files import read_history
+from harness.history.recorded import Recorded
 from harness.nemesis.schedule import schedule_faults
 from harness.random_streams import stream
 from harness.running.client_processes import run_client_processes
@@ -12,10 +18,11 @@ from harness.running.context import RunContext
 from harness.running.interpreter import Interpreter
 from harness.running.planned_operations import replay_operations
 from harness.running.record import start_history_clock
-from harness.workloads.base import ScriptContext, Scripted
+from harness.workloads.base import ScriptContext, Scripted, retry_until_ok
 
 HEAL_GRACE_NS = 10**9  # extra time to heal the faults that last until the time limit
 FINAL_READS_TIMEOUT_S = 60.0  # or the run's time limit, if that is longer
+FIRST_REREAD_PAUSE_S = 0.5  # doubles, because every round reads the whole history
 
 
 def _start_clock(run: RunContext) -> None:
@@ -72,6 +79,31 @@ async def run_final_reads(run: RunContext) -> None:
     run.clients.begin_final_reads()
     limit = seconds(max(FINAL_READS_TIMEOUT_S, run.spec.time_limit_s))
     await _run_generators(run, TimeLimit(final, limit), "final/")
+    claims = run.workload.claims() if getattr(run.workload, "weaker_models", ()) else {}
+    if isinstance(durable := claims.get("durable"), DurableCommits):
+        await _repeat_stale_reads(run, durable, limit)
+
+
+async def _repeat_stale_reads(run: RunContext, durable: DurableCommits, limit: int) -> None:
+    """Repeat the final reads that lack acknowledged writes, to distinguish lag from data loss.
+
+    The last round begins after the convergence deadline. `limit` bounds each round, in ns.
+    """
+    pause_s, is_last = FIRST_REREAD_PAUSE_S, False
+    fenced = "fenced" in run.target.features.promises
+    while not is_last:
+        run.recorder.flush()
+        recorded = Recorded(read_history(run.folder.history)[0], fenced=fenced)
+        if not (stale := durable.stale_reads(recorded)):
+            return
+        deadline = convergence_deadline(recorded, run.spec.max_recovery_s)
+        left_s = max(0.001, (deadline - run.now()) / 1e9)
+        if pause_s == FIRST_REREAD_PAUSE_S:
+            run.tell(f"acknowledged writes are missing; waiting up to {left_s:.0f} s for them")
+        await asyncio.sleep(min(pause_s, left_s))
+        pause_s, is_last = 2 * pause_s, run.now() >= deadline
+        reads = [retry_until_ok(partial(Once, p.invoke.f, p.invoke.value)) for p in stale]
+        await _run_generators(run, TimeLimit(On(1, phases(*reads)), limit), "final/")
 
 
 async def _run_generators(

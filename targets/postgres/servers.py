@@ -65,7 +65,7 @@ class Servers:
         # Mark the System V segment for removal, which takes place when its last process exits.
         while await self._env.state(node) == "running":
             if (segment := _segment(home)) not in ("", previous):
-                spec = ProcessSpec(name=node, node=node, argv=["ipcrm", "-m", segment])
+                spec = ProcessSpec(name=node, node=node, argv=["ipcrm", "--shmem-id", segment])
                 await self._env.execute(spec, timeout_s=TIMEOUT_S)
                 return
             await asyncio.sleep(0.01)

@@ -3,9 +3,10 @@
 import asyncio
 import contextlib
 import secrets
+from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 import harness
 from harness import EnvironmentFailed, HuntScenario, UsageError
@@ -99,8 +100,8 @@ class Postgres(harness.Database):
         )  # fmt: skip
         await self.restart(node)
         await self._await_start(node)
-        self.version = "PostgreSQL " + (await self._query(node, "SHOW server_version")).split()[0]
-        await self._query(node, f"SET synchronous_commit = local; {client.SCHEMA}")
+        self.version = "PostgreSQL " + (await self.query(node, "SHOW server_version")).split()[0]
+        await self.query(node, f"SET synchronous_commit = local; {client.SCHEMA}")
         await self.settle(TIMEOUT_S)
 
     async def restart(self, node: str, /) -> None:
@@ -120,7 +121,7 @@ class Postgres(harness.Database):
             )
         await self._servers.start(node, {**settings, **self._settings})
 
-    async def _query(self, node: str, sql: str, timeout_s: float = 5.0) -> Any:
+    async def query(self, node: str, sql: str, timeout_s: float = 5.0) -> Any:
         """Run a statement on a connection that link faults spare. Raises `EnvironmentFailed`."""
         options = harness.ClientOptions(node=node, credentials=self.options.credentials)
         session = client.Session(self.env.control_address(node), options)
@@ -136,19 +137,22 @@ class Postgres(harness.Database):
         deadline = self.env.now() + TIMEOUT_S * 1e9
         while await self.env.state(node) == "running" and self.env.now() < deadline:
             with contextlib.suppress(EnvironmentFailed):
-                await self._query(node, "SELECT 1")
+                await self.query(node, "SELECT 1")
                 return
             await asyncio.sleep(0.05)
         raise EnvironmentFailed(f"{node} is not serving: {await self.env.log_tail(node)}")
 
     async def ready(self, node: str) -> bool:
         sql = "SELECT array_agg(application_name) FROM pg_stat_replication WHERE state='streaming'"
-        return node in (self._primary, *(await self._query(self._primary, sql) or ()))
+        return node in (self._primary, *(await self.query(self._primary, sql) or ()))
 
     async def settle(self, timeout_s: float) -> None:
         for node in sorted(self._stale):
             await self._clone(node)
         await super().settle(timeout_s)
+
+    def probes(self, run: harness.ProbeContext) -> harness.Probes:
+        return PostgresProbes(run)
 
     def topology(self) -> harness.Topology:
         return harness.Topology([harness.Shard(nodes=self.env.nodes, primary=self._primary)])
@@ -162,7 +166,7 @@ class Postgres(harness.Database):
             raise harness.Skipped(f"{node} is not a standby of {self._primary} yet")
         await self._await_start(node)
         self._stale.add(node)  # if the reply is lost, the node's role is unknown
-        if not await self._query(node, "SELECT pg_promote()", TIMEOUT_S):
+        if not await self.query(node, "SELECT pg_promote()", TIMEOUT_S):
             raise EnvironmentFailed(f"{node} was not promoted: {await self.env.log_tail(node)}")
         old, self._primary, self._stale = self._primary, node, {*self.env.nodes} - {node}
         return {"old": old, "new": node, "old_offset": None, "new_offset": None}
@@ -181,7 +185,7 @@ class Postgres(harness.Database):
         await self._await_start(self._primary)
         # A slot retains WAL, and prevents a reconnected standby from being counted twice.
         unless = f"WHERE '{node}' NOT IN (SELECT slot_name FROM pg_replication_slots)"
-        await self._query(
+        await self.query(
             self._primary, f"SELECT pg_create_physical_replication_slot('{node}', true) {unless}"
         )
         if await self.env.state(node) != "dead":
@@ -204,3 +208,21 @@ class Postgres(harness.Database):
     def remedies(self, faults: Collection[str], /) -> Sequence[str]:
         advice = "Set --option replication=sync so that standbys have every commit."
         return [advice] if "failover" in faults and not self._synchronous else []
+
+
+class PostgresProbes(harness.Probes):
+    """Verifies that the primary commits again after the faults."""
+
+    async def await_writes(self, deadline: int, sent: Counter[str]) -> None:
+        target = cast(Postgres, self.run.target)
+        (primary,) = target.topology().primaries
+        while True:
+            sent[primary] += 1
+            try:
+                await target.query(primary, client.WRITES["w"] % (-1, 0, 0))  # an unused group
+            except EnvironmentFailed as e:
+                if self.run.env.now() > deadline:
+                    raise EnvironmentFailed(f"the primary accepts no write: {e}") from e
+                await asyncio.sleep(0.1)
+            else:
+                return

@@ -7,7 +7,9 @@ import contextlib
 import json
 import subprocess
 import sys
+from collections import Counter
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -95,7 +97,8 @@ def test_each_level_holds_and_the_next_does_not(installed, tmp_path, workload, i
 
 @pytest.mark.real
 def test_promoting_an_asynchronous_standby_loses_commits(installed, tmp_path):
-    results = run(tmp_path, failover(0.5), 2.5, "--workload rw-register --option replication=async")
+    options = "--workload rw-register --option replication=async --max-recovery 2s"
+    results = run(tmp_path, failover(0.5), 2.5, options)
     assert results["claims"]["durable"]["valid"] is False
     assert python("-c", WITHOUT_PSYCOPG, "check", tmp_path / "latest").returncode == 1
 
@@ -149,6 +152,7 @@ def test_the_client_and_the_servers(installed, tmp_path):
             with pytest.raises(Exception, match=f'authentication failed for user "{USER}"'):
                 await connect(credentials=harness.Credentials(password="wrong"))
             await check_isolation_levels(connect)
+            await check_write_probe(database, await connect(Session))
             await env.kill("n2")
             await check_commits_without_the_standby(connect)
             await check_shared_memory(env)
@@ -210,6 +214,15 @@ async def check_commits_without_the_standby(connect):
     assert not client.is_definite(OSError())
     assert await admin.query(f"SELECT count(*) {WAITING}") == 1
     assert await admin.query("SELECT v FROM items WHERE grp = 101") is None
+
+
+async def check_write_probe(database, admin):
+    probes = database.probes(SimpleNamespace(env=database.env, target=database))
+    await admin.query("ALTER TABLE items ADD CONSTRAINT read_only CHECK (false) NOT VALID")
+    with pytest.raises(harness.EnvironmentFailed, match="accepts no write"):
+        await probes.await_writes(0, Counter())
+    await admin.query("ALTER TABLE items DROP CONSTRAINT read_only")
+    await probes.await_writes(0, Counter())
 
 
 async def check_shared_memory(env):

@@ -1,7 +1,8 @@
 """Checks that the final reads reflect every acknowledged commit.
 
 Most consistency models allow a read to be arbitrarily stale, so a database that discards commits
-can satisfy them. This check closes that gap by requiring the final reads to be current.
+can satisfy them. This check closes that gap by requiring the final reads to become current
+within a convergence time, during which the run repeats the stale reads.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from typing import Any
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.events import FinalBegan
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -19,6 +21,14 @@ from harness.violations.wording import brief
 
 # Returns an operation's micro-operations: (`r`, `w` or `append`, key, value).
 StepsOf = Callable[[Pair], Iterable[tuple[str, Hashable, Any]]]
+
+DEFAULT_CONVERGENCE_S = 10.0  # for all keys together; --max-recovery overrides it
+
+
+def convergence_deadline(recorded: Recorded, max_recovery_s: float | None) -> int:
+    """Return the time from which a stale final read counts as data loss."""
+    began = next((event.time for event in recorded.events.of(FinalBegan)), 0)
+    return began + round((max_recovery_s or DEFAULT_CONVERGENCE_S) * 1e9)
 
 
 class DurableCommits:
@@ -35,13 +45,27 @@ class DurableCommits:
         self._steps_of = steps_of
         self._label = label
 
+    def stale_reads(self, recorded: Recorded) -> list[Pair]:
+        """Return the latest final reads that lack an acknowledged write."""
+        stale = {
+            each.final[0].invoke.index: each.final[0]
+            for each in self._by_key(recorded).values()
+            if each.final is not None and any(each.lost(each.final[1]))
+        }
+        return list(stale.values())
+
     def check(self, recorded: Recorded, /) -> Verdict:
         keys = {key: each for key, each in self._by_key(recorded).items() if each.acknowledged}
         findings, lost = Findings(recorded), set[int]()
+        record, lagging = recorded.record, 0
+        deadline = convergence_deadline(recorded, record.spec.max_recovery_s) if record else 0
         for key, history in keys.items():
             if history.final is None:
                 continue
             read, final = history.final
+            if read.invoke.time < deadline:
+                lagging += any(history.lost(final))
+                continue
             for value, write in history.lost(final):
                 if write.invoke.index not in lost:
                     lost.add(write.invoke.index)
@@ -54,8 +78,14 @@ class DurableCommits:
         evidence = {"acknowledged": len(commits)}
         if findings:
             # For registers the count is only a lower bound, which must not be shown as the total.
-            exact = all(each.is_list for each in keys.values())
+            exact = not lagging and all(each.is_list for each in keys.values())
             return findings.verdict(evidence | ({"lost": len(lost)} if exact else {}))
+        if lagging:
+            why = (
+                f"the final reads of {format_count(lagging, 'key')} lack acknowledged commits, but "
+                "no read succeeded after the convergence time, so the cause may be lag or data loss"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not commits:
             return Verdict(valid=UNKNOWN, why="no write was acknowledged", evidence=evidence)
         if unread := sum(each.final is None for each in keys.values()):

@@ -398,10 +398,27 @@ class Recovers:
 
     Every shard must accept writes, and every replica must follow its primary. The default limit is
     a minute, or longer if the servers' settings require it.
+
+    Args:
+        wrote: Returns whether a successful operation certainly wrote. If the target cannot probe
+            writes, only such an operation can prove that an explicit limit was met.
     """
 
-    def __init__(self, limit_s: float | None) -> None:
+    def __init__(self, limit_s: float | None, wrote: Callable[[Op], bool] | None = None) -> None:
         self._limit_s = limit_s
+        self._wrote = wrote or (lambda op: op.f in ("write", "txn"))
+
+    def _has_timely_write(self, recorded: Recorded, limit_s: float) -> bool:
+        """Return whether a write began after the last fault and succeeded within the limit."""
+        last = [end or began for began, end in recorded.events.faults() if not began.what.skipped]
+        if not last or _final_slot_owners(recorded):  # a write proves nothing about other shards
+            return False
+        healed = max(event.ended or event.time for event in last)
+        return any(
+            healed < p.invoke.time and p.done.time <= healed + limit_s * 1e9 and self._wrote(p.done)
+            for p in recorded.primary_pairs
+            if p.type == "ok" and p.done is not None
+        )
 
     def check(self, recorded: Recorded, /) -> Verdict:
         found = recorded.events.of(Settled)
@@ -415,6 +432,13 @@ class Recovers:
             state = "every shard accepted writes and every replica followed its primary"
             if asked and "await_writes" in asked.unchecked:
                 state = "every node was ready"
+                if self._limit_s and not self._has_timely_write(recorded, limit_s):
+                    why = (
+                        f"the history shows no write within {limit_s:g} s after the last fault, "
+                        "and this target cannot probe writes for --max-recovery; if the clients "
+                        "had already stopped, use a --plan whose faults end before the time limit"
+                    )
+                    return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
             why = f"{state} {seen.ms / 1000:.3f} s after the faults were healed"
             return Verdict(valid=True, why=why, evidence=evidence)
         if seen.stalled_ms > limit_s * 1000 * MAX_STALLED_SHARE:
@@ -425,8 +449,8 @@ class Recovers:
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if seen.unfinished:
             why = (
-                "the harness could not finish a change that it had begun, such as a slot "
-                f"migration, so recovery was not checked: {event.error}"
+                "the harness could not finish a change that it had begun, so recovery was not "
+                f"checked: {event.error}"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         what = event.error or f"recovery took {(seen.ms or 0) / 1000:.1f} s"
