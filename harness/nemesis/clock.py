@@ -32,7 +32,7 @@ _SKEWS_CLOCKS = environment_can(CanSkewClocks, "change the clocks of hosts")
 def _check_clocks(target: Database, env: Environment) -> str | None:
     if isinstance(env, Preloading) and env.supervises(target.executable):
         return NO_CLOCK_FAULTS
-    return _SKEWS_CLOCKS.check(target, env)
+    return target.why_unsupported(CanSkewClocks) or _SKEWS_CLOCKS.check(target, env)
 
 
 CLOCKS = Requirement(_SKEWS_CLOCKS.summary, _check_clocks)

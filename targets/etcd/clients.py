@@ -126,14 +126,20 @@ class TransactionClient(EtcdClient):
     async def invoke(self, op: Op, /) -> Op:
         group, steps = op.value
         lists = self.options.workload == "list-append"
-        requests = []
-        for kind, key, value in steps:
+        requests, unsent = {}, dict[int, int]()
+        for i, (kind, key, value) in enumerate(steps):
             name = f"a{group}.{key}/{'' if kind == 'r' else value}" if lists else f"w{group}.{key}"
-            requests.append(self._get(name) if kind == "r" else self._put(name, value))
-        _, results = await self._txn(*requests)
-        for step, entries in zip(steps, results, strict=True):
-            if step[0] == "r":
-                step[2] = _elements(entries) if lists else _value(entries)
+            if kind == "w" and ["w", key] in (later[:2] for later in steps[i + 1 :]):
+                unsent[key] = value  # etcd rejects a transaction that puts a key twice
+            elif kind == "r" and key in unsent:
+                steps[i][2] = unsent[key]
+            else:
+                unsent.pop(key, None)
+                requests[i] = self._get(name) if kind == "r" else self._put(name, value)
+        _, results = await self._txn(*requests.values())
+        for i, entries in zip(requests, results, strict=True):
+            if steps[i][0] == "r":
+                steps[i][2] = _elements(entries) if lists else _value(entries)
         return op.completed("ok", value=[group, steps])
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib.util
 import math
 import os
@@ -77,7 +78,9 @@ class Etcd(harness.Reconfigurable):
             failover_ms=2 * election_ms,
             min_lease_ms=1000 * math.ceil(1.5 * election_ms / 1000),
         )
-        self.executable = self._find_program() if isinstance(env, CanStart) else ""
+        with contextlib.suppress(UsageError):  # `start` reports it; listing targets needs no etcd
+            if isinstance(env, CanStart):
+                self.executable = harness.find_program(env, "etcd", options.binary)
         self._leaving: set[str] = set()
         self._joined: dict[str, Sequence[str]] = {}  # for each added node, the members at that time
 
@@ -86,13 +89,6 @@ class Etcd(harness.Reconfigurable):
         server, library = shutil.which("etcd"), importlib.util.find_spec("aetcd")
         yield "etcd", bool(server), server or INSTALL_SERVER
         yield "aetcd", bool(library), "etcd's client library" if library else INSTALL_LIBRARY
-
-    def _find_program(self) -> str:
-        given = self.options.binary
-        try:
-            return harness.find_program(self.env, "etcd", given)
-        except UsageError as e:
-            raise UsageError(f"cannot find {given or 'etcd'}: {INSTALL_SERVER}") from e
 
     def _url(self, node: str, port: str = "peer", *, listen: bool = False) -> str:
         env = cast(HasNamedPorts, self.env)
@@ -115,6 +111,8 @@ class Etcd(harness.Reconfigurable):
         return harness.ProcessSpec(name=node, node=node, argv=argv, env={"NO_PROXY": "*"})
 
     async def start(self) -> None:
+        if isinstance(self.env, CanStart) and not self.executable:
+            raise UsageError(f"cannot find {self.options.binary or 'etcd'}: {INSTALL_SERVER}")
         # No child process uses gRPC, whose fork handlers would log at every restart of a node.
         os.environ.setdefault("GRPC_ENABLE_FORK_SUPPORT", "0")
         try:
@@ -136,7 +134,12 @@ class Etcd(harness.Reconfigurable):
         if done.code:
             raise UsageError("etcd rejects an --option: " + done.stderr.partition("\n")[0])
 
+    def why_unsupported(self, operations: type, /) -> str | None:
+        return "clock faults do not reach etcd" if operations.__name__ == "CanSkewClocks" else None
+
     def promise_under(self, fault: str, disturbs: Collection[str], /) -> harness.Promise | None:
+        if fault in ("failing-sync", "full-disk", "unreadable-disk"):
+            return harness.Promise("a member may exit, but acknowledged writes are retained")
         says = "unless fsync is disabled, members restart and retain all acknowledged writes"
         return harness.Promise(says) if fault in ("power", "power-all") else None
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import asyncio
+import itertools
 import shutil
 import sys
 from pathlib import Path
@@ -16,7 +17,7 @@ import harness as public
 from harness.cli import run_command
 from harness.cli.doctor import _check_targets
 from targets.etcd import admin
-from targets.etcd.clients import EtcdClient, RequestFailed, _elements
+from targets.etcd.clients import EtcdClient, RequestFailed, TransactionClient, _elements
 from targets.etcd.target import Etcd
 from tests.conftest import ROOT, skip_unless_available
 from tests.environments.conftest import RunResult, harness
@@ -82,6 +83,41 @@ def test_bad_options_and_missing_software_are_explained(
     assert message in capfd.readouterr().err
 
 
+def test_a_transaction_puts_each_key_once_and_reads_its_own_writes() -> None:
+    class InMemory(TransactionClient):
+        async def _txn(self, *steps: Any) -> Any:
+            self.data, results = {}, []
+            for step in steps:
+                (request,) = step.values()
+                if "value" in request:
+                    assert request["key"] not in self.data
+                    self.data[request["key"]] = [SimpleNamespace(**request)]
+                results.append(self.data.get(request["key"]))
+            return True, results
+
+    client = InMemory(("127.0.0.1", 0), public.ClientOptions(node="n1", workload="rw-register"))
+    for shape in itertools.product(itertools.product("rw", (0, 1)), repeat=4):
+        steps = [[kind, k, i if kind == "w" else None] for i, (kind, k) in enumerate(shape)]
+        state, expected = {}, []
+        for kind, k, value in steps:
+            state |= {k: value} if kind == "w" else {}
+            expected.append([kind, k, state.get(k)])
+        done = asyncio.run(client.invoke(public.Op(0, 0, "invoke", 0, "txn", [0, steps])))
+        assert done.value == [0, expected]
+        assert {int(key[-1:]): int(e.value) for key, (e,) in client.data.items()} == state
+
+
+def test_listings_do_not_need_etcd(monkeypatch: pytest.MonkeyPatch, capfd: Any) -> None:
+    def listings() -> str:
+        for topic in ("targets", "faults", "faults membership", "faults clock-jump"):
+            assert run_command(["list", *topic.split()]) == 0
+        return capfd.readouterr().out
+
+    expected, which = listings(), shutil.which
+    monkeypatch.setattr(shutil, "which", lambda n, **k: None if n == "etcd" else which(n, **k))
+    assert listings() == expected
+
+
 def test_doctor_says_how_to_install_etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "aetcd", None)
     monkeypatch.setenv("PATH", str(tmp_path))
@@ -100,6 +136,7 @@ class TestCluster:
             ("lock", ISOLATE_LEADER),
             pytest.param("register", ISOLATE_LEADER, marks=pytest.mark.soak),
             pytest.param("set", ("power-all", {}), marks=pytest.mark.soak),
+            pytest.param("set", ("failing-sync", PRIMARY), marks=pytest.mark.soak),
             pytest.param("rw-register", ("failover", {}), marks=pytest.mark.soak),
         ],
     )
