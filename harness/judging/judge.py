@@ -256,6 +256,8 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
     if record.asked is not None and record.asked.unchecked:
         checks = [PROBE_SUBJECTS.get(probe, probe) for probe in record.asked.unchecked]
         explained = {what for each in record.target.missing.values() for what in each}
+        if "DEL" in record.target.missing and not record.faults:
+            explained.add(PROBE_SUBJECTS["await_writes"])  # there was nothing to recover from
         if checks := [each for each in checks if each not in explained]:
             questions = ", or ".join(PROBE_QUESTIONS.get(each, each) for each in checks)
             yield f"for this database, the harness cannot check {questions}"

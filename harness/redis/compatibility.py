@@ -60,7 +60,7 @@ def validate_options(options: TargetOptions) -> None:
                 f"; did you mean {n}?" for n in difflib.get_close_matches(name, known, 1)
             )
             raise UsageError(f"--without {command}: the harness sends no such command{hint}")
-        if len(subcommand) > (name in _WITH_SUBCOMMANDS):
+        if command not in known and len(subcommand) > (name in _WITH_SUBCOMMANDS):
             raise UsageError(
                 f"--without {command}: expected commands without arguments, as in WATCH,XADD"
             )
@@ -98,16 +98,18 @@ class Compatibility:
             await self._detect(commands, prefix)
             self.adapt(workload)
 
+    def _node(self) -> str:
+        return str(next(iter(self._database.topology().primaries), self._run.env.nodes[0]))
+
     def _connect(self) -> RedisConnection:
         database, env = self._database, self._run.env
-        node = next(iter(database.topology().primaries), env.nodes[0])
-        return configured_for(database, database.open_to(node, env.client_hosts[0]))
+        return configured_for(database, database.open_to(self._node(), env.client_hosts[0]))
 
     async def _detect(self, commands: Sequence[str], prefix: str) -> None:
         # A target's own imitation of a connection knows only the commands of its workloads.
         if not self._run.env.simulated and isinstance(self._connect(), RedisConnection):
             await self._database.detect_commands(
-                self._connect, names_in(" ".join(commands)), prefix
+                self._connect, names_in(" ".join(commands)), prefix, self._node()
             )
 
     async def _imitated_version(self) -> str:
@@ -127,7 +129,7 @@ class Compatibility:
 
     def _uses_of_probes(self, faults: Collection[str]) -> dict[str, str]:
         uses = {
-            "misdirected replies on new connections": "PING|message",
+            "misdirected replies on new connections": "PING|MESSAGE",
             "the role of the replying node": "ROLE",
             "evictions and replication lag": "INFO",
         }
@@ -137,6 +139,7 @@ class Compatibility:
             uses["routing tables"] = "CLUSTER ROLE EXISTS READWRITE"
         if not isinstance(self._run.env, CanStart):
             uses["clock error"] = "TIME"
+            uses["replicas that --nodes does not list"] = "INFO"
         if faults:
             uses["writes after recovery"] = "DEL"
         return uses | {f"the fault {name}": self._fault_commands(name) for name in faults}

@@ -95,10 +95,14 @@ class RedisDatabase(Database):
             self.ping_request = b"*2\r\n$3\r\nGET\r\n$12\r\nharness:ping\r\n"
 
     async def detect_commands(
-        self, connect: Callable[[], RedisConnection], names: Iterable[str], prefix: str = "harness:"
+        self,
+        connect: Callable[[], RedisConnection],
+        names: Iterable[str],
+        prefix: str = "harness:",
+        node: str = "the server",
     ) -> None:
         """Probe PING and other commands on the node behind `connect`; update `missing_commands`."""
-        probe = CommandProbe(lambda: configured_for(self, connect()), f"{prefix}absent")
+        probe = CommandProbe(lambda: configured_for(self, connect()), f"{prefix}absent", node)
         wanted = dict.fromkeys(("PING", PING_ECHO, *names))
         unknown = [n for n in wanted if not is_missing(n.split(), self.missing_commands)]
         self._add_missing(await probe.find_missing(unknown))
@@ -110,6 +114,14 @@ class RedisDatabase(Database):
             message: The whole reply with its code, such as `NOLEADER No Raft leader`.
         """
         return False
+
+    @property
+    def _may_refuse_multi(self) -> bool:
+        """Whether the server may refuse MULTI, and then execute the pipelined commands singly."""
+        options = getattr(self, "options", None)  # a target of old releases may have none
+        if isinstance(options, TargetOptions) and (options.program or options.description):
+            return True
+        return type(self).is_definite is not RedisDatabase.is_definite
 
     @property
     def client_discovery(self) -> bool:

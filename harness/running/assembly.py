@@ -256,7 +256,7 @@ def _create_environment(
     `faults` is whether the run may inject any fault.
     """
     spec, addresses = resolved.spec, resolved.spec.addresses
-    if addresses:
+    if addresses and "INFO" not in spec.without:  # Redis targets discover nodes with INFO
         addresses = format_server_addresses(
             resolved.target.nodes_behind(_given_addresses(spec), resolved.credentials)
         )

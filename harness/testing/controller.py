@@ -161,7 +161,8 @@ class FaultController:
             for process in run.env.processes
         }  # fmt: skip
         return Status(
-            target=run.spec.target, version=run.target.describe().version, nodes=nodes,
+            target=run.spec.database.name if run.spec.database else run.spec.target,
+            version=run.target.describe().version, nodes=nodes,
             variables=self._variables(), faults=[*self._active.values()],
         )  # fmt: skip
 

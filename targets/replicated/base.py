@@ -28,7 +28,7 @@ FIRST_ACK_NS = 2 * 10**9  # Redis replicas acknowledge once a second
 class ReplicatedDatabase(RedisDatabase):
     """Starts and observes shards of one primary and its replicas, or attaches to running ones."""
 
-    version = "unknown"
+    version = "unknown version"
     promises: frozenset[str] = frozenset()
     depends_on: frozenset[Disturbance] = frozenset({"links", "processes", "disks", "roles"})
     alarms: Sequence[str] = ()
@@ -48,6 +48,11 @@ class ReplicatedDatabase(RedisDatabase):
         self._known = KnownTopology(Topology(self.shards()))
         self._attached: AttachedServers | None = None
         if self.starter is None:
+            if "INFO" in options.without and self.elects:
+                raise UsageError(
+                    f"--target {self.name} needs INFO to find running servers; remove INFO from "
+                    "--without"
+                )
             self._attached = AttachedServers(
                 env, self.control, options.credentials, self._known, self.topology
             )
@@ -107,7 +112,7 @@ class ReplicatedDatabase(RedisDatabase):
         """Probe the commands that observe nodes. Several nodes need the command `required`."""
         if not self.env.simulated:
             connect = partial(self.control.connection_to, self.env.nodes[0])
-            await self.detect_commands(connect, ("INFO", "ROLE", "CONFIG"))
+            await self.detect_commands(connect, ("INFO", "ROLE", "CONFIG"), node=self.env.nodes[0])
         self.control.missing = self.missing_commands
         if required in self.missing_commands and len(self.env.nodes) > 1:
             excluded = required in self.options.without
@@ -203,7 +208,7 @@ class ReplicatedDatabase(RedisDatabase):
     def _record_version(self, info: Mapping[str, str]) -> None:
         """Take the version from the reply to INFO, if it was not known before."""
         for name in ("valkey_version", "redis_version"):
-            if name in info and self.version == "unknown":
+            if name in info and self.version == "unknown version":
                 self.version = f"{name.removesuffix('_version').capitalize()} {info[name]}"
 
     async def close(self) -> None:

@@ -375,6 +375,9 @@ class Redis(Vanilla):
             raise UsageError(f"--option chained={chained}: expected yes or no")
         super().__init__(env, replace(options, options=given))
         self.chained = chained == "yes"
+        # Running servers that lack FAILOVER may still fail over through their Sentinels.
+        if self.starter is not None or "FAILOVER" in options.without:
+            self.fault_commands = {**self.fault_commands, "server-failover": "INFO ROLE FAILOVER"}
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:

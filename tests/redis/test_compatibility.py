@@ -14,6 +14,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from redis.exceptions import ResponseError
 
 from harness import Spec, pipeline
 from harness.errors import HarnessError, UsageError
@@ -193,6 +194,80 @@ def test_an_outage_is_no_missing_command(port: int, replies: list[bytes]) -> Non
 
 
 @pytest.mark.real
+@pytest.mark.parametrize(
+    ("reply", "is_missing"),
+    [(b"-ERR what?\r\n", True), (b"-NOPE\r\n", True), (b"+OK\r\n", True),
+     (b"-NOPERM no\r\n", False), (b"-TIMEOUT\r\n", False), (b"-OOM full\r\n", False)],
+)  # fmt: skip
+def test_probe_needs_no_particular_wording(port: int, reply: bytes, is_missing: bool) -> None:
+    names = ("PING", "INFO", "WATCH", "EVAL")
+    with partial_server(port, lambda c: None if c[0] in ("GET", "DEL") else reply) as proxy:
+        assert find_missing(proxy, "DEL", *names) == ({*names} if is_missing else set())
+
+
+@pytest.mark.real
+def test_probe_names_the_command_that_stops_the_server(port: int) -> None:
+    received: set[str] = set()
+
+    def crash(command: list[str]) -> bytes | None:
+        received.add(command[0])
+        return CLOSE if "WATCH" in received else None
+
+    with (
+        partial_server(port, crash) as proxy,
+        pytest.raises(UsageError, match="stopped replying after WATCH; pass --without WATCH"),
+    ):
+        find_missing(proxy, "PING", "WATCH", "EVAL")
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("refused", ["WATCH", "MULTI"])
+def test_nothing_follows_a_refused_start_of_a_transaction(port: int, refused: str) -> None:
+    async def send(proxy: int) -> None:
+        connection = connection_to(proxy)
+        connection.awaits_multi = True
+        await connection.open()
+        with pytest.raises(ResponseError, match="NOLEADER"):
+            await connection.calls(("WATCH", "body"), ("MULTI",), ("SET", "body", 1), ("EXEC",))
+        assert not connection.is_open
+
+    with partial_server(port, lambda c: b"-NOLEADER\r\n" if c[0] == refused else None) as proxy:
+        asyncio.run(send(proxy))
+    assert send_command(port, "GET", "body") is None
+
+
+@pytest.mark.real
+def test_excluded_commands_never_reach_a_running_server(tmp_path: Path, port: int) -> None:
+    """Without INFO the version is unknown, which must not rule out the workload `commands`."""
+    received: list[list[str]] = []
+    run = Run(tmp_path / "without-info")
+    with partial_server(port, received.append) as proxy:
+        pipeline.execute(attached(proxy, workload="commands", without=("INFO,PING message",)), run)
+        for target in ("cluster", "sentinel"):
+            with pytest.raises(UsageError, match="needs INFO"):
+                pipeline.execute(
+                    attached(proxy, target=target, without=("INFO",)), Run(tmp_path / target)
+                )
+    assert {tuple(c) for c in received if c[0] in ("INFO", "PING")} == {("PING",)}
+    assert run.read_record().target.version == "unknown version"
+
+
+@pytest.mark.real
+def test_dialogues_run_without_a_leader(tmp_path: Path, port: int) -> None:
+    file = tmp_path / "test.toml"
+    file.write_text(f'nodes = "127.0.0.1:{port}"\n[database]\nprotocol = "redis"\n')
+    options = "--workload", "dialogues", "--time-limit", "3", "--results", tmp_path
+    subprocess.run([sys.executable, "-m", "harness", "run", file, *options], check=True)
+
+
+@pytest.mark.real
+def test_server_failover_needs_failover(tmp_path: Path) -> None:
+    spec = Spec(nodes=2, nemesis="server-failover", without=("FAILOVER",))
+    with pytest.raises(UsageError, match="server-failover needs FAILOVER"):
+        pipeline.execute(spec, Run(tmp_path / "run"))
+
+
+@pytest.mark.real
 def test_a_transaction_is_never_sent_in_part(port: int) -> None:
     async def send() -> None:
         connection = connection_to(port)
@@ -251,6 +326,7 @@ def test_get_and_set_are_enough(tmp_path: Path, port: int, rejection: bytes) -> 
     assert "EVAL, INFO" in warning
     assert "compare-and-set by script" in warning
     assert warning in results.warnings
+    assert not any("after the last fault" in each for each in results.warnings)
     assert warning in (run.path / "report.html").read_text()
     assert pipeline.judge(run).results == results
     # INCRBY, which `counter` needs, has no harmless call.
@@ -272,7 +348,8 @@ def test_keys_are_deleted_without_unlink(tmp_path: Path, port: int) -> None:
 @pytest.mark.real
 def test_answers_as_makes_commands_a_compatibility_test(tmp_path: Path, port: int) -> None:
     replies = {"INFO": b"+redis_version:4.0.0\r\n", "COMMAND": UNKNOWN, "PTTL": b"-ERR no\r\n"}
-    with partial_server(port, lambda c: replies.get(c[0])) as proxy:
+    # PTTL passes its probe, and fails on the workload's keys.
+    with partial_server(port, lambda c: None if "absent" in c[-1] else replies.get(c[0])) as proxy:
 
         def run(name: str, **options: Any) -> pipeline.Results:
             return pipeline.run(

@@ -85,7 +85,7 @@ class Preloading:
         if not self._preloads:
             raise EnvironmentFailed(
                 "the servers were started without the library that injects disk and clock faults; "
-                "list the fault in --nemesis so that the library is loaded"
+                "only `harness run` loads the library, if its --nemesis lists such a fault"
             )
         return self.machine(process)
 

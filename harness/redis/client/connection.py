@@ -91,10 +91,12 @@ class RedisConnection:
     Attributes:
         missing: The commands that are never sent; see `calls`.
         is_definite: The database's `RedisDatabase.is_definite`.
+        awaits_multi: Whether a pipeline continues only after MULTI or WATCH has succeeded.
     """
 
     missing: frozenset[str] = frozenset()
     is_definite: Callable[[str], bool] | None = None
+    awaits_multi = False
 
     def __init__(
         self,
@@ -165,6 +167,7 @@ class RedisConnection:
         )
         connection.asking = self.asking
         connection.missing, connection.is_definite = self.missing, self.is_definite
+        connection.awaits_multi = self.awaits_multi
         return connection
 
     async def open(self, *, handshake: bool = True) -> None:
@@ -233,6 +236,9 @@ class RedisConnection:
 
         A missing command that only inspects the server, such as ROLE, is left out, and `NotSent`
         takes the place of its reply. Any other missing command raises that before anything is sent.
+
+        With `awaits_multi`, a write ends at each MULTI or WATCH. If the server refuses that
+        command, the connection is closed and the error is raised.
         """
         if self.missing:
             omitted = [c[0] in INSPECTIONS and is_missing(c, self.missing) for c in commands]
@@ -243,6 +249,14 @@ class RedisConnection:
                 return [NotSent(command) if omit else next(rest) for command, omit in pairs]
         if self.asking:
             return await self._calls_with_asking(commands)
+        for end, command in enumerate(commands[:-1], 1) if self.awaits_multi else ():
+            if command[0] in ("MULTI", "WATCH"):
+                self._require_supported(commands)
+                opening = await self.calls(*commands[:end])
+                if isinstance(opening[-1], Exception):
+                    await self.close()  # an earlier WATCH would abort the next transaction
+                    raise opening[-1]
+                return opening + await self.calls(*commands[end:])
         await self.send(*commands)
         connection = self._connection
         received: list[Any] = []
@@ -262,9 +276,8 @@ class RedisConnection:
         connection = self._connection
         if not connection.is_connected:
             raise rx.ConnectionError("connection is closed")
-        for command in commands if self.missing else ():
-            if is_missing(command, self.missing):
-                raise NotSent(command)
+        if self.missing:
+            self._require_supported(commands)
         if _hiredis_pack_command is None:
             encoded = [[w.encode() if isinstance(w, str) else w for w in c] for c in commands]
             packed = b"".join(connection.pack_commands(encoded))
@@ -272,6 +285,11 @@ class RedisConnection:
         else:
             packed = b"".join([_hiredis_pack_command(tuple(c)) for c in commands])
         await connection.send_packed_command(packed, check_health=False)
+
+    def _require_supported(self, commands: Sequence[Sequence[Any]]) -> None:
+        for command in commands:
+            if is_missing(command, self.missing):
+                raise NotSent(command)
 
     async def _calls_with_asking(self, commands: Sequence[Sequence[Any]]) -> list[Any]:
         """Send ASKING before each command or transaction, because ASKING applies only once."""
@@ -306,9 +324,10 @@ class RedisConnection:
 
 def configured_for(database: object, connection: RedisConnection) -> RedisConnection:
     """Apply a `RedisDatabase`'s missing commands and definite errors to one of its connections."""
-    # The routers of earlier releases have neither attribute.
+    # The routers of earlier releases have none of these attributes.
     connection.missing = getattr(database, "missing_commands", frozenset())
     connection.is_definite = getattr(database, "is_definite", None)
+    connection.awaits_multi = getattr(database, "_may_refuse_multi", False)
     return connection
 
 

@@ -9,7 +9,7 @@ import redis.exceptions as rx
 
 from harness.redis.client.parsers import rejection_text
 
-PING_ECHO: Final = "PING message"  # the form of PING that returns its argument
+PING_ECHO: Final = "PING MESSAGE"  # the form of PING that returns its argument
 # Commands that change no data, so the rest of a pipeline means the same without them.
 INSPECTIONS: Final = frozenset(
     {"ROLE", "INFO", "TIME", "COMMAND", "CLIENT", "CLUSTER", "READONLY", "READWRITE"}

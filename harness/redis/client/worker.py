@@ -131,6 +131,8 @@ class RedisWorker(Worker):
         form = forms.get(op.how or "", forms.get(op.f, "command"))
         assert isinstance(client, RedisClient)
         declared = is_declared_definite(client.connection, error)
+        if declared:  # the refused command may have left the connection inside WATCH or MULTI
+            await client.close()
         type, text = outcome_of(
             error, read=op.f in self._workload.reads, form=form, declared=declared
         )

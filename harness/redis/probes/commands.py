@@ -13,15 +13,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
+import shlex
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final
 
 import redis.exceptions as rx
 
-from harness.redis.client import ConnectFailed, RedisConnection
-from harness.redis.client.support import PING_ECHO
+from harness.errors import UsageError
+from harness.redis.client import DEFINITE_CODES, ConnectFailed, RedisConnection, error_code
+from harness.redis.client.support import PING_ECHO, is_declared_definite
 
 TIMEOUT_S: Final = 5.0
+SHORT_TIMEOUT_S: Final = 1.0  # after a first timeout, because a server may ignore many commands
+GET_ATTEMPTS, GET_PAUSE_S = 2, 0.2
 KEY: Final = "<key>"  # stands for a key that does not exist
 _ON_ONE_KEY: Final = (
     "GET", "MGET", "STRLEN", "EXISTS", "TYPE", "PTTL", "DEL", "UNLINK", "WATCH", "SMEMBERS", "LPOP",
@@ -56,10 +60,23 @@ HARMLESS_ARGUMENTS: Final[Mapping[str, Sequence[Any]]] = {
 }
 _CHANGE_THE_CONNECTION: Final = ("MULTI", "WATCH", "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE")
 _UNKNOWN: Final = re.compile(
-    r"(unknown|unsupported|unrecognized|invalid|disabled) command|not (supported|implemented)",
+    r"(unknown|unsupported|unrecognized|invalid|disabled) command|not (supported|implemented)"
+    r"|command not found|no such command",
     re.IGNORECASE,
 )
-_CLOSED: Final = object()  # stands for the reply of a server that closed the connection
+_TRANSIENT_OR_DENIED: Final = re.compile(
+    r"leader|quorum|time.?out|timed out|try.?again|busy|loading|unavailable|read.?only|replica"
+    r"|permi|denied|auth",
+    re.IGNORECASE,
+)
+# A server that has these commands may still reject their probes, because of the absent key, the
+# subcommand or the fractional timeout. So only the error's wording shows that they are missing.
+_MAY_FAIL: Final = (
+    "RENAME", "RENAMENX", "COPY", "FCALL", "XACK", "XREADGROUP", "BLPOP", "CLUSTER", "CLIENT",
+    "COMMAND", "CONFIG", "DEBUG",
+)  # fmt: skip
+_RETURN_OK: Final = frozenset({"MULTI", "WATCH", "UNWATCH", "SELECT", "RENAME"})
+_NO_REPLY: Final = object()  # the server closed the connection, or the reply timed out
 
 
 class CommandProbe:
@@ -68,22 +85,42 @@ class CommandProbe:
     Args:
         connect: Returns a new, unopened connection to the node.
         key: The name of a key that does not exist.
+        node: The node's name in error messages.
     """
 
-    def __init__(self, connect: Callable[[], RedisConnection], key: str) -> None:
+    def __init__(
+        self, connect: Callable[[], RedisConnection], key: str, node: str = "the server"
+    ) -> None:
         self._connect = connect
         self._key = key
+        self._node = node
         self._connection: RedisConnection | None = None
+        self._timeout_s = TIMEOUT_S
+        self._has_replied = False
+        self._last_probe = ""
+        self._returned_ok: set[str] = set()
 
     async def find_missing(self, names: Collection[str]) -> set[str]:
-        """Return the commands among `names` that the node lacks. Stops if it does not reply."""
+        """Return the commands among `names` that the node lacks; none if it is unavailable.
+
+        Raises `UsageError` if the node stops replying after a probe.
+        """
         missing: set[str] = set()
         try:
-            with contextlib.suppress(ConnectFailed, rx.RedisError, TimeoutError):
+            with contextlib.suppress(rx.RedisError):
                 for name in names:
                     if name in HARMLESS_ARGUMENTS and await self._is_rejected(name):
                         missing.add(name)
+                # OK means nothing from a server that returns it for any unknown command.
+                if self._returned_ok - _RETURN_OK and await self._send("HARNESS-ABSENT") == "OK":
+                    missing |= self._returned_ok
                 missing |= await self._unlisted([n for n in names if n not in HARMLESS_ARGUMENTS])
+        except ConnectFailed as e:
+            if name := self._last_probe:
+                raise UsageError(
+                    f"{self._node} stopped replying after {name}; "
+                    f"pass --without {shlex.quote(name)}"
+                ) from e
         finally:
             await self._disconnect()
         return missing
@@ -92,40 +129,70 @@ class CommandProbe:
         arguments = (self._key if each == KEY else each for each in HARMLESS_ARGUMENTS[name])
         command = *name.split(), *arguments
         reply = await self._send(*command)
-        if reply is _CLOSED:
-            # The command is the cause only if it also closes a connection that has just worked.
-            if await self._send("GET", self._key) is _CLOSED:
-                raise rx.ConnectionError("the node closes every connection")
+        self._last_probe = name
+        if reply is _NO_REPLY or self._is_unexplained_error(name, reply):
+            # The command is the cause only if it also fails on a connection that has just worked.
+            is_serving = not isinstance(await self._get(), Exception)
             reply = await self._send(*command)
+            if reply is _NO_REPLY or (is_serving and self._is_unexplained_error(name, reply)):
+                return True
         if isinstance(reply, Exception):
             return _UNKNOWN.search(str(reply)) is not None
-        return reply is _CLOSED or (name == PING_ECHO and reply == "PONG")
+        if reply == "OK":
+            self._returned_ok.add(name)
+        return name == PING_ECHO and reply == "PONG"
+
+    def _is_unexplained_error(self, name: str, reply: Any) -> bool:
+        """Return whether a reply is an error that may mean "unknown command" in other words."""
+        return isinstance(reply, Exception) and not (
+            name in _MAY_FAIL
+            or _UNKNOWN.search(str(reply))
+            or _TRANSIENT_OR_DENIED.search(str(reply))
+            or error_code(reply) in DEFINITE_CODES["command"]
+            or is_declared_definite(self._connection or self._connect(), reply)
+        )
+
+    async def _get(self) -> Any:
+        """Return the reply to GET. Raises `ConnectFailed` if the node has stopped replying."""
+        for _ in range(GET_ATTEMPTS):
+            if (reply := await self._send("GET", self._key)) is not _NO_REPLY:
+                return reply
+            await asyncio.sleep(GET_PAUSE_S)
+        if self._has_replied:
+            raise ConnectFailed("no reply to GET")
+        raise rx.ConnectionError("the node has not replied to any command")
 
     async def _unlisted(self, names: Sequence[str]) -> set[str]:
         """Return the commands that COMMAND INFO does not know, provided that it knows GET."""
         if not names:
             return set()
         reply = await self._send("COMMAND", "INFO", "get", *map(str.lower, names))
+        if reply is _NO_REPLY:
+            self._last_probe = "COMMAND"
+            await self._get()
         if not isinstance(reply, list) or len(reply) != len(names) + 1 or not reply[0]:
             return set()
         return {name for name, entry in zip(names, reply[1:], strict=True) if not entry}
 
     async def _send(self, *command: Any) -> Any:
-        """Return the reply to a command, an error reply as an exception, or `_CLOSED`."""
-        async with asyncio.timeout(TIMEOUT_S):
-            if self._connection is None:
-                self._connection = self._connect()
-                missing = self._connection.missing
-                self._connection.missing |= {"PING"}  # which is itself in question
-                await self._connection.open()
-                self._connection.missing = missing
-            try:
+        """Return the reply to a command, an error reply as an exception, or `_NO_REPLY`."""
+        if self._connection is None:
+            self._connection = self._connect()
+            missing = self._connection.missing
+            self._connection.missing |= {"PING"}  # which is itself in question
+            await self._connection.open()
+            self._connection.missing = missing
+        try:
+            async with asyncio.timeout(self._timeout_s):
                 (reply,) = await self._connection.calls(command)
-            except (rx.AuthenticationError, rx.BusyLoadingError):
-                raise  # these are connection errors to redis-py
-            except (rx.ConnectionError, OSError):
-                reply = _CLOSED
-        if reply is _CLOSED or command[0] in _CHANGE_THE_CONNECTION:
+            self._has_replied = True
+        except (rx.AuthenticationError, rx.BusyLoadingError):
+            raise  # these are connection errors to redis-py
+        except TimeoutError:
+            reply, self._timeout_s = _NO_REPLY, SHORT_TIMEOUT_S
+        except (rx.ConnectionError, OSError):
+            reply = _NO_REPLY
+        if reply is _NO_REPLY or command[0] in _CHANGE_THE_CONNECTION:
             await self._disconnect()
         return reply
 

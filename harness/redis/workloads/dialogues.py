@@ -195,7 +195,9 @@ class Dialogues(UsesCommands):
         assert pool is not None, "a client of the harness has opened it"
         names = {key: self._key_name(key, op) for key in (*KEYS, OTHER_SLOT_KEY)}
         has_several_shards = len(pool.topology().shards) > 1
-        executor = ScenarioExecutor(pool, names, self._model.bytes_of, number)
+        executor = ScenarioExecutor(
+            pool, names, self._model.bytes_of, number, leaderless=self.options.leaderless
+        )
         # Reuse the recorded start time, because reading the clock again may give a much later time.
         began_ms = int(self._clock_offset_ms + executor.began * 1000)
         await executor.play(steps)

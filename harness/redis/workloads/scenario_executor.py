@@ -12,6 +12,7 @@ import contextlib
 import math
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, Final
 
 import redis.exceptions as rx
@@ -86,6 +87,8 @@ class ScenarioExecutor:
         names: Mapping[str, str],
         encode: Callable[[Any], bytes],
         turn: int,
+        *,
+        leaderless: bool = False,
     ) -> None:
         """Create an executor.
 
@@ -94,6 +97,7 @@ class ScenarioExecutor:
                 selects the shard.
             encode: Converts an argument to bytes.
             turn: Selects the node for connections that do not go to the primary.
+            leaderless: Whether any node can take the place of the primary.
         """
         self.heard: list[StepResult | None] = []
         self.nodes: dict[str, str] = {}
@@ -106,6 +110,7 @@ class ScenarioExecutor:
         }
         self._encode = encode
         self._node_selector = turn
+        self._leaderless = leaderless
         self._connections: dict[str, ScenarioConnection | None] = {}
         self._time = asyncio.get_running_loop().time
         self.began = self._time()
@@ -166,6 +171,8 @@ class ScenarioExecutor:
         """Return the node to which the connection `name` should be opened, or None if there is
         none."""
         shard = self._shard()
+        if shard is not None and shard.primary is None and self._leaderless:
+            shard = replace(shard, primary=shard.nodes[self._node_selector % len(shard.nodes)])
         if shard is None or name not in (REPLICA, STRANGER):
             return None if shard is None else shard.primary
         shards = [shard] if name == REPLICA else self._pool.topology().shards

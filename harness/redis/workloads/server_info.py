@@ -65,10 +65,9 @@ async def query_server(
     """
     version = await query_version(connection)
     model = model_of(answers_as or version)
-    if model.is_too_old or not (answers_as or version):
-        found = f"is {version}" if version else "reports no version in INFO"
+    if model.is_too_old:
         raise UsageError(
-            f"--workload {workload} requires Redis 6.2 or later, but the server {found}{_HINT}"
+            f"--workload {workload} requires Redis 6.2 or later, but the server is {version}{_HINT}"
         )
     (cluster_info,) = await connection.calls(("INFO", "cluster"))
     ahead_ms = await _measure_clock_offset_ms(connection)

@@ -68,6 +68,7 @@ class Cluster(Vanilla):
     elects = True
     hunting = CLUSTER_HUNTING
     usual_nodes = 6
+    fault_commands = {**Vanilla.fault_commands, "server-failover": "INFO ROLE CLUSTER|FAILOVER"}
     settings = {**CLUSTER_TARGET_OPTIONS, **Vanilla.settings}
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:

@@ -14,6 +14,7 @@ from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import Recording
 from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
+from harness.redis.client.connection import configured_for
 from harness.redis.probes.bypass import BypassProbe
 from harness.redis.probes.existing_keys import ExistingKeys, collect_existing_keys
 from harness.redis.redirections import REDIRECTIONS
@@ -107,15 +108,14 @@ async def track_foreign_activity(
         return None
 
     def open_to(node: str) -> RedisConnection:
-        return RedisConnection(
-            env.control_address(node), credentials_of(run.target), REPLY_TIMEOUT_S
-        )
+        address, credentials = env.control_address(node), credentials_of(run.target)
+        return configured_for(run.target, RedisConnection(address, credentials, REPLY_TIMEOUT_S))
 
     bypass_probe = BypassProbe(env.nodes, open_to, env.origins)
     await run.undo.enter_async_context(bypass_probe.watched())
     existing: ExistingKeys | None = {}
-    for primary in run.target.topology().primaries:
-        connection = open_to(primary)
+    for node in env.nodes if run.target.leaderless else run.target.topology().primaries:
+        connection = open_to(node)
         try:
             await connection.open()
             if existing is not None and not await collect_existing_keys(connection, existing):
