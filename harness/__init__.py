@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from harness.environments.protocol import (
         CanExecute,
         CanKill,
+        CanSkewClocks,
         CanStart,
         CanWipe,
         CommandResult,
@@ -108,8 +109,8 @@ _EXPORTS: dict[str, tuple[str, str]] = {
             "harness.checkers.verdict": ("Checker",),
             "harness.redis.client": ("RedisConnection", "with_role"),
             "harness.environments.protocol": (
-                "CanExecute", "CanKill", "CanStart", "CanWipe", "CommandResult", "Environment",
-                "EnvironmentOptions", "HasNamedPorts", "ProcessSpec", "Remote",
+                "CanExecute", "CanKill", "CanSkewClocks", "CanStart", "CanWipe", "CommandResult",
+                "Environment", "EnvironmentOptions", "HasNamedPorts", "ProcessSpec", "Remote",
             ),
             "harness.errors": ("EnvironmentFailed", "HarnessError", "HistoryError", "UsageError"),
             "harness.generators": ("Context", "Generator", "Step", "invocation"),
@@ -150,6 +151,7 @@ __all__ = [
     "Address",
     "CanExecute",
     "CanKill",
+    "CanSkewClocks",
     "CanStart",
     "CanWipe",
     "Checker",

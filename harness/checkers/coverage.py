@@ -248,7 +248,7 @@ def _run_problems(recorded: Recorded) -> Iterator[str]:
     for event in recorded.events.of(Settled):
         if event.error is not None:
             yield (
-                "the run is inconclusive, because the database was not fully working again when "
+                "the database was not fully working again when "
                 f"the harness stopped waiting for it to recover: {event.error}"
             )
     # A process whose disk a fault has damaged is expected to log errors about corrupt data.

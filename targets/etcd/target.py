@@ -135,7 +135,7 @@ class Etcd(harness.Reconfigurable):
             raise UsageError("etcd rejects an --option: " + done.stderr.partition("\n")[0])
 
     def why_unsupported(self, operations: type, /) -> str | None:
-        return "clock faults do not reach etcd" if operations.__name__ == "CanSkewClocks" else None
+        return "clock faults do not reach etcd" if operations is harness.CanSkewClocks else None
 
     def promise_under(self, fault: str, disturbs: Collection[str], /) -> harness.Promise | None:
         if fault in ("failing-sync", "full-disk", "unreadable-disk"):

@@ -286,7 +286,7 @@ def test_a_system_that_cannot_be_reached_or_started_exits_253(
     monkeypatch.setattr("targets.replicated.base.START_TIMEOUT_S", 1.0)
     code, _, err = harness(*SHORT_RUN, "--binary", str(silent_server))
     assert code == 253
-    assert "n1 is not running in its expected replication role after 1 s" in err
+    assert "n1 is not ready after 1 s" in err
 
 
 @pytest.mark.parametrize(

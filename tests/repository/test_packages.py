@@ -36,7 +36,13 @@ def test_the_sdist_contains_only_the_sources(built: Path) -> None:
     with tarfile.open(path) as archive:
         names = [n.partition("/")[2] for n in archive.getnames()]
     top = suffixes_by_top_level_name([name for name in names if name])
-    assert top.keys() == TOP_FILES | {"consistency_harness", "docs", "harness", "targets"}
+    assert top.keys() == TOP_FILES | {
+        "consistency_harness",
+        "docs",
+        "examples",
+        "harness",
+        "targets",
+    }
     assert top["harness"] == SOURCES
     assert top["targets"] == {".py", ".lua"}
 
