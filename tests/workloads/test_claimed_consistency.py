@@ -220,7 +220,8 @@ def test_lost_commits_are_invalid_at_every_level(name):
         (Row("write", "ok", [0, 2], [0, 2], 3, 4), [(0, 2)], {}),
         (Row("write", "ok", [0, 2], [0, 2], 1, 4), [(0, 1)], {}),  # concurrent with the first
         (Row("write", "info", [0, 2], None, 3, 4), [(0, 1)], {}),
-        (Row("write", "ok", [0, 2], [0, 2], 3, 4), [(0, 1)], {"durable": False}),
+        (Row("write", "ok", [0, 2], [0, 2], 3, 4), [(0, 1)], {"durable": "unknown"}),
+        (Row("write", "ok", [0, 2], [0, 2], 3, 4), [(0, None)], {"durable": False}),
         (Row("cas", "ok", [0, [1, 2]], [0, [1, 2]], 1, 4), [(0, 1)], {"durable": False}),
         (Row("write", "ok", [0, 2], [0, 2], 3, 4), None, {"durable": "unknown"}),
         (Row("write", "fail", [0, 2], None, 3, 4), [(0, 2)], {"consistency": False}),

@@ -57,7 +57,7 @@ class DurableCommits:
     def check(self, recorded: Recorded, /) -> Verdict:
         keys = {key: each for key, each in self._by_key(recorded).items() if each.acknowledged}
         findings, lost = Findings(recorded), set[int]()
-        record, lagging = recorded.record, 0
+        record, lagging, reordered = recorded.record, 0, 0
         deadline = convergence_deadline(recorded, record.spec.max_recovery_s) if record else 0
         for key, history in keys.items():
             if history.final is None:
@@ -67,7 +67,9 @@ class DurableCommits:
                 lagging += any(history.lost(final))
                 continue
             for value, write in history.lost(final):
-                if write.invoke.index not in lost:
+                if history.may_precede(value, final):
+                    reordered += 1
+                elif write.invoke.index not in lost:
                     lost.add(write.invoke.index)
                     rows = [(write, f"wrote {self._label}{value}"), (read, f"read {brief(final)}")]
                     findings.report(
@@ -84,6 +86,13 @@ class DurableCommits:
             why = (
                 f"the final reads of {format_count(lagging, 'key')} lack acknowledged commits, but "
                 "no read succeeded after the convergence time, so the cause may be lag or data loss"
+            )
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        if reordered:
+            why = (
+                f"the final values are older than {format_count(reordered, 'acknowledged write')} "
+                "of other clients. The model allows that order, so the cause may be reordering or "
+                "data loss; the workload list-append can distinguish them"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not commits:
@@ -131,6 +140,16 @@ class _KeyHistory:
         self.successors: dict[Any, list[Any]] = {}
         self.final: tuple[Pair, Any] | None = None
         self.is_list = False
+
+    def may_precede(self, value: Any, final: Any) -> bool:
+        """Return whether only real time orders a missing write after the final value.
+
+        Weaker models ignore real time, so the final value may legally have overwritten that write,
+        as under last-writer-wins with skewed clocks.
+        """
+        if self.is_list or final is None or value in self.successors.get(final, ()):
+            return False
+        return self.acknowledged[value].invoke.process != self.acknowledged[final].invoke.process
 
     def lost(self, final: Any) -> Iterator[tuple[Any, Pair]]:
         """Yield the lost values with their writes, given the final value of the key.
