@@ -25,6 +25,7 @@ from harness.campaigns.journal import StateFile
 from harness.campaigns.workers import collect_files, run_process, unpack
 from harness.errors import UsageError
 from harness.history.sentences import format_count
+from harness.inputs.description_file import read_description
 from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
 from harness.inputs.files import read_toml
 from harness.inputs.search_path import python_command
@@ -84,22 +85,31 @@ class Cell(NamedTuple):
     seed: int
     options: Sequence[str]
 
+    def _system_and_workload(self) -> tuple[str, str]:
+        """Return the names to show. A described cluster replaces the target."""
+        arguments = [part for option in self.options for part in option.split("=", 1)]
+        for flag, file in itertools.pairwise(arguments):
+            if flag == "--database":
+                described = read_description(file)
+                return described.name, self.workload or (*described.workloads, DEFAULT_WORKLOAD)[0]
+        return self.target, self.workload or DEFAULT_WORKLOAD
+
     @property
     def name(self) -> str:
         return directory_name(
-            self.target,
-            self.workload or DEFAULT_WORKLOAD,
+            *self._system_and_workload(),
             format_nemesis(*parse_nemesis(self.nemesis)),
         )
 
     def error_entry(self, why: str) -> Entry:
         """Return the entry in `failed.json` of a run without a verdict."""
+        system, workload = self._system_and_workload()
         return Entry(
             path="",
             test=self.name,
-            target=self.target,
+            target=system,
             version="",
-            workload=self.workload or DEFAULT_WORKLOAD,
+            workload=workload,
             nemesis=self.nemesis,
             seed=self.seed,
             started="",

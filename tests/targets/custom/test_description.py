@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from harness import EnvironmentOptions, Spec, TargetOptions, UsageError
+from harness.campaigns.matrix import Matrix
 from harness.environments.local import LocalEnvironment
 from harness.history.crash_reports import find_crashes
 from harness.inputs.description_file import _READERS, read_description
@@ -133,6 +134,12 @@ def test_a_value_stays_one_unchanged_argument(tmp_path):
 def test_a_run_that_cannot_work_is_refused(tmp_path, text, fields, message):
     with pytest.raises(UsageError, match=message):
         assemble(Spec(database=describe(tmp_path, text), **fields), tmp_path)
+
+
+def test_a_matrix_names_its_runs_after_the_description(tmp_path):
+    file = describe(tmp_path, 'workloads = ["set"]').file
+    for options in [("--database", file), (f"--database={file}",)]:
+        assert [cell.name for cell in Matrix(options=options).cells()] == ["db-set-none"]
 
 
 def test_a_crash_pattern_proves_a_crash():
