@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from harness import Client, Op, TargetOptions, WorkloadOptions
+from harness import Client, Features, Op, TargetOptions, WorkloadOptions
 from harness.client import WrongReply
 from harness.generators import Context
 from harness.registry import load
@@ -35,6 +35,7 @@ def make_worker(kind: type[Client], name: str = "register", *, primary: str | No
     database = SimpleNamespace(
         clients={name: kind},
         options=TargetOptions(),
+        features=Features(),
         env=SimpleNamespace(nodes=NODES, address=lambda node, seen_from: (node, 1)),
         topology=lambda: Topology((Shard(nodes=NODES, primary=primary),)),
     )

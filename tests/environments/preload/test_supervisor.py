@@ -311,7 +311,8 @@ def test_a_supervised_server_has_power_losses_but_no_clock_faults(
         spec = ProcessSpec(name="n1", node="n1", argv=[program])
         started = await env.intercepted(spec)
         assert ("LD_PRELOAD" not in started.env) == supervised
-        assert bool(CLOCKS.check(SimpleNamespace(executable=program), env)) == supervised
+        target = SimpleNamespace(executable=program, why_unsupported=lambda operations: None)
+        assert bool(CLOCKS.check(target, env)) == supervised
         if not supervised:
             return
         run = partial(asyncio.to_thread, subprocess.run, cwd=env.data_dir("n1"), check=True)
