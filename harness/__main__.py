@@ -10,6 +10,10 @@ import signal
 import sys
 from types import FrameType
 
+# The threshold of the youngest GC generation. With Python's default of 700, a run would repeatedly
+# scan the modules that it imports later, and its history.
+GC_THRESHOLD_OBJECTS = 20_000
+
 
 def _raise_sigint(number: int, frame: FrameType | None) -> None:
     signal.raise_signal(signal.SIGINT)
@@ -18,6 +22,7 @@ def _raise_sigint(number: int, frame: FrameType | None) -> None:
 def _resume_collection() -> None:
     """Enable garbage collection, but exempt the imported modules, which are never freed."""
     gc.freeze()
+    gc.set_threshold(GC_THRESHOLD_OBJECTS)
     gc.enable()
 
 

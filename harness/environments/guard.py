@@ -12,12 +12,10 @@ belongs to a run whose guard was killed too, and a later run executes it (`clean
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import fcntl
 import json
 import os
-import secrets
 import shlex
 import signal
 import subprocess
@@ -61,12 +59,17 @@ class Guard:
     """
 
     def __init__(self, log: Path, *, password: str | None = None) -> None:
+        import asyncio  # not at module level, where it would double the guard's start-up time
+
         self._log = log
         self._env = None if password is None else {**os.environ, PASSWORD: password}
         self._process: asyncio.subprocess.Process | None = None
         self._lock = asyncio.Lock()
 
     async def open(self) -> None:
+        import asyncio
+        import secrets
+
         self._log.parent.mkdir(parents=True, exist_ok=True)
         with self._log.open("wb") as log:
             self._process = await asyncio.create_subprocess_exec(
@@ -90,6 +93,8 @@ class Guard:
         await self._send({"key": key})
 
     async def _send(self, message: dict[str, object]) -> None:
+        import asyncio
+
         process = self._process
         if process is None or process.stdin is None or process.stdout is None:
             raise EnvironmentFailed("the cleanup guard process is not running")

@@ -47,7 +47,7 @@ class PortReservations:
             self._reserve(port)
             return port
         low, high = _ephemeral_range()
-        outside = [p for p in range(FIRST_PORT, LAST_PORT) if not low <= p <= high]
+        outside = (p for p in range(FIRST_PORT, LAST_PORT) if not low <= p <= high)
         inside = range(max(low, FIRST_PORT), min(high, LAST_PORT))
         candidate: int
         # Ephemeral ports come last: an outgoing connection could take one while its server is down.

@@ -8,6 +8,7 @@ import hashlib
 import importlib
 import importlib.metadata
 import inspect
+import os
 import platform
 from pathlib import Path
 
@@ -37,15 +38,26 @@ def _installed_version(package: str) -> str | None:
 @functools.cache  # loaded code does not change, and one process may run thousands of tests
 def code_hash(target: type) -> str:
     """Hash the source files of the harness and the target, which determine what a seed produces."""
-    files = set(Path(__file__).parents[1].rglob("*.py"))
+    files = _python_files(Path(__file__).parents[1])
     source = None
     with contextlib.suppress(TypeError):  # a class defined interactively has no source file
         source = inspect.getsourcefile(target)
     if source is not None:
         package = importlib.import_module(target.__module__.partition(".")[0])
-        folders = [Path(p) for p in getattr(package, "__path__", ())]
-        files |= {f for folder in folders for f in folder.rglob("*.py")} or {Path(source)}
+        files |= _python_files(*getattr(package, "__path__", ())) or {source}
     digest = hashlib.blake2b(digest_size=8)
-    for file in sorted(files):
-        digest.update(file.name.encode() + b"\0" + file.read_bytes())
+    for path in sorted(files, key=lambda path: path.split(os.sep)):
+        with open(path, "rb", buffering=0) as file:
+            digest.update(os.path.basename(path).encode() + b"\0" + file.read())
     return digest.hexdigest()
+
+
+def _python_files(*roots: str | Path) -> set[str]:
+    """Return the paths of the Python files below `roots`, faster than `Path.rglob` does."""
+    return {
+        os.path.join(folder, name)
+        for root in set(roots)
+        for folder, _, names in os.walk(root)
+        for name in names
+        if name.endswith(".py")
+    }
