@@ -13,5 +13,6 @@ environment is registered by entry point:
 The last four use the `fault_proxy` for clients; `netns`, `docker` and `ssh` partition the nodes in
 the kernel (`network`). `real` has the base classes of all environments except `simulated`,
 `preload` injects disk and clock faults, and `guard` cleans up after a harness that was killed.
+`fork_server` starts the Python servers of `local`.
 Knowledge of particular databases comes from `plugins`.
 """

@@ -101,6 +101,10 @@ class LocalProcesses(RealTimeEnvironment, Preloading):
     async def logs(self) -> dict[str, str | None]:
         return await self._process_manager.logs()
 
+    async def helpers_ended(self) -> list[str]:
+        ended = await super().helpers_ended()
+        return [*ended, "the fork server"] if self._process_manager.fork_server_ended else ended
+
     async def stop(self) -> None:
         await self._process_manager.stop_all()
         with contextlib.suppress(EnvironmentFailed):

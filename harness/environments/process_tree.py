@@ -12,12 +12,14 @@ Without /proc, as on macOS, only the process group is signalled.
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import resource
 import secrets
 import signal
 import subprocess
 import sys
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 RLIMIT_LOCKS: Final = 10  # Python's `resource` module does not define this constant
@@ -25,6 +27,7 @@ RLIMIT_LOCKS: Final = 10  # Python's `resource` module does not define this cons
 STOPPED_STATES: Final = ("T", "t")
 MAX_SCANS: Final = 100  # bounds the race with a process that keeps forking
 MAX_STAT_BYTES: Final = 4096  # /proc/PID/stat has 52 numbers and a short name
+_PR_SET_PDEATHSIG: Final = 1
 _HAS_PROC: Final = sys.platform == "linux" and os.path.exists("/proc/self/stat")
 
 
@@ -60,6 +63,23 @@ def set_marker(marker: int) -> None:
     if sys.platform == "linux":
         with contextlib.suppress(OSError, ValueError):
             resource.setrlimit(RLIMIT_LOCKS, (marker, resource.getrlimit(RLIMIT_LOCKS)[1]))
+
+
+def prepare_child(parent: int, marker: int) -> Callable[[], None]:
+    """Return the function that a child process runs between fork and exec.
+
+    The function sets RLIMIT_LOCKS to `marker`, by which `ProcessTree` recognizes descendants. It
+    also asks Linux to kill the child when `parent` exits, and exits if `parent` already has.
+    """
+
+    def prepare() -> None:
+        set_marker(marker)
+        if sys.platform == "linux":
+            ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
+            if os.getppid() != parent:
+                os._exit(1)
+
+    return prepare
 
 
 class ProcessTree:

@@ -9,53 +9,35 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
 import math
 import os
 import shutil
 import signal
 import subprocess
-import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from harness.environments.commands import require_command_line, start_error
+from harness.environments.fork_server import ForkedProcess, ForkServer, can_fork
 from harness.environments.ports import listening_pids
 from harness.environments.preload.control import STATE_DIR
 from harness.environments.process_tree import (
     STOPPED_STATES,
     ProcessTree,
     new_marker,
-    set_marker,
+    prepare_child,
     status,
 )
 from harness.environments.protocol import Exit, ProcessSpec, damaged_bit, newest_segment
 
-_PR_SET_PDEATHSIG = 1
 POLL_S = 0.02
 DAEMON_START_TIMEOUT_S = 10.0  # the longest wait for a daemon to listen after its launcher exits
 KILL_TIMEOUT_S = 10.0
 LOG_FLUSH_S = 0.05  # time for a descendant such as `tee` to copy a dead server's last output
 
-
-def prepare_child(parent: int, marker: int) -> Callable[[], None]:
-    """Return the function that a child process runs between fork and exec.
-
-    The function sets RLIMIT_LOCKS to `marker`, by which `ProcessTree` recognizes descendants. It
-    also asks Linux to kill the child when the harness (`parent`) exits, and exits if the harness
-    already has.
-    """
-
-    def prepare() -> None:
-        set_marker(marker)
-        if sys.platform == "linux":
-            ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-            if os.getppid() != parent:
-                os._exit(1)
-
-    return prepare
+_Process = asyncio.subprocess.Process | ForkedProcess
 
 
 class _ServerInstance:
@@ -70,7 +52,7 @@ class _ServerInstance:
         terminated: Whether the harness requested a shutdown of the server.
     """
 
-    def __init__(self, spec: ProcessSpec, process: asyncio.subprocess.Process, marker: int) -> None:
+    def __init__(self, spec: ProcessSpec, process: _Process, marker: int) -> None:
         self.spec = spec
         self.process = process
         self.tree = ProcessTree(process.pid, marker)
@@ -93,6 +75,8 @@ class ProcessManager:
         self._exits = exits
         self._now = now
         self._running: dict[str, _ServerInstance] = {}
+        self._fork_servers: dict[Hashable, ForkServer] = {}
+        self._fork_servers_lock = asyncio.Lock()
         self._log_stats: dict[
             str, tuple[int, int]
         ] = {}  # inode and size of each log, when last read
@@ -153,22 +137,48 @@ class ProcessManager:
         write_files(Path(folder), spec)
         try:
             with (logs / f"{spec.name}.log").open("ab") as log:
-                process = await asyncio.create_subprocess_exec(
-                    *prefix,
-                    *spec.argv,
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=subprocess.STDOUT,
-                    cwd=folder,
-                    env={**os.environ, **spec.env},
-                    start_new_session=True,
-                    preexec_fn=prepare_child(os.getpid(), marker),
-                )
+                process = await self._spawn(spec, prefix, folder, log.fileno(), marker)
         except OSError as e:
             raise start_error(spec, e.strerror) from e
         self._track_log(spec.name, logs / f"{spec.name}.log")
         running = self._running[spec.name] = _ServerInstance(spec, process, marker)
         running.watcher = asyncio.create_task(self._watch(running))
+
+    async def _spawn(
+        self, spec: ProcessSpec, prefix: Sequence[str], folder: str, log: int, marker: int
+    ) -> _Process:
+        env = {**os.environ, **spec.env}
+        if not prefix and can_fork(spec):
+            server = await self._fork_server(tuple(spec.fork_after_imports), env)
+            return await server.fork(spec, folder, log, marker)
+        return await asyncio.create_subprocess_exec(
+            *prefix,
+            *spec.argv,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=subprocess.STDOUT,
+            cwd=folder,
+            env=env,
+            start_new_session=True,
+            preexec_fn=prepare_child(os.getpid(), marker),
+        )
+
+    async def _fork_server(self, modules: tuple[str, ...], env: dict[str, str]) -> ForkServer:
+        """Return the fork server for these modules and variables, and start it if necessary.
+
+        Each set of variables needs its own fork server, because Python reads many only at start-up.
+        """
+        key = modules, frozenset(env.items())
+        async with self._fork_servers_lock:
+            if key not in self._fork_servers:
+                log = self._run_dir / "logs" / "fork-server.log"
+                self._fork_servers[key] = await ForkServer.open(modules, env, log)
+            return self._fork_servers[key]
+
+    @property
+    def fork_server_ended(self) -> bool:
+        """Whether a fork server has exited unexpectedly, which kills the processes it forked."""
+        return any(server.ended for server in self._fork_servers.values())
 
     def _track_log(self, process: str, path: Path) -> None:
         with contextlib.suppress(OSError):
@@ -300,6 +310,8 @@ class ProcessManager:
     async def stop_all(self) -> None:
         """SIGKILL every process and its descendants."""
         await asyncio.gather(*map(self._kill, self._running.values()), return_exceptions=True)
+        while self._fork_servers:
+            await self._fork_servers.popitem()[1].close()
 
 
 async def kill_and_wait(tree: ProcessTree) -> None:

@@ -96,6 +96,9 @@ class ProcessSpec:
         env: Additional environment variables.
         files: File contents by name, written to the data directory before the start and readable
             only by the owner.
+        fork_after_imports: If `argv` comes from `python_command`, the modules that the environment
+            may import once for several processes, which it then forks. Importing these modules must
+            neither start a thread nor depend on the working directory.
     """
 
     name: str
@@ -104,6 +107,7 @@ class ProcessSpec:
     main: Main | None = None
     env: Mapping[str, str] = field(default_factory=dict)
     files: Mapping[str, bytes] = field(default_factory=dict)
+    fork_after_imports: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         """Check the types early, so that a TypeError's traceback shows the target's code."""

@@ -43,6 +43,16 @@ from targets.memorydb_py.topology import TopologyMonitor
 
 SNAPSHOTTER = "snapshotter"
 OBJECTS = "objects"
+SERVER_MODULE = "targets.memorydb_py"
+# These modules import the code of every role, so that a forked process has little left to import.
+SERVER_IMPORTS = (
+    "targets.memorydb_py.arguments",
+    "targets.memorydb_py.node.commands",
+    "targets.memorydb_py.snapshots.snapshotter",
+    "targets.engine.python",
+    "targets.bugs",
+    "uvloop",
+)
 
 
 class ProcessSpecs:
@@ -89,6 +99,12 @@ class ProcessSpecs:
 
     def spec_for(self, process: str) -> ProcessSpec:
         """Return how to start a node, an AZ, the snapshotter or the object store."""
+        spec = self._role_spec(process)
+        # A user's own module might have to run before these imports.
+        is_bundled = self._module_and_bug[0] == SERVER_MODULE
+        return replace(spec, fork_after_imports=SERVER_IMPORTS) if is_bundled else spec
+
+    def _role_spec(self, process: str) -> ProcessSpec:
         if process == SNAPSHOTTER:
             return self._snapshotter_spec()
         if process == OBJECTS:

@@ -40,6 +40,7 @@ from targets.memorydb_py.configuration import (
     suggest_faster_failover,
 )
 from targets.memorydb_py.deployment import (
+    SERVER_MODULE,
     SNAPSHOTTER,
     AttachedDeployment,
     Deployment,
@@ -96,7 +97,7 @@ class MemoryDB(OperatorCommands):
     bugs = BUGS.descriptions()
     hunting = HUNTING
     parts = Parts()
-    module = "targets.memorydb_py"
+    module = SERVER_MODULE
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         if options.binary:

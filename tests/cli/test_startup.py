@@ -13,6 +13,7 @@ import pytest
 from redis.crc import key_slot
 
 from harness.checkers import consistency, convergence, isolation, model_names
+from targets.memorydb_py.deployment import SERVER_IMPORTS
 from targets.memorydb_py.slots.ownership import slot_of
 
 LIST_MODULES_AT_EXIT = (
@@ -80,6 +81,22 @@ def test_a_server_of_the_reference_imports_only_its_role(role: str, unused: set[
         subprocess.check_output([sys.executable, "-c", code, *arguments], text=True).split()
     )
     assert modules & {*unused, "targets.memorydb_py.bugs"} == set()
+
+
+def test_the_guard_does_not_import_asyncio() -> None:
+    code = "import sys, harness.environments.guard; print(*sys.modules)"
+    assert "asyncio" not in subprocess.check_output([sys.executable, "-c", code], text=True).split()
+
+
+def test_the_fork_server_imports_the_code_of_every_role() -> None:
+    code = (
+        f"import sys, {', '.join(name for name in SERVER_IMPORTS if name != 'uvloop')}; "
+        "before = set(sys.modules); import targets.memorydb_py.__main__ as m; "
+        "m.parse_arguments(); print(*set(sys.modules) - before)"
+    )
+    arguments = ["node", "--name", "a", "--listen", "127.0.0.1:1", "--az", "a=127.0.0.1:1"]
+    late = subprocess.check_output([sys.executable, "-c", code, *arguments], text=True).split()
+    assert [name for name in late if name.startswith("targets")] == ["targets.memorydb_py.__main__"]
 
 
 def test_the_reference_computes_the_same_slots_as_redis_py() -> None:
