@@ -11,9 +11,7 @@ a line in parts, and adds the colours and the line break itself.
 
 from __future__ import annotations
 
-import json
 import re
-import shlex
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -24,8 +22,9 @@ import msgspec
 COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}  # by verdict
 
 # Control characters (C0, DEL, C1), line separators, bidirectional controls, surrogates and
-# noncharacters. Zero-width joiners stay, because emoji and Persian need them.
-_UNPRINTABLE: Final = re.compile(
+# noncharacters. Zero-width joiners stay, because emoji and Persian need them. The pattern is slow
+# to compile, so `re` compiles it on first use.
+_UNPRINTABLE: Final = (
     "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]"
 )
 # GitHub Actions interprets `::name::` at the start of a log line as a command. GitHub, Azure
@@ -45,7 +44,9 @@ class Styled(NamedTuple):
 
 def escape_unprintable(text: str) -> str:
     """Escape line breaks, control characters and other invisible characters."""
-    return _UNPRINTABLE.sub(lambda found: _escape_character(found[0]), text)
+    if text.isprintable():
+        return text
+    return re.sub(_UNPRINTABLE, lambda found: _escape_character(found[0]), text)
 
 
 def _escape_character(character: str) -> str:
@@ -82,6 +83,8 @@ def command_line(words: Iterable[str]) -> str:
 
 
 def _quote_shell_arg(arg: str) -> str:
+    import shlex
+
     if escape_unprintable(arg) == arg:
         return shlex.quote(arg)
     escaped = arg.replace("\\", "\\\\").replace("'", "\\'")
@@ -98,12 +101,14 @@ def echo_data(line: str) -> None:
 
     Such characters occur only inside strings, so the parsed value is unchanged.
     """
-    line = _UNPRINTABLE.sub(lambda found: f"\\u{ord(found[0]):04x}", line)
+    line = re.sub(_UNPRINTABLE, lambda found: f"\\u{ord(found[0]):04x}", line)
     click.echo(re.sub(r"#(?=#(?:vso|teamcity)?\[)", r"\\u0023", line))
 
 
 def echo_json(document: Any) -> None:
     """Print a document as one line of JSON."""
+    import json
+
     plain = msgspec.to_builtins(document)
     # Use `json`, because `msgspec.json` rejects file names that are not valid UTF-8.
     echo_data(json.dumps(plain, ensure_ascii=False, separators=(",", ":")))

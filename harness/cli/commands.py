@@ -130,8 +130,6 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
     Args:
         after_imports: Called after the command's module is imported, and before the command runs.
     """
-    import traceback
-
     original_stdout = sys.stdout
     sys.stdout = PipeSafeStdout(original_stdout)
     try:
@@ -157,6 +155,8 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
     except Exception as e:
         if (user_code_error := users_code.locate_user_error(e)) is not None:
             return _report_error(USAGE, user_code_error)
+        import traceback
+
         traceback.print_exc()
         what = users_code.describe_exception(e)
         return _report_error(

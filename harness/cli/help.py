@@ -20,10 +20,10 @@ Row = tuple[str, str]  # a term, such as `--seed N`, and its description
 
 UNGROUPED: Final = "Other options"
 MAX_TERM_COLUMNS: Final = 24  # a longer term has its description on the next line
-_TRAILING_REMARK_PATTERN: Final = re.compile(r"\s+(\[(?:default|env var).*\])$")
+_TRAILING_REMARK_PATTERN: Final = r"\s+(\[(?:default|env var).*\])$"
 # click appends the range of a numeric option as a formula, such as `x>=1`. The help omits the
 # formula, because the error for an invalid value states the range.
-_NUMBER_RANGE_PATTERN: Final = re.compile(r"\s+\[\S*x[<>]=\d+\]$|; \S*x[<>]=\d+(?=\]$)")
+_NUMBER_RANGE_PATTERN: Final = r"\s+\[\S*x[<>]=\d+\]$|; \S*x[<>]=\d+(?=\]$)"
 
 
 def wrap_help_text(text: str, width: int, first: str = "", others: str | None = None) -> list[str]:
@@ -153,10 +153,10 @@ class GroupedHelp(click.Command):
 def _option_help_row(option: click.Option, ctx: click.Context, short: bool) -> Row:
     record = option.get_help_record(ctx)
     assert record is not None, "hidden options are in no group"
-    term, text = record[0], _NUMBER_RANGE_PATTERN.sub("", record[1])
+    term, text = record[0], re.sub(_NUMBER_RANGE_PATTERN, "", record[1])
     if not short:
         return term, text
-    description, *remarks = _TRAILING_REMARK_PATTERN.split(text)
+    description, *remarks = re.split(_TRAILING_REMARK_PATTERN, text)
     sentence = re.split(r"(?<=\.) ", description, maxsplit=1)[0]
     default = re.match(r"\[default: [^;\]]*", "".join(remarks))
     return term, f"{sentence} {default[0]}]" if default else sentence

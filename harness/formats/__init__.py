@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from harness.errors import HistoryError, UsageError
-from harness.formats import transactions
 from harness.formats.fields import FieldMap
 from harness.formats.layout import (
     FieldOptions,
@@ -121,13 +120,13 @@ FORMATS: Final[Mapping[str, Format]] = {
     "awdit": _define_format(
         "AWDIT's text format for transactions grouped by session",
         ".txt",
-        _untimed_parser(transactions.read_awdit),
+        _untimed_parser(_lazy("transactions", "read_awdit")),
         timed=False,
     ),
     "plume": _define_format(
         "the text format for transactions that Plume, IsoVista and PolySI use",
         ".txt",
-        _untimed_parser(transactions.read_plume),
+        _untimed_parser(_lazy("transactions", "read_plume")),
         timed=False,
         dialect=Dialect(sessions=True),
     ),

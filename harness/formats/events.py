@@ -19,7 +19,12 @@ from typing import Any, Final, NamedTuple
 from harness.errors import HistoryError
 from harness.formats.completions import is_transaction
 from harness.formats.field_names import READS
-from harness.formats.history_builder import HistoryBuilder, Line, with_lock_owner
+from harness.formats.history_builder import (
+    SORTED_BY_TIME_NOTE,
+    HistoryBuilder,
+    Line,
+    with_lock_owner,
+)
 from harness.formats.record_fields import Row
 from harness.history.operations import OpType
 
@@ -109,10 +114,6 @@ def _order_simultaneous_events(
 # Records that are invocations and completions. The line order is the real-time order unless the
 # timestamps contradict it, as they do when a program logs each call together with its reply, or
 # when the logs of clients are concatenated.
-
-SORTED_BY_TIME_NOTE: Final = (
-    "the timestamps contradict the line order, so events are sorted by time"
-)
 
 
 class _Event(NamedTuple):

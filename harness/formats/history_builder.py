@@ -17,6 +17,9 @@ from harness.history.operations import OpType
 from harness.history.sentences import format_count
 from harness.history.strict_bool import with_strict_bools
 
+SORTED_BY_TIME_NOTE: Final = (
+    "the timestamps contradict the line order, so events are sorted by time"
+)
 LOCK_OPERATIONS: Final = ("acquire", "release")
 _TYPES: Final = ("invoke", "ok", "fail", "info")
 _WARNINGS_MAX: Final = 3  # Further warnings are only counted.

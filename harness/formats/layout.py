@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -113,8 +112,7 @@ def _unchanged(value: Any) -> Any:
     return value
 
 
-@dataclass
-class RecordSource:
+class RecordSource(msgspec.Struct):
     """The raw records of a table, JSON or EDN file, before their fields are interpreted.
 
     Attributes:
@@ -135,6 +133,6 @@ class RecordSource:
     parse: Callable[[Any], Any] = _unchanged
     is_table: bool = False
     decimal_comma: bool = False
-    operations: Mapping[str, str] = field(default_factory=dict)
-    notes: list[str] = field(default_factory=list)
-    unchecked: list[str] = field(default_factory=list)
+    operations: Mapping[str, str] = {}
+    notes: list[str] = []
+    unchecked: list[str] = []

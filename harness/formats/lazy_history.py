@@ -14,16 +14,14 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import Any, Final, NamedTuple, overload
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, overload
 
 import msgspec
-from typing_extensions import Buffer
 
 from harness.errors import HistoryError
-from harness.formats import field_names, transactions
-from harness.formats.events import SORTED_BY_TIME_NOTE
+from harness.formats import field_names
 from harness.formats.fields import JEPSEN_EXCEPTION, JEPSEN_FIELDS, SAMPLE_RECORDS, FieldMap
-from harness.formats.history_builder import nil_reads_note
+from harness.formats.history_builder import SORTED_BY_TIME_NOTE, nil_reads_note
 from harness.formats.layout import FieldOptions, Layout, RecordSource
 from harness.formats.records import add_fields_to_layout
 from harness.formats.text import check_line_lengths
@@ -34,6 +32,9 @@ from harness.history.operations import Pair
 from harness.history.strict_bool import with_strict_bools
 from harness.inputs.files import BYTE_ORDER_MARKS
 from harness.native import _core
+
+if TYPE_CHECKING:
+    from typing_extensions import Buffer
 
 _NUMBERS: Final = {"call": "q", "ret": "q"}  # Array type codes; all other columns use `i`.
 _FIELDS: Final = ("time", "type", "process", "f", "value", "error")
@@ -118,7 +119,9 @@ class LazySessionHistory(LazyHistory):
         return Layout(timed=False)
 
     def pair(self, at: int) -> Pair:
-        return transactions.parse_plume_transaction(
+        from harness.formats.transactions import parse_plume_transaction
+
+        return parse_plume_transaction(
             *self._sessions.lines(at), 2 * at, self._keys_written_zero.__contains__
         )
 

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from harness.errors import HistoryError
 from harness.formats import ignored_fields
 from harness.formats.completions import WRITE_OPERATIONS, match_completion
-from harness.formats.events import add_events, add_operations
 from harness.formats.fields import FieldMap
 from harness.formats.history_builder import (
     LOCK_OPERATIONS,
@@ -199,6 +198,8 @@ def mapping_hint(unrecognized: Sequence[str]) -> str:
 
 
 def _build_history(maps: Sequence[FieldMap], how: ReaderOptions) -> ParsedHistory:
+    from harness.formats.events import add_events, add_operations
+
     first, merged = maps[0], len(maps) > 1
     if not merged and first.is_jepsen and first.timed:
         ordinary = read_fast_path(first.source, how)

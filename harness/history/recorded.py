@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
-from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
+
+import msgspec
 
 from harness.history.columns import Columns, columns_of
 from harness.history.operations import History, Op, Pair
@@ -15,8 +16,7 @@ if TYPE_CHECKING:
     from harness.history.record import RunRecord
 
 
-@dataclass(frozen=True, slots=True)
-class Read:
+class Read(msgspec.Struct, frozen=True):
     """A successful read of a list.
 
     Attributes:

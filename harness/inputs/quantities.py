@@ -23,11 +23,12 @@ UNITS = {
 THOUSANDS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9}
 SIZES = {"": 1, "k": 10**3, "ki": 2**10, "m": 10**6, "mi": 2**20}
 _NUMBER = r"((?:\d+\.?\d*|\.\d+)(?:e[+-]?\d{1,3})?)"
-_PLAIN_NUMBER = re.compile(_NUMBER, re.ASCII)
-_DURATION = re.compile(rf"(?:{_NUMBER}\s*([a-zµμ]+)\s*)+", re.ASCII)
-_DURATION_TERM = re.compile(rf"{_NUMBER}\s*([a-zµμ]+)", re.ASCII)
-_COUNT = re.compile(rf"{_NUMBER}\s*([kmg]?)(?:/s)?", re.ASCII)
-_SIZE = re.compile(rf"{_NUMBER}\s*((?:[km]i?)?)b?", re.ASCII)
+# Every command imports this module, so `re` compiles these patterns only when they are used.
+_PLAIN_NUMBER = rf"(?a){_NUMBER}"
+_DURATION = rf"(?a)(?:{_NUMBER}\s*([a-zµμ]+)\s*)+"
+_DURATION_TERM = rf"(?a){_NUMBER}\s*([a-zµμ]+)"
+_COUNT = rf"(?a){_NUMBER}\s*([kmg]?)(?:/s)?"
+_SIZE = rf"(?a){_NUMBER}\s*((?:[km]i?)?)b?"
 
 
 def parse_duration_s(text: str | float, what: str, *, bare: str = "s") -> float:
@@ -40,9 +41,9 @@ def parse_duration_s(text: str | float, what: str, *, bare: str = "s") -> float:
     if isinstance(text, int | float):
         return float(Decimal(text) * UNITS[bare])
     normalized = text.strip().lower()
-    if _PLAIN_NUMBER.fullmatch(normalized):
+    if re.fullmatch(_PLAIN_NUMBER, normalized):
         return float(Decimal(normalized) * UNITS[bare])
-    parts = _DURATION_TERM.findall(normalized) if _DURATION.fullmatch(normalized) else []
+    parts = re.findall(_DURATION_TERM, normalized) if re.fullmatch(_DURATION, normalized) else []
     if not parts or any(unit not in UNITS for _, unit in parts):
         raise UsageError(f"{what} {text}: expected a duration such as 30s, 500ms, 2m or 1.5h")
     return float(sum(Decimal(number) * UNITS[unit] for number, unit in parts))
@@ -53,9 +54,9 @@ def parse_quantity(text: str | float, what: str) -> float:
     if isinstance(text, int | float):
         return text
     normalized = text.strip().lower().replace("_", "")
-    if _PLAIN_NUMBER.fullmatch(normalized):
+    if re.fullmatch(_PLAIN_NUMBER, normalized):
         return float(normalized)
-    found = _COUNT.fullmatch(normalized)
+    found = re.fullmatch(_COUNT, normalized)
     if found is None:
         raise UsageError(f"{what} {text}: expected a number such as 500 or 20k")
     return float(Decimal(found[1]) * THOUSANDS[found[2]])
@@ -71,7 +72,7 @@ def parse_whole_number(text: str | int, what: str) -> int:
 
 def parse_byte_size(text: str | int, what: str) -> int:
     """Return the bytes in a size such as `100`, `10kB` or `64KiB`. Raises `UsageError`."""
-    found = _SIZE.fullmatch(str(text).strip().lower())
+    found = re.fullmatch(_SIZE, str(text).strip().lower())
     # Unparsable text becomes a fraction, so that the next check rejects it with the same message.
     size = Decimal(found[1]) * SIZES[found[2]] if found is not None else Decimal("0.5")
     if size != int(size):

@@ -14,7 +14,7 @@ import pytest
 from harness.checkers import budget
 from harness.checkers.budget import BudgetExceeded, enforce_limits
 from harness.checkers.isolation.analysis import analyze_history
-from harness.checkers.isolation.checker import ExcerptChecker
+from harness.checkers.isolation.excerpt_checker import ExcerptChecker
 from harness.history import History, Op
 from harness.history.recorded import Recorded
 

@@ -8,7 +8,7 @@ import msgspec
 
 from harness.checkers import consistency, isolation
 from harness.checkers.isolation.analysis import analyze_history
-from harness.checkers.isolation.checker import ExcerptChecker
+from harness.checkers.isolation.excerpt_checker import ExcerptChecker
 from harness.checkers.linearizability import check
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import Witness, witnesses

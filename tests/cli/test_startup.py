@@ -24,6 +24,7 @@ UNUSED_BY_CHECK = {
     "asyncio", "importlib.metadata", "logging", "networkx", "numpy", "redis", "tomllib",
     "harness.checkers.consistency", "harness.checkers.convergence", "harness.history.events",
     "harness.judging", "harness.spec", "harness.violations", "harness.formats.edn",
+    "harness.formats.events", "harness.checkers.isolation.analysis", "json", "traceback",
 }  # fmt: skip
 
 

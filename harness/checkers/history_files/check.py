@@ -260,8 +260,8 @@ def check_model(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict
                                  keyed=subject.keyed, initial=subject.initial)  # fmt: skip
     if not is_weak(model):
         return _check_linearizable(subject, model, meter)
-    from harness.checkers.isolation.analysis import RepeatedValue
     from harness.checkers.isolation.checker import limited_by_time
+    from harness.checkers.isolation.outcome import RepeatedValue
 
     try:
         with limited_by_time(subject.how.seconds):

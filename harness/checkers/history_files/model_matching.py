@@ -28,8 +28,8 @@ from harness.checkers.history_files.check import (
 )
 from harness.checkers.history_files.named_models import MODEL_ERRORS, has_operations
 from harness.checkers.isolation import LEVELS, levels
-from harness.checkers.isolation.analysis import RepeatedValue
 from harness.checkers.isolation.checker import Levels, limited_by_time
+from harness.checkers.isolation.outcome import RepeatedValue
 from harness.checkers.model_names import ALL_MODELS as ALL_MODELS
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.errors import UsageError

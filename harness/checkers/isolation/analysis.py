@@ -20,6 +20,7 @@ from itertools import islice, pairwise, zip_longest
 from types import NoneType
 from typing import Any, Final, NamedTuple
 
+from harness.checkers.isolation.outcome import RepeatedValue
 from harness.checkers.isolation.selects import canonical_name, in_group, parse_select
 from harness.checkers.isolation.value_copies import original
 from harness.history import Op, Pair
@@ -41,10 +42,6 @@ _STEP_SYNTAX_HELP: Final = (
     "[r, key, seen], [w, key, value], [append, key, element], [delete, key, nil] and "
     "[select, ranges, rows]"
 )
-
-
-class RepeatedValue(ValueError):
-    """A value is written twice to a key, so a read does not identify the write that it saw."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,31 +15,24 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
 from functools import cached_property
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 from harness.checkers import witness
-from harness.checkers.isolation.analysis import (
-    AnalyzedHistory,
-    Transaction,
-    analyze_transactions,
-    parse_transaction,
-    with_initial_values_as_nil,
-)
-from harness.checkers.isolation.excerpt_checker import (
-    ExcerptChecker,
-    LevelResult,
-    as_evidence,
-    unexplained_reads_result,
-)
 from harness.checkers.isolation.graph import DATA, KEYTIME, REALTIME, RW
 from harness.checkers.isolation.levels import LEVELS, forbidden_anomalies, implied_levels
-from harness.checkers.isolation.rows import Rows
+from harness.checkers.isolation.outcome import LevelResult
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import History, Pair
 from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
 from harness.native import _core
+
+# The analysis in Python is imported where it is used, because a valid history rarely needs it.
+if TYPE_CHECKING:
+    from harness.checkers.isolation.analysis import AnalyzedHistory, Transaction
+    from harness.checkers.isolation.excerpt_checker import ExcerptChecker
+    from harness.checkers.isolation.rows import Rows
 
 Part = TypeVar("Part")
 
@@ -345,6 +338,8 @@ class Levels:
         shown = {t for involved in self._core.anomalies().values() for t in involved}
         if not shown:
             return []
+        from harness.checkers.isolation.excerpt_checker import as_evidence
+
         found = {a.name: a for a in reversed(self._excerpt_checker(shown).observed.anomalies)}
         return [{"name": name, **as_evidence(a)} for name, a in found.items()][
             :MAX_REPORTED_ANOMALIES
@@ -479,6 +474,8 @@ class Levels:
 
     def _explain_reads(self, level: str, observed: AnalyzedHistory) -> LevelResult:
         """Report a minimal set of reads that no order of the transactions explains."""
+        from harness.checkers.isolation.excerpt_checker import unexplained_reads_result
+
         transactions = [replace(t, recorded=()) for t in observed.transactions[1:]]
         original_anomalies = self._native_checker_for(transactions).anomalies().keys()
 
@@ -519,6 +516,8 @@ class Levels:
 
         The native checker supports only one initial value for all keys.
         """
+        from harness.checkers.isolation.analysis import with_initial_values_as_nil
+
         found = self._decode_subset(range(len(self._input_transactions)), ()).transactions
         lists = {key for t in found for kind, key, _ in t.steps if kind == "append"}
         return [
@@ -552,6 +551,8 @@ class Levels:
         Args:
             items: Ignore the rows that a select did not return, which allows phantoms.
         """
+        from harness.checkers.isolation.excerpt_checker import ExcerptChecker
+
         return ExcerptChecker(
             self._analyze_subset({*wanted}, self._core.sources([*wanted]), items), self._timed
         )
@@ -563,12 +564,17 @@ class Levels:
 
         Raises ValueError if a micro-operation is malformed or a value is written twice.
         """
+        from harness.checkers.isolation.analysis import analyze_transactions
+
         all = self._decode_subset(wanted, sources).with_unambiguous_reads(items=items)
         done = [t for t in all if not t.aborted]
         return analyze_transactions(done, [t for t in all if t.aborted], self._initial)
 
     def _decode_subset(self, wanted: Collection[int], sources: Collection[int]) -> Rows:
         """Decode the `wanted` transactions, and only the writes of the transactions `sources`."""
+        from harness.checkers.isolation.analysis import parse_transaction
+        from harness.checkers.isolation.rows import Rows
+
         found: list[Transaction] = []
         for i in sorted({*wanted, *sources}):
             txn = self._decoded.get(i) or self._input_transactions[i]

@@ -8,9 +8,9 @@ this module. If possible, the explanation is a cycle of dependencies that the hi
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from functools import cached_property, partial
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal
 
 from harness.checkers import witness
 from harness.checkers.isolation import explanations, serial_order_heuristic
@@ -38,45 +38,10 @@ from harness.checkers.isolation.graph import (
     strongly_connected_components,
 )
 from harness.checkers.isolation.levels import LEVELS, forbidden_anomalies, implied_levels
-from harness.checkers.verdict import UNKNOWN, Valid
+from harness.checkers.isolation.outcome import LevelResult
+from harness.checkers.verdict import UNKNOWN
 
 Undecided = Literal["undecided"]
-
-
-class LevelResult(NamedTuple):
-    """The result of checking one isolation level.
-
-    Attributes:
-        valid: Whether the level holds.
-        why: The explanation of a violation, or the reason for an unknown result.
-        name: The name of the anomaly. Empty if the checker only knows that no valid order exists.
-        operations: The transactions that show the anomaly, by the index of their invocation.
-        cycle: The edges between these transactions, if they form a cycle.
-        anomaly: The anomaly, as it appears in the verdict's evidence.
-        reads: The reads that no order explains, as they appear in the verdict's evidence.
-    """
-
-    valid: Valid
-    why: str = ""
-    name: str = ""
-    operations: Sequence[int] = ()
-    cycle: Sequence[witness.Edge] = ()
-    anomaly: Mapping[str, Any] = {}
-    reads: Sequence[Mapping[str, Any]] = ()
-
-    @property
-    def display_name(self) -> str:
-        """The name of the anomaly, plus its common name if at most two transactions cause it."""
-        common = explanations.COMMON_NAMES.get(self.name) if len(self.cycle) in (0, 2) else None
-        if self.name == "G2-item" and any(edge.because for edge in self.cycle):
-            common = None  # a derived edge involves more than two transactions
-        return f"{self.name}, {common}" if common else self.name
-
-    @property
-    def diagnosis(self) -> witness.Diagnosis:
-        keys = [edge.key for edge in self.cycle] or [self.anomaly.get("key")]
-        keys = [key for key in dict.fromkeys(keys) if key is not None]
-        return witness.diagnosis_of_anomaly(self.display_name, keys, len(self.cycle))
 
 
 class ExcerptChecker:

@@ -26,16 +26,6 @@ from harness.history.names import client_name
 
 MAX_SENTENCE_CHARS: Final = 228  # a target length, which long values can exceed
 
-# Common names for anomalies that involve two transactions.
-COMMON_NAMES: Final[Mapping[str, str]] = {
-    "G0": "dirty write",
-    "G1a": "aborted read",
-    "G1b": "intermediate read",
-    "G-single": "read skew",
-    "G2-item": "write skew",
-    "G-single-process": "stale read",
-    "G-single-realtime": "stale read",
-}
 
 TransactionNamer = Callable[[Transaction], str]
 

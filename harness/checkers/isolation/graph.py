@@ -22,9 +22,10 @@ from collections import deque
 from collections.abc import Collection, Hashable, Iterable, Sequence
 from copy import copy
 from itertools import pairwise, product
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from harness.checkers.isolation.analysis import INITIAL, AnalyzedHistory
+if TYPE_CHECKING:  # the native checker needs only the edge kinds
+    from harness.checkers.isolation.analysis import AnalyzedHistory
 
 # Edge kinds are bits, so that a set of kinds is a bit mask.
 WW: Final = 1
@@ -68,6 +69,8 @@ class Graph:
 
     def add_data_edges(self, observed: AnalyzedHistory) -> None:
         """Add the ww, wr and rw edges."""
+        from harness.checkers.isolation.analysis import INITIAL
+
         overwriters: dict[tuple[int, Hashable], list[int]] = {}
         for writer, key, overwriter in observed.overwrote:
             overwriters.setdefault((writer, key), []).append(overwriter)

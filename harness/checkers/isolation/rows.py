@@ -13,7 +13,7 @@ from typing import Any
 
 from harness.checkers.isolation import explanations
 from harness.checkers.isolation.analysis import Transaction, plain_value
-from harness.checkers.isolation.excerpt_checker import LevelResult
+from harness.checkers.isolation.outcome import LevelResult
 from harness.checkers.isolation.selects import ALL, InclusiveRange, Step
 from harness.history.columns import Marker
 from harness.models.initial import initial_of

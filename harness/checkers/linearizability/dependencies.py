@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from harness.checkers.isolation.analysis import Transaction, format_invocation_time, normalize_steps
 from harness.checkers.isolation.checker import Levels
-from harness.checkers.isolation.excerpt_checker import LevelResult
+from harness.checkers.isolation.outcome import LevelResult
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Outcome
 from harness.checkers.verdict import UNKNOWN

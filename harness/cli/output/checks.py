@@ -6,10 +6,8 @@ The `verdict` module imports the checkers of runs, so it is imported only where 
 from __future__ import annotations
 
 import io
-import json
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -30,8 +28,7 @@ MAX_COLUMN_WIDTH: Final = 60  # A longer file name misaligns only its own row.
 COLUMNS: Final = ("file", "verdict", "operations", "holds", "witness", "why")
 
 
-@dataclass(frozen=True, kw_only=True)
-class Row:
+class Row(msgspec.Struct, frozen=True, kw_only=True):
     """The result of checking one history file.
 
     Attributes:
@@ -226,6 +223,8 @@ def _format_optional_number(number: int | None) -> str:
 
 def print_json(row: Row) -> None:
     """Print the result for one history as a line of JSON."""
+    import json
+
     document = {
         "file": row.file,
         "verdict": row.verdict,

@@ -1,0 +1,60 @@
+"""The outcomes of checking an isolation level: a result, or an error about repeated values."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, Final, NamedTuple
+
+from harness.checkers import witness
+from harness.verdicts import Valid
+
+# Common names for anomalies that involve two transactions.
+COMMON_NAMES: Final[Mapping[str, str]] = {
+    "G0": "dirty write",
+    "G1a": "aborted read",
+    "G1b": "intermediate read",
+    "G-single": "read skew",
+    "G2-item": "write skew",
+    "G-single-process": "stale read",
+    "G-single-realtime": "stale read",
+}
+
+
+class RepeatedValue(ValueError):
+    """A value is written twice to a key, so a read does not identify the write that it saw."""
+
+
+class LevelResult(NamedTuple):
+    """The result of checking one isolation level.
+
+    Attributes:
+        valid: Whether the level holds.
+        why: The explanation of a violation, or the reason for an unknown result.
+        name: The name of the anomaly. Empty if the checker only knows that no valid order exists.
+        operations: The transactions that show the anomaly, by the index of their invocation.
+        cycle: The edges between these transactions, if they form a cycle.
+        anomaly: The anomaly, as it appears in the verdict's evidence.
+        reads: The reads that no order explains, as they appear in the verdict's evidence.
+    """
+
+    valid: Valid
+    why: str = ""
+    name: str = ""
+    operations: Sequence[int] = ()
+    cycle: Sequence[witness.Edge] = ()
+    anomaly: Mapping[str, Any] = {}
+    reads: Sequence[Mapping[str, Any]] = ()
+
+    @property
+    def display_name(self) -> str:
+        """The name of the anomaly, plus its common name if at most two transactions cause it."""
+        common = COMMON_NAMES.get(self.name) if len(self.cycle) in (0, 2) else None
+        if self.name == "G2-item" and any(edge.because for edge in self.cycle):
+            common = None  # a derived edge involves more than two transactions
+        return f"{self.name}, {common}" if common else self.name
+
+    @property
+    def diagnosis(self) -> witness.Diagnosis:
+        keys = [edge.key for edge in self.cycle] or [self.anomaly.get("key")]
+        keys = [key for key in dict.fromkeys(keys) if key is not None]
+        return witness.diagnosis_of_anomaly(self.display_name, keys, len(self.cycle))
