@@ -35,7 +35,7 @@ class CreatedOnce:
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
         creations = [(p, p.done) for p in recorded.pairs if p.done and p.done.created_state]
-        doubt = ""
+        unknown_reason = ""
         creators: dict[tuple[str, str | None], Pair] = {}
         for pair, done in sorted(creations, key=lambda each: each[1].index):
             shard = _shard_of(recorded, done) if self._per_shard else None
@@ -52,16 +52,16 @@ class CreatedOnce:
                         STATE_RECREATED, rows, first=first, wrong=pair, lost=[first],
                         cause=self._noun, what=what,
                     )  # fmt: skip
-                elif not doubt and not _is_on_former_primary(recorded, first, done):
-                    doubt = (
+                elif not unknown_reason and not _is_on_former_primary(recorded, first, done):
+                    unknown_reason = (
                         f"operation {pair.invoke.index} recreated the {what} on {done.node} "
                         "without the required acknowledgements, which may hide a lost write"
                     )
         evidence = {"created": len(creators)}
         if findings:
             return findings.verdict(evidence)
-        if doubt:
-            return Verdict(valid=UNKNOWN, why=doubt, evidence=evidence)
+        if unknown_reason:
+            return Verdict(valid=UNKNOWN, why=unknown_reason, evidence=evidence)
         times = format_count(len(creators), "time")
         why = f"clients created a {self._noun} {times}, and found none missing afterwards"
         return Verdict(valid=True, why=why, evidence=evidence)

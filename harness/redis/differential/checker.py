@@ -97,8 +97,7 @@ class NoMismatches:
             count = format_count(discarded, "comparison")
             notes.append(f"discarded {count} {AFTER_INTERRUPTION}")
         if names := totals.not_generated:
-            more = [f"{len(names) - MAX_NAMES} more"] * (len(names) > MAX_NAMES)
-            notes.append(f"write commands not generated: {join_with_and(names[:MAX_NAMES] + more)}")
+            notes.append(f"write commands not generated: {join_with_and(names, MAX_NAMES)}")
         return Verdict(valid=True, why="; ".join([why, *notes]), evidence=evidence)
 
     def _own(self, by_comparison: Mapping[str, Any]) -> dict[str, Any]:

@@ -79,17 +79,21 @@ class Scope:
 
     def classify(
         self, primary: ServerState, replica: ServerState
-    ) -> list[tuple[StateDifference, KnownDifference | None]]:
-        """Return the differences between two nodes, each with its excuse if it has one."""
+    ) -> list[tuple[StateDifference, KnownDifference | None, bool]]:
+        """Return (difference, its excuse or None, whether that excuse is verified) for two nodes.
+
+        An excuse is verified if it applies to a version that a node has reported.
+        """
         found = []
         for each in differences(primary, replica):
             # A replica caps delivery times at its own clock, and versions compute lag differently.
             if each.aspect == "delivery-time" or (each.aspect == "lag" and len(self.versions) > 1):
                 continue
             known = self.verified_excuse(each)
-            if known is None and "" in self.versions:
+            is_verified = known is not None
+            if not is_verified and "" in self.versions:
                 known = excuse(each, "", "replica", self.commands)
-            found.append((each, known))
+            found.append((each, known, is_verified))
         return found
 
     def verified_excuse(self, difference: StateDifference) -> KnownDifference | None:
@@ -315,13 +319,13 @@ def _compare_states(
     excused: Counter[str] = Counter()
     consumers, late, error = [], [], None
     for name in replicas:
-        for each, known in scope.classify(states[primary], states[name]):
+        for each, known, is_verified in scope.classify(states[primary], states[name]):
             event = as_event(each, primary, name)
             if each.aspect == "consumers":
                 consumers.append(event)
             if known is None:
                 found.setdefault((name, event.key), event)
-            elif scope.verified_excuse(each) is None:
+            elif not is_verified:
                 error = why_unverified(known.label)
             elif known is RELATIVE_TTL and each.original and each.copy:
                 late.append((each.copy.deadline_ms or 0) - (each.original.deadline_ms or 0))

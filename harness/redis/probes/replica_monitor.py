@@ -191,7 +191,7 @@ class ReplicaMonitor:
         exact = original.exact_expiry and copy.exact_expiry
         return [
             each
-            for each, known in self._scope.classify(original, copy)
+            for each, known, _ in self._scope.classify(original, copy)
             if known is None and (exact or not _may_be_expiring(each))
         ]
 
