@@ -13,6 +13,8 @@ from __future__ import annotations
 import contextlib
 import functools
 import importlib
+import importlib.util
+import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
@@ -134,6 +136,30 @@ def plugins() -> list[Any]:
 def usable_names(group: str) -> list[str]:
     """Return a group's names, except built-in classes that need a missing library or plug-in."""
     return [name for name in names(group) if not _lacks_library(_entry_points_by_name(group)[name])]
+
+
+def module_docstrings(group: str) -> dict[str, str | None]:
+    """Return the docstring of each usable class's module, by name. Raises `UsageError`.
+
+    Built-in modules are read instead of imported, which is much faster. Those of a plug-in count as
+    usable if the plug-in's worker is, because they need the same client library.
+    """
+    unusable = {*names("harness.workers")} - {*usable_names("harness.workers")}
+    found = {}
+    for name, entry in sorted(_entry_points_by_name(group).items()):
+        if not entry.module.startswith("harness."):
+            found[name] = sys.modules[load(group, name).__module__].__doc__
+        elif entry.module.split(".")[1] not in unusable:
+            found[name] = _read_docstring(entry.module)
+    return found
+
+
+def _read_docstring(module: str) -> str:
+    """Return the docstring that a built-in module's source begins with."""
+    spec = importlib.util.find_spec(module)
+    assert spec is not None
+    assert spec.origin is not None
+    return Path(spec.origin).read_text(encoding="utf-8").split('"""')[1]
 
 
 def _lacks_library(entry_point: EntryPoint) -> bool:

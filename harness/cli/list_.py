@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import shutil
 import sys
 import tempfile
@@ -10,9 +11,9 @@ from pathlib import Path
 
 import click
 
-from harness.checkers import convergence
-from harness.checkers.consistency import MODELS
+from harness.checkers import convergent_models
 from harness.checkers.isolation import LEVELS
+from harness.checkers.model_names import CONSISTENCY_MODELS
 from harness.cli.completion import name_completer
 from harness.cli.help import Row, format_two_columns
 from harness.cli.output.fault_details import describe_fault
@@ -27,7 +28,7 @@ from harness.nemesis import catalogue
 from harness.nemesis.availability import needs_application
 from harness.nemesis.protocol import Fault
 from harness.printing import Styled, echo
-from harness.registry import load, usable_names
+from harness.registry import load, module_docstrings, usable_names
 
 # Five nodes are enough for every fault. The addresses are placeholders and are never contacted.
 EXAMPLE_NODE_COUNT = 5
@@ -81,6 +82,7 @@ def command(kind: str | None, name: str | None, verbose: bool) -> int:
             whole = (f"  {term:18} {text}".rstrip() for term, text in rows)
             for line in format_two_columns(rows, width) if wraps else whole:
                 echo(line)
+    gc.freeze()  # otherwise the next collection would scan all those objects
     return 0
 
 
@@ -129,10 +131,8 @@ def sections(kind: str, located: Deployments | None) -> Iterator[tuple[str, list
             rows.append((name, plugin_summary(kind, name) + (options and f" ({options})")))
         yield "environments (--env)", rows
     elif kind == "workloads":
-        yield (
-            "workloads (--workload)",
-            [(n, plugin_summary(kind, n)) for n in usable_names("harness.workloads")],
-        )
+        docstrings = module_docstrings("harness.workloads")
+        yield "workloads (--workload)", [(n, first_sentence(doc)) for n, doc in docstrings.items()]
     elif kind == "models":
         yield from _model_sections()
     else:
@@ -160,9 +160,9 @@ def _model_sections() -> Iterator[tuple[str, list[Row]]]:
             (name, plugin_summary("models", name)) for name in usable_names("harness.models")
         ],
         "isolation levels": [(n, first_sentence(level.promises)) for n, level in LEVELS.items()],
-        "consistency models": [(name, "") for name in MODELS],
+        "consistency models": [(name, "") for name in CONSISTENCY_MODELS],
         "eventually consistent sets and counters": [
-            (name, model.about) for name, model in convergence.MODELS.items()
+            (name, model.about) for name, model in convergent_models.MODELS.items()
         ],
     }
     for title, rows in kinds.items():

@@ -10,12 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from harness.db import Database, MovesSlots
 from harness.environments.protocol import CanMoveEndpoint, ServesApplications
 from harness.errors import EnvironmentFailed
-from harness.running.context import RunContext
+
+if TYPE_CHECKING:
+    from harness.running.context import RunContext
 
 POLL_S: Final = 0.05  # The interval between two polls of the primaries.
 

@@ -26,6 +26,10 @@ UNUSED_BY_CHECK = {
     "harness.judging", "harness.spec", "harness.violations", "harness.formats.edn",
     "harness.formats.events", "harness.checkers.isolation.analysis", "json", "traceback",
 }  # fmt: skip
+UNUSED_BY_LIST = {
+    "aetcd", "docker", "networkx", "paramiko", "psycopg",
+    "harness.redis.application.workload", "harness.running.context", "harness.violations",
+}  # fmt: skip
 
 
 def imported_by(*arguments: str) -> set[str]:
@@ -67,8 +71,8 @@ def test_the_help_of_run_imports_nothing_that_runs_a_database() -> None:
     assert imported_by("run", "--help") & {"asyncio", "harness.pipeline", "jinja2"} == set()
 
 
-def test_list_imports_no_library_of_an_optional_target_or_environment() -> None:
-    assert imported_by("list") & {"aetcd", "docker", "networkx", "paramiko", "psycopg"} == set()
+def test_list_imports_no_optional_library_and_nothing_that_runs_a_workload() -> None:
+    assert imported_by("list") & UNUSED_BY_LIST == set()
 
 
 @pytest.mark.parametrize(

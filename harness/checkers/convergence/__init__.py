@@ -34,6 +34,7 @@ Differences from Jepsen and Maelstrom:
 - A non-final read of a counter that is out of range is invalid here, and ignored there.
 """
 
-from harness.checkers.convergence.checker import MODELS, check
+from harness.checkers.convergence.checker import check
+from harness.checkers.convergent_models import MODELS
 
 __all__ = ["MODELS", "check"]

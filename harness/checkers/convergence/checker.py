@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Hashable, Iterable, Mapping, Sequence
 from math import inf
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from harness.checkers.convergence.counters import check_counter
 from harness.checkers.convergence.key_history import (
@@ -16,6 +16,7 @@ from harness.checkers.convergence.key_history import (
     unsupported,
 )
 from harness.checkers.convergence.sets import check_set, members
+from harness.checkers.convergent_models import MODELS
 from harness.checkers.isolation.analysis import value_text
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import Diagnosis, Witness
@@ -147,34 +148,6 @@ def _operation_to_json(call: Call, elements: Sequence[Hashable], *, stuck: bool)
     }
 
 
-class ConvergentModel(NamedTuple):
-    """A model of an eventually consistent object.
-
-    Attributes:
-        linearizable: The name of the stronger, linearizable model of the same data type.
-        adds: The names of the operations that add. The only other operation is `read`.
-        about: A description of the model for users.
-        alias: Whether this entry is a second name for another model.
-    """
-
-    linearizable: str
-    adds: tuple[str, ...]
-    about: str
-    alias: bool = False
-
-
-_SET: Final = ConvergentModel(
-    "set", ("add", "broadcast"), "A grow-only set whose reads may be stale"
-)
-_COUNTER: Final = ConvergentModel("counter", ("add",), "A counter whose reads may be stale")
-# The aliases are the names that Jepsen's checkers and Maelstrom's workloads use.
-MODELS: Final[Mapping[str, ConvergentModel]] = {
-    "g-set": _SET,
-    "set-full": _SET._replace(about="The same as g-set", alias=True),
-    "broadcast": _SET._replace(about="The same as g-set", alias=True),
-    "pn-counter": _COUNTER,
-    "g-counter": _COUNTER._replace(about="The same as pn-counter", alias=True),
-}
 MAX_LISTED_ELEMENTS: Final = 100  # for each type of violation, in the evidence
 NO_FINAL_READ_NOTE: Final = (
     "no read is marked as final, so the last read was treated as the final read"
