@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -35,6 +35,8 @@ from harness.redis.client import replies
 from harness.running import plan
 from harness.running.resolving import complete_record, workload_of
 from harness.spec import Spec
+
+Kind = Literal["data", "fin", "rst"]  # the kinds of simulated TCP segments
 
 # --- checking
 
