@@ -21,17 +21,15 @@ import msgspec
 
 COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}  # by verdict
 
+# The two patterns are slow to compile and rarely needed, so `re` compiles them on first use.
 # Control characters (C0, DEL, C1), line separators, bidirectional controls, surrogates and
-# noncharacters. Zero-width joiners stay, because emoji and Persian need them. The pattern is slow
-# to compile, so `re` compiles it on first use.
+# noncharacters. Zero-width joiners stay, because emoji and Persian need them.
 _UNPRINTABLE: Final = (
     "[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]"
 )
 # GitHub Actions interprets `::name::` at the start of a log line as a command. GitHub, Azure
 # Pipelines and TeamCity also interpret `##[`, `##vso[` and `##teamcity[` anywhere in a line.
-_CI_COMMAND: Final = re.compile(
-    r"^((?:\s|\x1b\[[\d;]*m)*):(?=:[a-z])|#(?=#(?:vso|teamcity)?\[)", re.I
-)
+_CI_COMMAND: Final = r"(?i)^((?:\s|\x1b\[[\d;]*m)*):(?=:[a-z])|#(?=#(?:vso|teamcity)?\[)"
 
 
 class Styled(NamedTuple):
@@ -64,7 +62,9 @@ def format_safe_line(*parts: str | Styled) -> str:
         else click.style(escape_unprintable(part.text), fg=part.colour, bold=part.bold or None)
         for part in parts
     )
-    return _CI_COMMAND.sub(lambda found: f"{found[1] or ''}\\x{ord(found[0][-1]):02x}", line)
+    if "::" not in line and "##" not in line:
+        return line
+    return re.sub(_CI_COMMAND, lambda found: f"{found[1] or ''}\\x{ord(found[0][-1]):02x}", line)
 
 
 def display_path(path: Path) -> str:

@@ -12,8 +12,9 @@ from __future__ import annotations
 import reprlib
 from array import array
 from collections.abc import Hashable, Iterable, Sequence
-from dataclasses import dataclass, field
 from typing import Any, Final
+
+from msgspec import Struct, field
 
 from harness.history.operations import Op, Pair
 from harness.history.strict_bool import Truth
@@ -42,8 +43,7 @@ class Marker:
 DIFFERED: Final = Marker("DIFFERED")
 
 
-@dataclass(slots=True)
-class Columns:
+class Columns(Struct):
     """Operations as parallel arrays, with one row per operation.
 
     Attributes:
