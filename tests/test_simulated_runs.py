@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import json
 from pathlib import Path
 
@@ -30,6 +31,7 @@ from harness.points import collect_marks
 from harness.results import Run, plan_run
 from harness.running.assembly import assemble
 from harness.running.resolving import resolved
+from harness.simulation.world import World
 from harness.spec import Spec
 from targets.replicated.redis_model.target import RedisModel
 from tests.support.anomaly_scenarios import ANOMALY_SCENARIOS, AnomalyScenario, run_anomaly_scenario
@@ -397,3 +399,15 @@ def test_latest_link_points_to_the_newest_run_and_replaces_no_user_file(tmp_path
     pipeline.execute(spec, run)
     assert (tmp_path / "named" / "latest").resolve() == run.path
     assert (tmp_path / "latest").read_text() == "a file of the user's"
+
+
+def test_a_finished_simulation_that_ran_scripts_can_be_freed(tmp_path):
+    """The cached Lua interpreter outlives a run, and must not refer to that run's servers."""
+    spec = Spec(target="memorydb", environment="simulated", seed=1, time_limit_s=0.3)
+    gc.collect()
+    before = sum(isinstance(each, World) for each in gc.get_objects())
+    execute(spec, Run(tmp_path / "run"))
+    history, _ = read_history(Run(tmp_path / "run").history)
+    assert any(op.f == "cas" and op.type == "ok" for op in history)  # `cas` is a script
+    gc.collect()
+    assert sum(isinstance(each, World) for each in gc.get_objects()) <= before

@@ -78,6 +78,13 @@ class Interpreter:
         self.compiled = lru_cache(maxsize=1000)(self._compile_uncached)
         self._cached_version_table = lru_cache(self._version_table)
         self._budget: Budget
+        # Lua keeps an object until its own collector runs. It receives only these forwarders, so
+        # that an idle interpreter does not keep the server behind the callbacks alive.
+        self._callbacks: tuple[Callable[..., Any], ...] = ()
+        self._callback_forwarders = (
+            self._wrap_callback(lambda *args: self._callbacks[0](*args)),
+            self._wrap_callback(lambda *args: self._callbacks[1](*args)),
+        )
         # An interruption, such as Ctrl-C or a timeout, of Python code called from Lua. Lua treats
         # it as a script error that `pcall` can catch, so it is re-raised after the run.
         self._interrupted: BaseException | None = None
@@ -162,8 +169,14 @@ class Interpreter:
             callbacks: A function that executes a command, and one that handles the script's other
                 requests. See `run` in environment.lua.
         """
-        python = map(self._wrap_callback, callbacks)
-        return self._run_within_budget(self._run, function, version, budget, *inputs, *python)
+        self._callbacks = callbacks
+        try:
+            forwarders = self._callback_forwarders
+            return self._run_within_budget(
+                self._run, function, version, budget, *inputs, *forwarders
+            )
+        finally:
+            self._callbacks = ()
 
     def register(
         self, code: Any, version: Version, budget: Budget, note: Callable[..., Any]
