@@ -8,7 +8,6 @@ primary is taken as the primary, because the other node's lease has expired by t
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -18,6 +17,7 @@ from harness.errors import EnvironmentFailed
 from harness.redis.client.replies import role as role_name
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, PolledValue
+from targets.memorydb_py.slots.ownership import SlotMap
 
 POLL_INTERVAL_NS = 50_000_000
 POLL_TIMEOUT_S = 0.3
@@ -93,10 +93,10 @@ class SlotOwners:
     def __init__(self, shards: Sequence[ShardRoles]) -> None:
         self._shards = list(shards)
         self._last_reports: Mapping[str, Sequence[tuple[int, int]]] = {}
-        self._owners: list[ShardRoles] = []
+        self._owners = SlotMap(shards[0])
         for roles in shards:
             for first, last in roles.as_shard().slots:
-                self._owners += [roles] * (last + 1 - first)
+                self._owners.fill(first, last, roles)
 
     def add_shard(self, shard: ShardRoles) -> None:
         self._shards.append(shard)
@@ -119,13 +119,10 @@ class SlotOwners:
         self._last_reports = said
         for roles in self._shards:
             for first, last in said.get(roles.primary or "", ()):
-                self._owners[first : last + 1] = [roles] * (last + 1 - first)
+                self._owners.fill(first, last, roles)
         slots: dict[int, list[tuple[int, int]]] = {id(roles): [] for roles in self._shards}
-        first = 0
-        for roles, slot_run in itertools.groupby(self._owners):
-            count = len(list(slot_run))
-            slots[id(roles)].append((first, first + count - 1))
-            first += count
+        for first, last, roles in self._owners.ranges():
+            slots[id(roles)].append((first, last))
         for roles in self._shards:
             roles.set_slots(slots[id(roles)])
 
@@ -210,11 +207,10 @@ class TopologyMonitor:
         up = [n for n in self._env.nodes if await self._control.may_be_running(n)]
         replies = dict(zip(up, await asyncio.gather(*map(self.query_role, up)), strict=True))
         primaries = [n for n, role in replies.items() if role and role_name(role) == "primary"]
-        if len(self.by_name) == 1:
-            primaries = []  # a single shard owns all slots, so there is nothing to query
-        owned = dict(
-            zip(primaries, await asyncio.gather(*map(self._query_slots, primaries)), strict=True)
-        )
+        owned = {}
+        if len(self.by_name) > 1:  # a single shard owns all slots, so there is nothing to query
+            slots = await asyncio.gather(*map(self._query_slots, primaries))
+            owned = dict(zip(primaries, slots, strict=True))
 
         def apply_replies() -> None:
             for roles in self.by_name.values():

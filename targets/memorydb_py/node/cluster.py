@@ -21,7 +21,7 @@ from harness.host import Address
 from harness.redis.resp import Error
 from targets.memorydb_py.log.interface import NodeInfo
 from targets.memorydb_py.node.context import NodeContext
-from targets.memorydb_py.slots.ownership import NEVER_SEEN, SLOTS, Range, equal_value_runs
+from targets.memorydb_py.slots.ownership import NEVER_SEEN, SLOTS, Range, SlotMap, equal_value_runs
 
 NEW_OWNER_TIMEOUT_S = 2.0  # how long clients wait for the new owner of a slot
 NOT_SERVED = Error("CLUSTERDOWN Hash slot not served")
@@ -64,8 +64,8 @@ class ClusterView:
         self.unowned = True
         # Disjoint ranges that cover all slots, in slot order.
         self._spans = [_SlotSpan(0, SLOTS - 1, None, asyncio.get_running_loop().time())]
-        self._owners: list[str | None] = [None] * SLOTS  # the owning shard of each slot
-        self._migration_counts = [NEVER_SEEN] * SLOTS  # how often each slot has migrated
+        self._owners: SlotMap[str | None] = SlotMap(None)  # the owning shard of each slot
+        self._migration_counts = SlotMap(NEVER_SEEN)  # how often each slot has migrated
 
     def record_announcements(
         self, nodes: Sequence[NodeInfo], connected: Collection[str] | None = None
@@ -91,7 +91,7 @@ class ClusterView:
     def is_last_node_of_shard(self, name: str) -> bool:
         """Return whether a node is the last one of a shard that owns slots."""
         shard = self._shard_of[name]
-        return self.nodes_of(shard) == [name] and shard in self._owners
+        return self.nodes_of(shard) == [name] and shard in self._owners.values_within(0, SLOTS - 1)
 
     def forget_node(self, name: str) -> None:
         """Forget a node that will not come back."""
@@ -109,22 +109,20 @@ class ClusterView:
 
         If several shards announce a slot, the shard that reports the most migrations of it wins.
         """
-        self._owners, self._migration_counts = [None] * SLOTS, [NEVER_SEEN] * SLOTS
+        self._owners, self._migration_counts = SlotMap(None), SlotMap(NEVER_SEEN)
         claims = [
             (moves, node.shard, first, last)
             for node in self.shards.values()
             for first, last, moves in node.slots
         ]
-        edges = {SLOTS}
         # Ranges that have migrated more often are applied later, so the latest owner overwrites
         # earlier ones.
         for moves, shard, first, last in sorted(claims):
-            self._owners[first : last + 1] = [shard] * (last + 1 - first)
-            self._migration_counts[first : last + 1] = [moves] * (last + 1 - first)
-            edges |= {first, last + 1}
+            self._owners.fill(first, last, shard)
+            self._migration_counts.fill(first, last, moves)
         before, now = self._spans, asyncio.get_running_loop().time()
         self._spans = []
-        for first, end in pairwise(sorted(edges | {span.first for span in before})):
+        for first, end in pairwise(sorted({*self._owners.edges, *(span.first for span in before)})):
             old_span = before[bisect_right(before, first, key=attrgetter("first")) - 1]
             owner = self._owners[first]
             since = (
@@ -170,7 +168,8 @@ class ClusterView:
         reports a higher count.
         """
         return all(
-            min(self._migration_counts[first : last + 1]) > moves for first, last, moves in slots
+            min(self._migration_counts.values_within(first, last)) > moves
+            for first, last, moves in slots
         )
 
     def owner_of(self, slot: int) -> NodeInfo | None:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import itertools
 from binascii import crc_hqx
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TypeVar
+from typing import Generic, TypeVar
 
 SLOTS = 16384
 
@@ -60,6 +61,37 @@ def equal_value_runs(values: Iterable[T]) -> Iterator[tuple[int, int, T]]:
         first += count
 
 
+class SlotMap(Generic[T]):
+    """A value for each slot. It is stored by range, because most slots are like their neighbours.
+
+    Attributes:
+        edges: The first slot of each range, in order, and then `SLOTS`.
+    """
+
+    def __init__(self, value: T) -> None:
+        """Create a map in which every slot has `value`."""
+        self.edges = [0, SLOTS]
+        self._values = [value, value]
+
+    def __getitem__(self, slot: int) -> T:
+        return self._values[bisect_right(self.edges, slot) - 1]
+
+    def fill(self, first: int, last: int, value: T) -> None:
+        """Set the value of the slots from `first` to `last`, inclusive."""
+        replaced = slice(bisect_left(self.edges, first), bisect_right(self.edges, last + 1))
+        self._values[replaced] = value, self[last + 1]
+        self.edges[replaced] = first, last + 1
+
+    def values_within(self, first: int, last: int) -> list[T]:
+        """Return the value of each range that overlaps the slots from `first` to `last`."""
+        return self._values[bisect_right(self.edges, first) - 1 : bisect_right(self.edges, last)]
+
+    def ranges(self) -> Iterator[tuple[int, int, T]]:
+        """Yield (first slot, last slot, value) for each longest range with a single value."""
+        for a, b, value in equal_value_runs(self._values[:-1]):
+            yield self.edges[a], self.edges[b + 1] - 1, value
+
+
 class Ownership:
     """The slots of a shard.
 
@@ -74,46 +106,38 @@ class Ownership:
         self.known = self.whole = False
         self.ranges: Sequence[Range] = ()
         self.past: Sequence[Range] = ()
-        self._owned = [False] * SLOTS
-        self._migration_counts = [NEVER_SEEN] * SLOTS
-        # Slots whose state may differ from the previous slot's. Recomputing the ranges visits only
-        # these boundaries instead of all 16384 slots.
-        self._boundaries = {0, SLOTS}
+        self._owned = SlotMap(False)
+        self._migration_counts = SlotMap(NEVER_SEEN)
 
     def set(self, ranges: Iterable[Range] | None, past: Iterable[Range] = ()) -> None:
         """Replace the owned and the formerly owned slots. None marks the ownership as unknown."""
         self.known = ranges is not None
-        self._owned, self._migration_counts = [False] * SLOTS, [NEVER_SEEN] * SLOTS
-        self._boundaries = {0, SLOTS}
+        self._owned, self._migration_counts = SlotMap(False), SlotMap(NEVER_SEEN)
         for first, last, moves in past:
-            self._fill_range(self._migration_counts, first, last, moves)
+            self._migration_counts.fill(first, last, moves)
         self.add(ranges or ())
 
     def add(self, ranges: Iterable[Range]) -> None:
         """Mark slots as owned by this shard."""
         ranges = list(ranges)
         for first, last, _ in ranges:
-            self._fill_range(self._owned, first, last, True)
+            self._owned.fill(first, last, True)
         self.record_migration_counts(ranges)
 
     def remove(self, ranges: Iterable[Range]) -> None:
         """Mark slots as no longer owned by this shard."""
         for first, last, _ in ranges:
-            self._fill_range(self._owned, first, last, False)
+            self._owned.fill(first, last, False)
         self._recompute_ranges()
 
     def record_migration_counts(self, ranges: Iterable[Range]) -> None:
         """Record how many times the slots in each range have migrated."""
         for first, last, moves in ranges:
-            self._fill_range(self._migration_counts, first, last, moves)
+            self._migration_counts.fill(first, last, moves)
         self._recompute_ranges()
 
-    def _fill_range(self, slots: list[T], first: int, last: int, value: T) -> None:
-        slots[first : last + 1] = [value] * (last + 1 - first)
-        self._boundaries |= {first, last + 1}
-
     def _recompute_ranges(self) -> None:
-        edges = sorted(self._boundaries)
+        edges = sorted({*self._owned.edges, *self._migration_counts.edges})
         self.whole = all(self._owned[slot] for slot in edges[:-1])
         found: dict[bool, list[Range]] = {True: [], False: []}
         for a, b, (owned, moves) in equal_value_runs(
@@ -124,12 +148,13 @@ class Ownership:
         self.ranges, self.past = tuple(found[True]), tuple(found[False])
 
     def owns(self, slot: int) -> bool:
-        return self._owned[slot]
+        return self.whole or self._owned[slot]
 
     def has_newer_migration(self, ranges: Iterable[Range]) -> bool:
         """Return whether any of these slots has migrated more often than its range says."""
         return any(
-            max(self._migration_counts[first : last + 1]) > moves for first, last, moves in ranges
+            max(self._migration_counts.values_within(first, last)) > moves
+            for first, last, moves in ranges
         )
 
     def owned_ranges_within(self, ranges: Iterable[tuple[int, int]]) -> list[Range]:

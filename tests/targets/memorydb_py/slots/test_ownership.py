@@ -10,6 +10,8 @@ from targets.memorydb_py.slots.ownership import (
     SLOTS,
     Ownership,
     Range,
+    SlotMap,
+    equal_value_runs,
     format_slot_ranges,
     parse_slot_ranges,
 )
@@ -60,6 +62,19 @@ def test_shard_owns_slots_imported_and_not_exported(steps, asked):
     within = slots.owned_ranges_within([(first, last) for first, last, _ in asked])
     assert dict(among(within)).keys() == owned & dict(among(asked)).keys()
     assert parse_slot_ranges(format_slot_ranges(slots.ranges)) == list(slots.ranges)
+
+
+@settings(max_examples=amount(25))
+@given(st.lists(ranges(), max_size=6), ranges())
+def test_slot_map_acts_like_a_list_with_a_value_for_each_slot(fills, asked):
+    slots, expected = SlotMap(0), [0] * SLOTS
+    for first, last, value in fills:
+        slots.fill(first, last, value)
+        expected[first : last + 1] = [value] * (last + 1 - first)
+    assert [slots[slot] for slot in LOOKED_AT] == [expected[slot] for slot in LOOKED_AT]
+    assert list(slots.ranges()) == list(equal_value_runs(expected))
+    first, last, _ = asked
+    assert set(slots.values_within(first, last)) == set(expected[first : last + 1])
 
 
 def test_ownership_from_log_replaces_previous_ownership():
