@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Coroutine
+from typing import Any
+
 from harness.host import Disk, Host
 
 
@@ -51,5 +54,5 @@ class _PrefixedDisk:
     def remove(self, name: str) -> None:
         self._disk.remove(self._prefix + name)
 
-    async def fsync(self, name: str) -> None:
-        await self._disk.fsync(self._prefix + name)
+    def fsync(self, name: str) -> Coroutine[Any, Any, None]:
+        return self._disk.fsync(self._prefix + name)

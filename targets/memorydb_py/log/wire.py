@@ -87,6 +87,7 @@ class Connection(asyncio.Protocol):
         self._challenge: bytes | None = nonce if accepts else None
         self._authenticated = False
         self._buffer = bytearray()
+        self._closed_waiter: asyncio.Future[None] | None = None
         self._exit_task: asyncio.Task[None] | None = None
         self._transport: asyncio.Transport
 
@@ -142,7 +143,7 @@ class Connection(asyncio.Protocol):
                 and len(data) == 4 + int.from_bytes(data[:4], "big")
             ):
                 # Fast path: the data is exactly one message, so it need not be buffered.
-                self.receiver.on_message(self, _decoder.decode(memoryview(data)[4:]))
+                self.receiver.on_message(self, _decoder.decode(data[4:]))
                 return
             buffer += data
             size = len(buffer)
@@ -173,7 +174,22 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.open = False
+        self._stop_waiting()
         self.receiver.on_connection_lost(self)
+
+    async def wait_closed(self, timeout_s: float) -> None:
+        """Wait until the connection is lost, or for `timeout_s` at most."""
+        loop = asyncio.get_running_loop()
+        self._closed_waiter = asyncio.Future(loop=loop)
+        timer = loop.call_later(timeout_s, self._stop_waiting)
+        try:
+            await self._closed_waiter
+        finally:
+            timer.cancel()
+
+    def _stop_waiting(self) -> None:
+        if self._closed_waiter is not None and not self._closed_waiter.done():
+            self._closed_waiter.set_result(None)
 
     def pause_writing(self) -> None:
         self.writable = False
@@ -237,13 +253,14 @@ async def keep_connected(
                 await loop.create_connection(lambda made=connection: made, *host.address(name))  # type: ignore[misc]
         except (OSError, TimeoutError):
             connection.clean_up_failed_connect()
-        before = loop.time()
+        margin_s, now = silence_s / 4, loop.time()
         while connection.open:
-            await asyncio.sleep(silence_s / 4)
+            # Wake before the timeout ends, so that a stall of this process until then makes the
+            # timer late. After a stall, data may be waiting unread.
+            check_at = max(now + margin_s, connection.heard + silence_s - margin_s)
+            await connection.wait_closed(check_at - now)
             now = loop.time()
-            # If this process was stalled, data may be waiting unread.
-            stalled = now - before > silence_s / 2
-            if now - connection.heard > silence_s and not stalled:
+            stalled = now - check_at > margin_s
+            if now - connection.heard >= silence_s and not stalled:
                 connection.abort()
-            before = now
         await asyncio.sleep(RECONNECT_DELAY_S)

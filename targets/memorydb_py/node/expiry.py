@@ -78,8 +78,11 @@ class ExpiryCron:
         """Run the expiry cycles and the checks of clients until the process exits."""
         node = self._node
         while True:
-            for _ in range(CYCLES_PER_CLIENT_CHECK):
-                await asyncio.sleep(EXPIRY_INTERVAL_S)
+            # A replica expires no keys, so it needs frequent cycles only for its tracking table.
+            is_idle = node.shard.role == "replica" and not node.caches.clients
+            cycles = 1 if is_idle else CYCLES_PER_CLIENT_CHECK
+            for _ in range(cycles):
+                await asyncio.sleep(EXPIRY_INTERVAL_S * CYCLES_PER_CLIENT_CHECK / cycles)
                 node.caches.check()
                 await self._run_expiry_cycle()
             node.statistics.sample_command_count(asyncio.get_running_loop().time())

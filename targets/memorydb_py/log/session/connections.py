@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Sequence
 
 from harness.host import Host
@@ -33,6 +34,7 @@ from targets.memorydb_py.log.wire import Connection, keep_connected
 CHECK_INTERVAL_S = 0.05
 MAX_LEADERLESS_CHECKS = 200  # consecutive checks without a leader before a warning is logged
 PING_INTERVAL_S = 0.1
+CHECKS_PER_HEARTBEAT = round(PING_INTERVAL_S / CHECK_INTERVAL_S)
 
 
 class AzConnections:
@@ -66,7 +68,6 @@ class AzConnections:
         loop = asyncio.get_running_loop()
         self._tasks = [loop.create_task(self._keep_connected(az)) for az in azs]
         self._tasks.append(loop.create_task(self._monitor_azs_forever()))
-        self._tasks.append(loop.create_task(self._send_heartbeats_forever()))
 
     def close(self) -> None:
         for task in self._tasks:
@@ -90,15 +91,18 @@ class AzConnections:
     async def _monitor_azs_forever(self) -> None:
         """Periodically stop streaming from an AZ that is disconnected or has no leader.
 
-        Also log a long absence of a leader, once.
+        Also send heartbeats, and log a long absence of a leader, once. An AZ aborts a connection
+        without heartbeats and the node reconnects, which is faster than TCP's retransmission.
         """
         leaderless_checks = 0
-        while True:
+        for check in itertools.count(1):
             await asyncio.sleep(CHECK_INTERVAL_S)
             leaderless_checks = leaderless_checks + 1 if self._requests.leader is None else 0
             if leaderless_checks == MAX_LEADERLESS_CHECKS:
                 self._log_missing_quorum()
             self._following.check()
+            if check % CHECKS_PER_HEARTBEAT == 0:
+                self._following.send_heartbeats()
 
     def _log_missing_quorum(self) -> None:
         reached = ", ".join(az.name for az in self._azs if az.is_connected) or "none"
@@ -106,16 +110,6 @@ class AzConnections:
             f"log: waits until two of {', '.join(az.name for az in self._azs)} run that have the "
             f"data of {self._hello.log} (reached: {reached}); what an AZ lacks is in its own output"
         )
-
-    async def _send_heartbeats_forever(self) -> None:
-        """Send heartbeats to every AZ.
-
-        An AZ aborts a silent connection and the node reconnects at once, which is faster than
-        waiting for TCP to retransmit.
-        """
-        while True:
-            await asyncio.sleep(PING_INTERVAL_S)
-            self._following.send_heartbeats()
 
     def _az_for_connection(self, connection: Connection) -> RemoteAz | None:
         for az in self._azs:

@@ -33,6 +33,7 @@ from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import Range, parse_slot_ranges
 
 ANNOUNCE_INTERVAL_S = 1.0
+IDLE_POLL_INTERVAL_S = 0.2  # while there is no other shard and no migration
 
 
 class MigrationNode(ExportNode, ImportNode, Protocol):
@@ -90,7 +91,8 @@ class MigrationCoordinator:
         loop, node = asyncio.get_running_loop(), self._node
         announced_at = loop.time()
         while True:
-            await asyncio.sleep(POLL_INTERVAL_S)
+            may_migrate = len(node.cluster.shards) > 1 or node.shard.moves.has_open_migrations
+            await asyncio.sleep(POLL_INTERVAL_S if may_migrate else IDLE_POLL_INTERVAL_S)
             node.routing.retry_if_slots_orphaned()
             if not node.shard.serves() or node.scripts.running is not None:
                 continue

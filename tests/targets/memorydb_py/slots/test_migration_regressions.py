@@ -286,6 +286,8 @@ def test_migration_is_announced_only_once_it_is_in_the_log() -> None:
             assert not cluster.nodes[target].shard.moves.incoming
         while source in cluster.serving():
             await asyncio.sleep(0.01)
+        # Until it is replaced, the old primary could still reconnect and commit the migration.
+        assert await cluster.primary_of("s1") != source
         cluster.release()
         assert await cluster.wait_for_agreed_owner(*SLOTS) == "s1"
 
