@@ -149,7 +149,11 @@ def _encode_error(reply: Error, protocol: int) -> bytes:
 
 
 def _encode_array(reply: Iterable[Any], protocol: int) -> bytes:
-    parts = [encode(each, protocol) for each in reply]
+    # Most elements are bulk strings, which skip the dispatch by type.
+    parts = [
+        b"$%d\r\n%s\r\n" % (len(each), each) if type(each) is bytes else encode(each, protocol)
+        for each in reply
+    ]
     return b"*%d\r\n" % len(parts) + b"".join(parts)
 
 

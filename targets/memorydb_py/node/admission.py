@@ -323,6 +323,8 @@ class AdmissionControl:
         if spec.name.encode() in self._node.own and not spec.keys[0]:
             return None
         keys = spec.keys_of(command)
+        if self.serving and len(keys) < 2 and self._shard.slots.whole:
+            return None
         slot = slot_of(keys[0]) if keys else 0
         if len(keys) > 1 and crosses_slots(keys):
             return CROSSSLOT

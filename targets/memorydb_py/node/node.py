@@ -65,6 +65,14 @@ Run = Callable[["Node", Connection, Command], None]
 OwnCommands = Mapping[bytes, CommandSpec[Run]]
 
 
+def _without_subcommands(
+    commands: Mapping[bytes, CommandSpec[Any]],
+) -> dict[bytes, CommandSpec[Any]]:
+    """Return the commands that their first argument identifies, by upper- and lower-case name."""
+    plain = {name: spec for name, spec in commands.items() if not spec.is_container_or_subcommand}
+    return plain | {name.lower(): spec for name, spec in plain.items()}
+
+
 class Node:
     """A database node: serves client connections, and reacts to the events of its shard.
 
@@ -104,8 +112,8 @@ class Node:
         self.unheeded: dict[str, str] = {}  # CONFIG SET parameters that are accepted but ignored
         self.first_memory = context.usage().memory
         self.table: Mapping[bytes, CommandSpec[Any]] = merged([engine.commands, self.own])
-        plain = {n: c for n, c in engine.commands.items() if not c.is_container_or_subcommand}
-        self._plain = plain | {name.lower(): spec for name, spec in plain.items()}
+        self._plain = _without_subcommands(engine.commands)
+        self._plain_own = _without_subcommands(self.own)
         self._engine_queue = lane = EngineWorkQueue(self._exit_on_engine_failure)
         self.front: NativeFastPath | None = None
         self._last_client_id = 0
@@ -256,9 +264,7 @@ class Node:
     def _handle_pipeline(self, session: Connection, todo: deque[Command]) -> None:
         """Execute a client's pending commands until it blocks or its time slice ends."""
         admission, done, clock_check_at = self.admission, 0, COMMANDS_PER_CLOCK_READ
-        use_fast_path = (
-            session.can_use_fast_path and self.allows_fast_paths and not self.scripts.busy
-        )
+        use_fast_path = self._may_use_fast_path(session)
         while True:
             if use_fast_path and admission.serving and admission.whole and todo[0][0] == b"GET":
                 done += self._fast_gets.serve_gets(session, todo)
@@ -273,13 +279,15 @@ class Node:
                         # The command may have been slow, so check the time slice now.
                         clock_check_at = 0
                 else:
-                    self._handle_on_slow_path(session, command)
-                    use_fast_path, clock_check_at = (
-                        session.can_use_fast_path
-                        and self.allows_fast_paths
-                        and not self.scripts.busy,
-                        0,
-                    )
+                    own = self._plain_own.get(command[0]) if use_fast_path else None
+                    if own is not None and own.has_valid_arity(command):
+                        session.last_command = own.name
+                        self.run_node_command(session, command, own)
+                    else:
+                        self._handle_on_slow_path(session, command)
+                    # Most operations of the harness are enclosed in ROLE, which changes no mode.
+                    if own is None or own.name != "ROLE":
+                        use_fast_path, clock_check_at = self._may_use_fast_path(session), 0
             if not todo or session.blocked or session.is_output_full:
                 break
             if done >= clock_check_at:
@@ -290,6 +298,10 @@ class Node:
                     break
         self.host.charge(done)
         self.statistics.commands += done
+
+    def _may_use_fast_path(self, session: Connection) -> bool:
+        """Return whether a known command with a valid arity needs no further validation."""
+        return session.can_use_fast_path and self.allows_fast_paths and not self.scripts.busy
 
     def _handle_on_slow_path(self, session: Connection, command: Command) -> None:
         """Handle a command of any kind: the node's own, an unknown command, or one inside MULTI."""
@@ -330,7 +342,7 @@ class Node:
         self, session: Connection, command: Command, spec: CommandSpec[Any]
     ) -> None:
         if spec.name.encode() in self.own:
-            self.run_node_command(session, command)
+            self.run_node_command(session, command, spec)
         elif self.scripts.busy:
             session.reply(self.scripts.handle_while_busy(spec.name))
         elif spec.name == "PING" and session.in_subscriber_mode:
@@ -338,9 +350,11 @@ class Node:
         else:
             self.execution.execute(session, command, spec)
 
-    def run_node_command(self, session: Connection, command: Command) -> None:
+    def run_node_command(
+        self, session: Connection, command: Command, spec: CommandSpec[Any] | None = None
+    ) -> None:
         """Execute a command that the node implements itself, not the engine."""
-        spec = find(self.table, command)
+        spec = spec or find(self.table, command)
         assert spec is not None
         began, self.statistics.last_error = self.host.spent_ns(), None
         spec.run(self, session, command)

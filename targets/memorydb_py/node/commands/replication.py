@@ -12,6 +12,8 @@ from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
 COMMANDS: Commands = Commands()
+# A primary's reply to ROLE, given its log position and its encoded replicas.
+_PRIMARY_ROLE = b"*3\r\n$6\r\nmaster\r\n:%d\r\n%s"
 
 
 @COMMANDS.command("WAIT", 3, "noscript")
@@ -52,9 +54,10 @@ def wait_for_replicas(
 @COMMANDS.command("ROLE", 1, "noscript loading stale fast")
 def _role_command(node: Node, session: Connection, command: Command) -> None:
     if node.serving:
-        nodes = node.cluster.addresses
-        replicas = tuple((nodes.get(name), n) for name, n in sorted(node.waits.positions.items()))
-        session.reply([b"master", node.shard.progress.n, _encode_replicas(replicas)])
+        positions = node.waits.positions
+        addresses = tuple(map(node.cluster.addresses.get, positions))
+        replicas = _encode_replicas(tuple(positions.items()), addresses)
+        session.reply(Encoded(_PRIMARY_ROLE % (node.shard.progress.n, replicas)))
         return
     # A primary whose lease renewal is late must not report itself as a replica: the client's next
     # command would wait for the renewal and then succeed on that "replica".
@@ -67,9 +70,12 @@ def _role_command(node: Node, session: Connection, command: Command) -> None:
 
 
 @lru_cache(maxsize=100)
-def _encode_replicas(replicas: tuple[tuple[tuple[str, int] | None, int], ...]) -> Encoded:
+def _encode_replicas(
+    positions: tuple[tuple[str, int], ...], addresses: tuple[tuple[str, int] | None, ...]
+) -> bytes:
     """Encode the addresses and positions of replicas; cached because some clients poll ROLE."""
-    return Encoded(encode([[*_encode_address(address), b"%d" % n] for address, n in replicas]))
+    by_name = sorted(zip(positions, addresses, strict=True))
+    return encode([[*_encode_address(address), b"%d" % n] for (_, n), address in by_name])
 
 
 @COMMANDS.command("REPLICAOF", 3, "admin noscript stale no_async_loading no_multi")
