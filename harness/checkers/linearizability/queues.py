@@ -248,6 +248,82 @@ class _PushStep(NamedTuple):
     others: list[tuple[_QueueElement, int, int]]
 
 
+class _PendingLengths:
+    """The elements that are not pushed yet, summarized by the length that their push returned.
+
+    Each table is indexed by that length. Index 0 stands for the pushes that returned no length.
+    """
+
+    def __init__(self, elements: Sequence[_QueueElement]) -> None:
+        size = max((e.length or 0 for e in elements), default=0) + 1
+        self._groups: list[list[_QueueElement]] = [[] for _ in range(size)]
+        self._first_push_call, self._first_push_return = [OPEN] * size, [OPEN] * size
+        self._last_push_call, self._last_pop_call = [-1] * size, [-1] * size
+        self._first_pop_return = [2 * OPEN] * size
+        for e in elements:
+            self._groups[e.length or 0].append(e)
+        for length in range(size):
+            self._summarize(length)
+
+    def add(self, element: _QueueElement) -> None:
+        self._groups[element.length or 0].append(element)
+        self._summarize(element.length or 0)
+
+    def remove(self, element: _QueueElement) -> None:
+        self._groups[element.length or 0].remove(element)
+        self._summarize(element.length or 0)
+
+    def _summarize(self, length: int) -> None:
+        first_call, first_return, first_pop_return = OPEN, OPEN, 2 * OPEN
+        last_call = last_pop_call = -1
+        # Plain comparisons, because calls of min() and max() would dominate the run time.
+        for e in self._groups[length]:
+            if e.in_call < first_call:
+                first_call = e.in_call
+            if e.in_ret < first_return:
+                first_return = e.in_ret
+            if e.out_ret < first_pop_return:
+                first_pop_return = e.out_ret
+            if e.in_call > last_call:
+                last_call = e.in_call
+            if e.out_call > last_pop_call:
+                last_pop_call = e.out_call
+        self._first_push_call[length], self._first_push_return[length] = first_call, first_return
+        self._last_push_call[length], self._last_pop_call[length] = last_call, last_pop_call
+        self._first_pop_return[length] = first_pop_return
+
+    def limits(self) -> tuple[int, set[int]]:
+        """Return the least length that the next push may return, and the lengths to postpone.
+
+        The queue grows past length n only by a push that returned n. If it shrinks too far, or uses
+        the only such push too early, a pending push with a greater length becomes impossible.
+        """
+        premature = set() if self._groups[0] else self._premature_lengths()
+        calls, returns, due = self._first_push_call, self._first_push_return, OPEN
+        for n in range(len(calls) - 1, 0, -1):
+            if due < calls[n] and due < calls[0]:
+                return n, premature
+            if returns[n] < due:
+                due = returns[n]
+        return 0, premature
+
+    def _premature_lengths(self) -> set[int]:
+        # Indexed by n: the earliest push and pop completions of the elements with a length up to n.
+        entered = [*accumulate(self._first_push_return, min)]
+        left = [*accumulate(self._first_pop_return, min)]
+        premature = set()
+        called = out = -1
+        for n in range(len(self._groups) - 1, 0, -1):
+            if group := self._groups[n]:
+                if len(group) == 1 and (entered[n - 1] < called or left[n - 1] < out):
+                    premature.add(n)
+                if self._last_push_call[n] > called:
+                    called = self._last_push_call[n]
+                if self._last_pop_call[n] > out:
+                    out = self._last_pop_call[n]
+        return premature
+
+
 class _PushOrderAttempt:
     """One attempt to order the pushes of a key, with limited backtracking.
 
@@ -271,6 +347,7 @@ class _PushOrderAttempt:
             attempt: 0 follows the heuristic exactly. Any other number seeds a random perturbation.
         """
         self._pending = sorted(elements, key=lambda e: e.in_call)  # elements not pushed yet
+        self._lengths = _PendingLengths(elements)
         self._empty_pops = empty_pops
         self._unknown_pops = sorted(unknown_pops, key=lambda e: e.call)
         calls = [e.out_call for e in elements if not e.taken] + [e.call for e in unknown_pops]
@@ -290,7 +367,7 @@ class _PushOrderAttempt:
             now, gone = self._steps[-1][1:3] if self._steps else (-1, 0)
             found = self._next_push_candidates(now, gone) if tries >= 0 else []
             if not found and tries >= 0:
-                late.add(min(self._pending, key=lambda e: e.in_ret))
+                late.add(self._first_pending_return())
             while not found:
                 if not self._steps or tries < 0:
                     # The elements are shared between attempts, so the next attempt pushes the late
@@ -300,11 +377,23 @@ class _PushOrderAttempt:
                     return False
                 undone = self._steps.pop()
                 insort(self._pending, undone.element, key=lambda e: e.in_call)
+                self._lengths.add(undone.element)
                 found = undone.others
             element, now, gone = found.pop()
             self._pending.remove(element)
+            self._lengths.remove(element)
             self._steps.append(_PushStep(element, now, gone, found))
         return True
+
+    def _first_pending_return(self) -> _QueueElement:
+        """Return the pending element whose push returned first."""
+        first = self._pending[0]
+        for e in self._pending:
+            if e.in_call > first.in_ret:  # all further pushes were called even later
+                break
+            if e.in_ret < first.in_ret:
+                first = e
+        return first
 
     def _earliest_pop_times(self, now: int, gone: int) -> list[int]:
         """Return the earliest history positions by which 0, 1, 2, … more pops can happen."""
@@ -330,17 +419,19 @@ class _PushOrderAttempt:
         # `due[n]` is the history position by which the next pop must happen, once n more elements
         # are popped.
         due = [*accumulate(reversed(queue), min, initial=OPEN)][::-1]
-        deadline = min(e.in_ret for e in self._pending)
+        deadline = self._first_pending_return().in_ret
         # Find the two earliest pop completions among the pending elements. In FIFO order, an
         # element cannot be pushed next if another pending element was popped before its own pop
         # began.
         (first, *_), second = self._pending, 2 * OPEN
         for e in self._pending:
+            if e.in_call > second:  # an element cannot leave before its push was called
+                break
             if e.out_ret < first.out_ret:
                 first, second = e, first.out_ret
             elif e.out_ret < second and e is not first:
                 second = e.out_ret
-        min_length, premature_lengths = self._length_limits()
+        min_length, premature_lengths = self._lengths.limits()
         found = []
         for e in self._pending:
             if e.in_call > deadline:
@@ -358,57 +449,6 @@ class _PushOrderAttempt:
                 found.append((e, at, gone + extra_pops))
         found.sort(key=lambda each: (-each[0].latest, -each[1], -each[0].in_ret))
         return found
-
-    def _length_limits(self) -> tuple[int, set[int]]:
-        """Return the least length that the next push may return, and the lengths to postpone.
-
-        The queue grows past length n only by a push that returned n. If it shrinks too far, or uses
-        the only such push too early, a pending push with a greater length becomes impossible.
-        """
-        max_length = max((e.length or 0 for e in self._pending), default=0)
-        # Each table is indexed by the length that a pending push returned.
-        calls, returns = [OPEN] * (max_length + 2), [OPEN] * (max_length + 2)
-        count = [0] * (max_length + 2)
-        first_pop_return, last_push_call, last_pop_call = (
-            [2 * OPEN] * (max_length + 2),
-            [-1] * (max_length + 2),
-            [-1] * (max_length + 2),
-        )
-        first_lengthless_call = OPEN
-        for e in self._pending:
-            if e.length is None:
-                first_lengthless_call = min(first_lengthless_call, e.in_call)
-                continue
-            n = e.length
-            # Plain comparisons, because calls of min() and max() would dominate the run time.
-            count[n] += 1
-            if e.in_call < calls[n]:
-                calls[n] = e.in_call
-            if e.in_ret < returns[n]:
-                returns[n] = e.in_ret
-            if e.out_ret < first_pop_return[n]:
-                first_pop_return[n] = e.out_ret
-            if e.in_call > last_push_call[n]:
-                last_push_call[n] = e.in_call
-            if e.out_call > last_pop_call[n]:
-                last_pop_call[n] = e.out_call
-        premature_lengths = set()
-        if first_lengthless_call == OPEN:
-            # Indexed by n: the earliest push and pop completions of the pending elements whose push
-            # returned a length below n.
-            entered = [OPEN, *accumulate(returns, min)]
-            left = [2 * OPEN, *accumulate(first_pop_return, min)]
-            called = out = -1
-            for n in range(max_length, 0, -1):
-                if count[n] == 1 and (entered[n] < called or left[n] < out):
-                    premature_lengths.add(n)
-                called, out = max(called, last_push_call[n]), max(out, last_pop_call[n])
-        due = OPEN
-        for n in range(max_length, 0, -1):
-            if due < min(first_lengthless_call, calls[n]):
-                return n, premature_lengths
-            due = min(due, returns[n])
-        return 0, premature_lengths
 
     def linearization(self) -> list[Entry]:
         """Return the pushes in their constructed order, interleaved with the pops."""
