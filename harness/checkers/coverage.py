@@ -8,7 +8,7 @@ without violating the check `crashes`.
 from __future__ import annotations
 
 import re
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -294,9 +294,9 @@ def _keys_without_final_read(recorded: Recorded, final: int) -> set[Hashable]:
 
 def count_operations(pairs: Iterable[Pair]) -> dict[str, dict[str, int]]:
     """Count operations by `f`, then by completion type. Incomplete operations count as `info`."""
-    counts: dict[str, Counter[str]] = {}
+    counts: dict[str, Counter[str]] = defaultdict(Counter)
     for p in pairs:
-        counts.setdefault(p.invoke.f, Counter())[p.type] += 1
+        counts[p.invoke.f][p.type] += 1
     return {f: dict(sorted(c.items())) for f, c in sorted(counts.items())}
 
 

@@ -90,14 +90,14 @@ def _process_events(
     run: RunContext, process: str, exits: Sequence[Exit], logs: Sequence[Sequence[str]]
 ) -> Iterator[ProcessEnded | Crashed]:
     """Yield the unexpected exits and crashes of one process. `logs` comes from `_split_log`."""
-    after = None
+    after, features = None, run.target.features
     for exit, log in zip([*exits, None], logs, strict=True):
         code = exit.code if exit is not None and exit.code_known else None
         until = None if exit is None else max(0, run.since_begin(exit.time))
         unexpected = exit is not None and not exit.expected
         crashes = find_crashes(
             process, log, code=code, exited=unexpected, restarted=after is not None,
-            damage=run.target.features.damage, patterns=run.target.features.crash_patterns,
+            damage=features.damage, patterns=features.crash_patterns,
         )  # fmt: skip
         if unexpected:
             quote = next((each.quote for each in crashes if each.fatal), "")

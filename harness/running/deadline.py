@@ -17,11 +17,10 @@ class Deadline:
     def __init__(self, delay_s: float) -> None:
         task = asyncio.current_task()
         assert task is not None
-        loop = task.get_loop()
         self._task = task
         self._cancelling = task.cancelling()
         self._expired = False
-        self._timer = loop.call_at(loop.time() + delay_s, self._expire)
+        self._timer = task.get_loop().call_later(delay_s, self._expire)
 
     def __enter__(self) -> None:
         return None

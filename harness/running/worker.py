@@ -168,7 +168,9 @@ class Worker:
             with Deadline(self._options.timeout_s):
                 done = await client.invoke(op)
         except Exception as e:
-            return await self._complete_after_error(op, node, client, e)
+            done = await self._complete_after_error(op, node, client, e)
+            e.__traceback__ = None  # its frames refer to the error, which would leave a cycle
+            return done
         done = self._validate_completion(op, done)
         done.node = node
         if done.role == "replica" and op.node is None and self._replicas_must_be_current:

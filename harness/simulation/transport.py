@@ -158,6 +158,7 @@ class Endpoint(_core.Endpoint):
                 self.process,
                 Callback(self.protocol.connection_lost, (error,), self.context),
             )
+            self.protocol = None  # as in asyncio; frees the protocol without the cycle collector
 
     # --- called by name from C++, in the context of the owning process
 
@@ -177,11 +178,12 @@ class Endpoint(_core.Endpoint):
         elif not self.reading:
             self.unread.append(segment)
         else:
+            eof_received = self.protocol.eof_received
             try:
-                if not self.protocol.eof_received():
+                if not eof_received():
                     self.close()
             except Exception as e:
-                self.protocol_raised(self.protocol.eof_received, e)
+                self.protocol_raised(eof_received, e)
 
     def pause_writing(self) -> None:
         self.paused = True

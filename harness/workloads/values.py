@@ -15,7 +15,7 @@ import hashlib
 import random
 import re
 from collections.abc import Iterable, Sequence
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import Any, Final, NamedTuple
 
 from harness.client import WrongReply
@@ -69,6 +69,8 @@ class Values:
         """
         self._seed = seed
         self.size = size
+        # The small numbers without a suffix that have been read, because lists repeat them.
+        self._bare_number_by_text: dict[str, int] = {}
 
     def cap_collection_size(self, count: int) -> int:
         """Return `count`, reduced so that a collection of large values can be read in full."""
@@ -93,6 +95,8 @@ class Values:
         number = int(head[0])
         if self._payloads[number % PERIOD] is None:
             if len(head[0]) == len(reply):
+                if 0 <= number < CACHED_NUMBERS:
+                    self._bare_number_by_text[reply] = number
                 return number
         elif reply == self._stored_text(number):
             return number
@@ -143,11 +147,6 @@ class Values:
         return head + self._payload_buffers[payload.kind].slice_payload(payload.offset, length)
 
     @cached_property
-    def _bare_number_by_text(self) -> dict[str, int]:
-        """A lookup table from stored text to number, for small numbers stored without a suffix."""
-        return {str(n): n for n in range(CACHED_NUMBERS) if self._payloads[n % PERIOD] is None}
-
-    @cached_property
     def _payloads(self) -> Sequence[_Payload | None]:
         """The suffix stored after each number below `PERIOD`, or None if it has none."""
         rng = stream(self._seed, "values")
@@ -175,8 +174,7 @@ class Values:
     @cached_property
     def _payload_buffers(self) -> Sequence[_PayloadBuffer]:
         longest = max((p.length for p in self._payloads if p is not None), default=0)
-        rng = stream(self._seed, "payloads")
-        return [make(rng, longest + _SOURCE_BYTES) for make in _KINDS]
+        return _make_payload_buffers(self._seed, longest + _SOURCE_BYTES)
 
 
 class _PayloadBuffer(NamedTuple):
@@ -224,6 +222,12 @@ def _utf8_buffer(rng: random.Random, length: int) -> _PayloadBuffer:
 
 
 _KINDS: Final = (_binary_buffer, _nul_byte_buffer, _resp_like_buffer, _utf8_buffer)
+
+
+@lru_cache(maxsize=1)  # a run and each check of its history need the same buffers
+def _make_payload_buffers(seed: int, length: int) -> Sequence[_PayloadBuffer]:
+    rng = stream(seed, "payloads")
+    return [make(rng, length) for make in _KINDS]
 
 
 def _random_bytes_from(rng: random.Random, alphabet: bytes) -> bytes:

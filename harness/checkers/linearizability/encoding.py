@@ -96,8 +96,8 @@ class EncodedModel:
 
     def reaches(self, state: int, later: int) -> bool:
         """Return whether the state with number `state` can still lead to state number `later`."""
-        assert isinstance(self._model, MonotonicModel)
-        return self._model.reaches(self._state_by_id[state], self._state_by_id[later])
+        model = cast(MonotonicModel, self._model)  # `isinstance` is too slow for every search step
+        return model.reaches(self._state_by_id[state], self._state_by_id[later])
 
     def decode(self, requires: int, installs: int) -> tuple[Any, Any] | None:
         """Convert state numbers back to the model's states before and after an operation.

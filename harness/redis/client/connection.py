@@ -143,6 +143,7 @@ class RedisConnection:
         self._certified_as = certified_as
         connection_class: Callable[..., AbstractConnection] = Connection
         endpoint_options: dict[str, Any] = {"host": address[0], "port": address[1]}
+        endpoint_options["socket_keepalive"] = False  # the default depends on redis-py's version
         self._tls = credentials.tls
         if is_socket(address):
             connection_class, endpoint_options = UnixDomainSocketConnection, {"path": address[0]}
@@ -159,7 +160,7 @@ class RedisConnection:
             decode_responses=True,
             encoding="latin-1",  # maps any byte in a reply to one character
             socket_timeout=None,
-            socket_connect_timeout=timeout_s,
+            socket_connect_timeout=None,  # `open` has its own timeout
             driver_info=None,
             health_check_interval=0,
             event_dispatcher=_EVENT_DISPATCHER,
@@ -275,17 +276,21 @@ class RedisConnection:
                     raise opening[-1]
                 return opening + await self.calls(*commands[end:])
         await self.send(*commands)
-        connection = self._connection
+        # Read from the parser, because redis-py's `read_response` would double a reply's cost.
+        read_reply = self._connection._parser.read_response
         received: list[Any] = []
-        for _ in commands:
-            try:
-                received.append(await connection.read_response())
-            except rx.ResponseError as e:
-                received.append(e)
-            except rx.ConnectionError:
-                if not _error_decides_outcome(received, commands):
-                    raise
+        try:
+            for _ in commands:
+                received.append(await read_reply())
+        except BaseException as e:
+            await self._connection.disconnect(nowait=True)  # unread replies would be mismatched
+            is_lost = isinstance(e, OSError | rx.ConnectionError)
+            if is_lost and _error_decides_outcome(received, commands):
                 return received + received[-1:] * (len(commands) - len(received))
+            if isinstance(e, OSError):
+                server = self._connection._host_error()
+                raise rx.ConnectionError(f"Error while reading from {server} : {e.args}") from e
+            raise
         return received
 
     async def send(self, *commands: Sequence[Any]) -> None:
