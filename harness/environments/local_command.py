@@ -12,8 +12,8 @@ from pathlib import Path
 
 from harness.environments.commands import Output, require_command_line, start_error, timeout_error
 from harness.environments.fault_proxy.control import ProxyControl
-from harness.environments.process_tree import ProcessTree, new_marker
-from harness.environments.processes import kill_and_wait, prepare_child, write_files
+from harness.environments.process_tree import ProcessTree, new_marker, prepare_child
+from harness.environments.processes import kill_and_wait, write_files
 from harness.environments.protocol import CommandResult, ProcessSpec
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed
