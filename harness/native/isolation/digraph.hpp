@@ -43,15 +43,19 @@ class Digraph {
   // after a cycle are omitted, so a short result means that there is a cycle. Ready nodes are taken
   // first in, first out, which keeps the order close to the node numbering.
   std::vector<int32_t> topological_order(uint8_t kinds) const {
-    std::vector<int32_t> in_degree(size()), order;
-    order.reserve(size());
+    std::vector<int32_t> in_degree(size()), order(size() + 1);
     for (size_t at = 0; at < to_.size(); at++) in_degree[to_[at]] += (kinds_[at] & kinds) != 0;
+    size_t ready = 0;
     for (int32_t node = 0; node < size(); node++)
-      if (!in_degree[node]) order.push_back(node);
-    for (size_t done = 0; done < order.size(); done++)
+      if (!in_degree[node]) order[ready++] = node;
+    for (size_t done = 0; done < ready; done++)
       for_each_edge(order[done], [&](int32_t to, uint8_t edge_kinds) {
-        if (edge_kinds & kinds && --in_degree[to] == 0) order.push_back(to);
+        if (!(edge_kinds & kinds)) return;
+        // Storing the node even if it is not ready avoids an unpredictable branch.
+        order[ready] = to;
+        ready += --in_degree[to] == 0;
       });
+    order.resize(ready);
     return order;
   }
 
