@@ -49,11 +49,31 @@ struct Op {
   }
 };
 
+// Returns the indexes of `ranks`, which must be distinct and not empty, in order of rank. Dense
+// ranks get a linear-time bucket sort, and sparse ranks std::sort.
+inline std::vector<int32_t> indexes_by_rank(const std::vector<int32_t>& ranks) {
+  auto [low, high] = std::minmax_element(ranks.begin(), ranks.end());
+  auto range = static_cast<size_t>(int64_t{*high} - *low) + 1;
+  auto size = static_cast<int32_t>(ranks.size());
+  std::vector<int32_t> indexes;
+  if (range <= 8 * ranks.size()) {
+    indexes.assign(range, -1);
+    for (int32_t i = 0; i < size; i++) indexes[static_cast<size_t>(ranks[i] - *low)] = i;
+    std::erase(indexes, -1);
+    return indexes;
+  }
+  std::vector<int64_t> packed(size);  // the rank in the upper half, and the index in the lower half
+  for (int32_t i = 0; i < size; i++) packed[i] = int64_t{ranks[i]} << 32 | i;
+  std::sort(packed.begin(), packed.end());
+  for (int64_t each : packed) indexes.push_back(static_cast<int32_t>(each));
+  return indexes;
+}
+
 // Sorts items by their ranks, which must be distinct.
 //
 // The input is usually almost sorted, so insertion sort runs first, with a budget of four moves per
-// item. If the budget runs out, dense ranks get a linear-time bucket sort, and sparse ranks
-// std::sort.
+// item. If the budget runs out, `indexes_by_rank` takes over. It is shared by all item types,
+// because each instance of std::sort adds to the compile time.
 template <typename T, typename RankOf>
 void sort_by_rank(std::vector<T>& items, RankOf rank_of) {
   int64_t moves_left = 4 * static_cast<int64_t>(items.size());
@@ -67,20 +87,11 @@ void sort_by_rank(std::vector<T>& items, RankOf rank_of) {
     if (moves_left < 0) break;
   }
   if (moves_left >= 0) return;
-  auto [low, high] = std::minmax_element(
-      items.begin(), items.end(), [&](const T& a, const T& b) { return rank_of(a) < rank_of(b); });
-  int32_t first = rank_of(*low);
-  auto range = static_cast<size_t>(static_cast<int64_t>(rank_of(*high)) - first) + 1;
-  if (range > 8 * items.size())
-    return std::sort(items.begin(), items.end(),
-                     [&](const T& a, const T& b) { return rank_of(a) < rank_of(b); });
-  std::vector<int32_t> index_by_rank(range, -1);
-  for (size_t i = 0; i < items.size(); i++)
-    index_by_rank[static_cast<size_t>(rank_of(items[i]) - first)] = static_cast<int32_t>(i);
+  std::vector<int32_t> ranks(items.size());
+  for (size_t i = 0; i < items.size(); i++) ranks[i] = rank_of(items[i]);
   std::vector<T> sorted;
   sorted.reserve(items.size());
-  for (int32_t i : index_by_rank)
-    if (i >= 0) sorted.push_back(items[static_cast<size_t>(i)]);
+  for (int32_t i : indexes_by_rank(ranks)) sorted.push_back(items[static_cast<size_t>(i)]);
   items = std::move(sorted);
 }
 

@@ -9,6 +9,7 @@
 // - `find_execution`: the exact search for serializability and snapshot isolation
 //   (executions.hpp, saturation.hpp).
 #pragma once
+#include <functional>
 #include <memory>
 #include <optional>
 #include <set>
@@ -30,8 +31,9 @@ class IsolationChecker {
   //   as registers whose values happen to be lists, rather than as append-only lists.
   // - `timed`: whether positions in the history reflect real time.
   // - `lists_are_values`: whether the initial value of registers is a list.
-  template <typename Read>
-  IsolationChecker(Read read, bool timed, bool lists_are_values = false) : timed_(timed) {
+  IsolationChecker(const std::function<Steps(const std::set<int32_t>&)>& read, bool timed,
+                   bool lists_are_values = false)
+      : timed_(timed) {
     try {
       std::set<int32_t> whole;
       steps_ = read(whole);

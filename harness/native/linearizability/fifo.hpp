@@ -102,8 +102,7 @@ class FifoQueueChecker {
     std::vector<PresenceInterval> inside;
     for (const ValueLifetime& v : insertions_.lifetimes)
       if (v.insert >= 0 && v.in_ret < v.out_call) inside.push_back({v.in_ret, v.out_call, &v});
-    std::sort(inside.begin(), inside.end(),
-              [](const PresenceInterval& a, const PresenceInterval& b) { return a.from < b.from; });
+    sort_by_rank(inside, [](const PresenceInterval& interval) { return interval.from; });
     // The unions of overlapping intervals of `inside`, each with the index of its first interval.
     std::vector<std::pair<PresenceInterval, size_t>> covered;
     for (size_t i = 0; i < inside.size(); i++) {

@@ -65,8 +65,9 @@ class KeyChecker {
     searches_.resize(keys_);
     std::vector<int32_t> undecided(keys_);
     std::iota(undecided.begin(), undecided.end(), 0);
-    std::stable_sort(undecided.begin(), undecided.end(),
-                     [&](int32_t a, int32_t b) { return key_size(a) < key_size(b); });
+    std::sort(undecided.begin(), undecided.end(), [&](int32_t a, int32_t b) {
+      return key_size(a) != key_size(b) ? key_size(a) < key_size(b) : a < b;
+    });
     int64_t round_budget = FIRST_ROUND_CONFIGURATIONS, spent = 0;
     bool first = true;
     while (!undecided.empty()) {
@@ -166,8 +167,7 @@ class KeyChecker {
     if (!std::is_sorted(p.ops.begin(), p.ops.end(), by_call)) {
       std::vector<std::pair<Op, int32_t>> both;
       for (size_t i = 0; i < n; i++) both.push_back({p.ops[i], p.row[i]});
-      std::sort(both.begin(), both.end(),
-                [&](auto& a, auto& b) { return by_call(a.first, b.first); });
+      sort_by_rank(both, [](const auto& each) { return each.first.call; });
       for (size_t i = 0; i < n; i++) std::tie(p.ops[i], p.row[i]) = both[i];
     }
     bool single_key = keys_ == 1;

@@ -56,10 +56,9 @@ class RowsByKey {
   std::unique_ptr<Item[]> items_;
 
   // Calls `action(i)` for each i below `parts`, each in its own thread, and waits for all of them.
-  template <typename Action>
-  static void run_parts_in_parallel(size_t parts, Action action) {
+  static void run_parts_in_parallel(size_t parts, const std::function<void(size_t)>& action) {
     ThreadGroup others;
-    for (size_t part = 1; part < parts; part++) others.start(action, part);
+    for (size_t part = 1; part < parts; part++) others.start([&, part] { action(part); });
     action(0);
   }
 };

@@ -85,6 +85,33 @@ struct SearchBudget {
 // Called periodically. Returns the reason to stop the search, or nullptr to continue.
 using StopCheck = std::function<const char*()>;
 
+// An operation that may be linearized next.
+struct Candidate {
+  // The operation, the state after it, and its group of identical operations of unknown outcome
+  // (-1 for a completed operation).
+  int32_t op, to, op_class;
+};
+
+// Sorts candidates into the order in which the search tries them. `due` is the operation that
+// returns next. Restarts cycle through four orders:
+// 0. the operation that returns next, then those that make it legal, then the rest, by return;
+// 1. by return only;
+// 2. like 0, but in random order within each group;
+// 3. random.
+inline void sort_candidates(std::span<Candidate> candidates, std::span<const Op> ops, int32_t due,
+                            int32_t restarts) {
+  int32_t needed = ops[due].required;
+  bool due_first = restarts % 4 == 0 || restarts % 4 == 2, randomized = restarts % 4 >= 2;
+  auto rank = [&](const Candidate& c) -> int64_t {
+    int64_t first = !due_first || c.op == due ? 0 : needed >= 0 && c.to == needed ? 1 : 2;
+    if (!randomized) return first << 32 | ops[c.op].ret;
+    uint64_t random = mix_bits(static_cast<uint64_t>(c.op) << 32 ^ static_cast<uint64_t>(restarts));
+    return first << 32 | static_cast<int64_t>(random & INT32_MAX);
+  };
+  std::sort(candidates.begin(), candidates.end(),
+            [&](const Candidate& a, const Candidate& b) { return rank(a) < rank(b); });
+}
+
 // The interface of `Search`, independent of its template argument, which limits the number of
 // concurrent operations.
 class SearchBase {
@@ -194,12 +221,6 @@ class Search final : public SearchBase {
     // `begin` is EVICTED if the candidates must be recomputed.
     int32_t begin, end, next;
     bool complete;  // whether the candidates of unknown outcome have been added
-  };
-  // An operation that may be linearized next.
-  struct Candidate {
-    // The operation, the state after it, and its group of identical operations of unknown outcome
-    // (-1 for a completed operation).
-    int32_t op, to, op_class;
   };
   static constexpr int32_t EVICTED = -1;
   static constexpr size_t MAX_SCANNED_WRITES = 4096;  // beyond this, state_may_recur() assumes true
@@ -625,22 +646,7 @@ class Search final : public SearchBase {
         candidate = static_cast<int32_t>(candidates_.size());
         candidates_.push_back({i, to, -1});
       }
-    int32_t needed = ops_[due].required;
-    // Restarts cycle through four candidate orders:
-    // 0. the operation that returns next, then those that make it legal, then the rest, by return;
-    // 1. by return only;
-    // 2. like 0, but in random order within each group;
-    // 3. random.
-    bool due_first = restarts_ % 4 == 0 || restarts_ % 4 == 2, randomized = restarts_ % 4 >= 2;
-    auto rank = [&](const Candidate& c) -> int64_t {
-      int64_t first = !due_first || c.op == due ? 0 : needed >= 0 && c.to == needed ? 1 : 2;
-      uint64_t random_rank =
-          mix_bits(static_cast<uint64_t>(c.op) << 32 ^ static_cast<uint64_t>(restarts_)) &
-          INT32_MAX;
-      return first << 32 | (randomized ? static_cast<int64_t>(random_rank) : ops_[c.op].ret);
-    };
-    std::sort(candidates_.begin() + begin, candidates_.end(),
-              [&](const Candidate& a, const Candidate& b) { return rank(a) < rank(b); });
+    sort_candidates(std::span(candidates_).subspan(begin), ops_, due, restarts_);
   }
 
   // Appends the operations of unknown outcome that may be linearized next to `candidates_`. Of

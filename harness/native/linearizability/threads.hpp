@@ -1,6 +1,7 @@
 // Threads that are joined when their owner goes out of scope, also after an exception. This
 // replaces std::jthread, which the libc++ of Xcode 16 lacks.
 #pragma once
+#include <functional>
 #include <thread>
 #include <utility>
 #include <vector>
@@ -15,10 +16,7 @@ class ThreadGroup {
   ThreadGroup& operator=(const ThreadGroup&) = delete;
   ~ThreadGroup() { join(); }
 
-  template <typename... Arguments>
-  void start(Arguments&&... arguments) {
-    threads_.emplace_back(std::forward<Arguments>(arguments)...);
-  }
+  void start(std::function<void()> work) { threads_.emplace_back(std::move(work)); }
 
   void join() {
     for (std::thread& thread : threads_) thread.join();

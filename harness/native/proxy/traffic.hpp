@@ -295,18 +295,30 @@ class Traffic {
                                                                        : found->second.get();
   }
 
-  // Runs `function` on the proxy thread, and returns its result.
+  // Runs `function` on the proxy thread, and returns its result or rethrows its exception.
   template <typename Function, typename Result = std::invoke_result_t<Function>>
   Result run_on_thread(Function function) {
-    if (!thread_.joinable()) return function();
-    std::packaged_task<Result()> task(function);
+    if constexpr (std::is_void_v<Result>) {
+      run_task([](void* erased) { (*static_cast<Function*>(erased))(); }, &function);
+    } else {
+      Result result{};
+      run_on_thread([&] { result = function(); });
+      return result;
+    }
+  }
+
+  // Runs `call(argument)` on the proxy thread, and waits for it. The type of the task is erased,
+  // because a `std::packaged_task` for each method takes seconds to compile.
+  void run_task(void (*call)(void*), void* argument) {
+    if (!thread_.joinable()) return call(argument);
+    std::packaged_task<void()> task([=] { call(argument); });
     auto done = task.get_future();
     {
       std::lock_guard<std::mutex> locked(lock_);
       tasks_.emplace_back([&task] { task(); });
     }
     while (write(wake_[1], "", 1) < 0 && errno == EINTR) continue;
-    return done.get();
+    done.get();
   }
 
   // The loop of the proxy thread.

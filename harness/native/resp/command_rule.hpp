@@ -119,7 +119,7 @@ inline std::vector<size_t> key_indexes(const std::vector<std::string>& args) {
 // Returns whether a command sets up a connection or delimits a transaction. A rule acts on such a
 // command only if it names it, so that a rule for all commands reaches the application's own work.
 inline bool is_connection_command(const std::string& name) {
-  static const std::unordered_set<std::string> COMMANDS = {
+  static const std::unordered_set<std::string_view> COMMANDS = {
       "asking", "auth",   "client",   "cluster", "command",  "discard",   "exec",     "hello",
       "info",   "multi",  "ping",     "quit",    "readonly", "readwrite", "replconf", "reset",
       "role",   "select", "sentinel", "unwatch", "psync",    "sync"};
@@ -129,7 +129,7 @@ inline bool is_connection_command(const std::string& name) {
 // Returns whether a command is the one that `selector` names, or belongs to its category. "@write"
 // has all commands that may change data, including scripts. "@read" has those that only read it.
 inline bool is_selected(const std::string& selector, const std::string& name) {
-  static const std::unordered_set<std::string> READ_NO_DATA = {
+  static const std::unordered_set<std::string_view> READ_NO_DATA = {
       "acl",    "config", "echo",    "lastsave", "latency", "module", "monitor", "publish",
       "pubsub", "script", "slowlog", "spublish", "time",    "wait",   "waitaof", "watch"};
   if (selector == "@write") return !is_read_only(name);

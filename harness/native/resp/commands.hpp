@@ -91,7 +91,7 @@ inline std::optional<std::string> command_name(std::string_view request) {
 
 // Returns whether a command is known to leave the data unchanged. `name` must be in lower case.
 inline bool is_read_only(const std::string& name) {
-  static const std::unordered_set<std::string> COMMANDS = {
+  static const std::unordered_set<std::string_view> COMMANDS = {
       "acl",           "asking",      "auth",        "bitcount",       "bitfield_ro",
       "bitpos",        "client",      "cluster",     "command",        "config",
       "dbsize",        "discard",     "dump",        "echo",           "eval_ro",
@@ -123,8 +123,8 @@ inline bool is_read_only(const std::string& name) {
 
 // Returns whether a command's arguments may include a password. `name` must be in lower case.
 inline bool may_contain_password(const std::string& name) {
-  static const std::unordered_set<std::string> COMMANDS = {"auth", "hello",   "config",
-                                                           "acl",  "migrate", "sentinel"};
+  static const std::unordered_set<std::string_view> COMMANDS = {"auth", "hello",   "config",
+                                                                "acl",  "migrate", "sentinel"};
   return COMMANDS.count(name) > 0;
 }
 
