@@ -10,6 +10,17 @@ enable_language(CXX)
 option(HARNESS_STRICT "Treat warnings as errors, as CI does" OFF)
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
+# Every installation from source waits for the compiler. With GCC, -O1 and these passes compile much
+# faster than -O2 or -O3, and the core runs about as fast (see benchmarks/bars.py).
+if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
+  string(JOIN " " CMAKE_CXX_FLAGS_RELEASE -DNDEBUG -O1
+    # The parameter keeps reallocation out of `push_back`, which is then small enough to inline.
+    -finline-functions -finline-small-functions --param=comdat-sharing-probability=100
+    -fcaller-saves -fipa-ra -foptimize-sibling-calls -fno-plt
+    -fstrict-aliasing -ftree-pre -fexpensive-optimizations -fpeephole2 -foptimize-strlen
+    -ftree-loop-vectorize -ftree-loop-distribute-patterns
+    -freorder-blocks-algorithm=stc -falign-functions -falign-jumps -falign-loops)
+endif()
 find_package(Python 3.11 COMPONENTS Interpreter Development.Module REQUIRED)
 find_package(nanobind CONFIG REQUIRED)
 nanobind_add_module(_core NB_STATIC NOMINSIZE
@@ -20,10 +31,13 @@ nanobind_add_module(_core NB_STATIC NOMINSIZE
   harness/native/resp/fast_path.cpp
   harness/native/simulation/simulation.cpp)
 target_include_directories(_core PRIVATE harness/native)
-# nanobind's runtime spends most of its compile time parsing the same headers for each source file.
-# The core stays at -O3 and in separate units, because one unit at -O2 slows the checkers.
+# Unity builds parse the headers and instantiate the templates once for several files. The core has
+# two units, the checkers and the rest: they compile in parallel, and one unit is no cheaper.
+set_target_properties(_core PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 3
+  VISIBILITY_INLINES_HIDDEN ON)
 if(TARGET nanobind-static)
-  set_target_properties(nanobind-static PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 0)
+  set_target_properties(nanobind-static PROPERTIES UNITY_BUILD ON UNITY_BUILD_BATCH_SIZE 0
+    CXX_STANDARD 17)  # the standard headers of C++17 are smaller
 endif()
 if(HARNESS_STRICT)
   # -Wrestrict: GCC 12 reports string concatenations that are correct (its bug 105651).
