@@ -14,7 +14,7 @@ set(CMAKE_CXX_STANDARD_REQUIRED ON)
 # faster than -O2 or -O3, and the core runs about as fast (see benchmarks/bars.py).
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
   string(JOIN " " CMAKE_CXX_FLAGS_RELEASE -DNDEBUG -O1
-    # The parameter keeps reallocation out of `push_back`, which is then small enough to inline.
+    # The parameter usually keeps reallocation out of `push_back`, so that it can be inlined.
     -finline-functions -finline-small-functions --param=comdat-sharing-probability=100
     -fcaller-saves -fipa-ra -foptimize-sibling-calls -fno-plt
     -fstrict-aliasing -ftree-pre -fexpensive-optimizations -fpeephole2 -foptimize-strlen

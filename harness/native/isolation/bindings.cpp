@@ -250,9 +250,10 @@ class PythonTransactionReader {
     void list(Steps& steps, int32_t key) const {
       nb::handle seen = item_at(step, 2);
       std::vector<Token>& elements = reader.list_;
-      elements.clear();
-      for (Py_ssize_t i = 0; i < Py_SIZE(seen.ptr()); i++)
-        elements.push_back(reader.token(item_at(seen, i)));
+      elements.resize(Py_SIZE(seen.ptr()));
+      // `token` may run Python code, which could change the length of the list.
+      for (Py_ssize_t i = 0; i < std::ssize(elements) && i < Py_SIZE(seen.ptr()); i++)
+        elements[i] = reader.token(item_at(seen, i));
       steps.add_list_read(key, elements);
     }
   };
