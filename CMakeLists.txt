@@ -11,8 +11,9 @@ option(HARNESS_STRICT "Treat warnings as errors, as CI does" OFF)
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 # Every installation from source waits for the compiler. With GCC, -O1 and these passes compile much
-# faster than -O2 or -O3, and the core runs about as fast (see benchmarks/bars.py).
-if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU")
+# faster than -O2 or -O3, and the core runs at most a tenth slower. Published wheels keep -O3,
+# because their users compile nothing.
+if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND NOT DEFINED ENV{CIBUILDWHEEL})
   string(JOIN " " CMAKE_CXX_FLAGS_RELEASE -DNDEBUG -O1
     # The parameter usually keeps reallocation out of `push_back`, so that it can be inlined.
     -finline-functions -finline-small-functions --param=comdat-sharing-probability=100
