@@ -8,14 +8,12 @@ cannot run as code even if it were not escaped.
 from __future__ import annotations
 
 import base64
-import contextlib
 import functools
 import hashlib
 from pathlib import Path
 from typing import Any, Final
 
 import jinja2
-import jinja2.bccache
 import msgspec
 from markupsafe import Markup
 
@@ -90,32 +88,9 @@ def _jinja_environment(folder: Path) -> jinja2.Environment:
     environment = jinja2.Environment(
         autoescape=True, undefined=jinja2.StrictUndefined, trim_blocks=True, lstrip_blocks=True,
         loader=jinja2.FileSystemLoader([folder, TEMPLATES]), finalize=_make_visible,
-        bytecode_cache=_bytecode_cache(),
     )  # fmt: skip
     environment.filters["check_title"] = title
     return environment
-
-
-class _BytecodeCache(jinja2.FileSystemBytecodeCache):
-    """Stores compiled templates in a private temporary folder, and tolerates a full disk."""
-
-    def dump_bytecode(self, bucket: jinja2.bccache.Bucket) -> None:
-        with contextlib.suppress(OSError):
-            super().dump_bytecode(bucket)
-
-
-def _bytecode_cache() -> jinja2.BytecodeCache | None:
-    """Return the cache of compiled templates, or None if no private folder is available.
-
-    Compiling the templates takes most of the time to write a short run's report.
-    """
-    # Jinja detects a changed template, but the bytecode also depends on its version and on the
-    # settings in this file, such as autoescaping.
-    try:
-        settings = hashlib.sha256(Path(__file__).read_bytes()).hexdigest()[:16]
-        return _BytecodeCache(pattern=f"harness-{jinja2.__version__}-{settings}-%s.cache")
-    except (OSError, RuntimeError):
-        return None
 
 
 def _make_visible(value: Any) -> Any:
