@@ -12,9 +12,8 @@ from __future__ import annotations
 import reprlib
 from array import array
 from collections.abc import Hashable, Iterable, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final
-
-from msgspec import Struct, field
 
 from harness.history.operations import Op, Pair
 from harness.history.strict_bool import Truth
@@ -43,7 +42,8 @@ class Marker:
 DIFFERED: Final = Marker("DIFFERED")
 
 
-class Columns(Struct):
+@dataclass(slots=True)
+class Columns:
     """Operations as parallel arrays, with one row per operation.
 
     Attributes:

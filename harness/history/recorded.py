@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
-
-import msgspec
 
 from harness.history.columns import Columns, columns_of
 from harness.history.operations import History, Op, Pair
@@ -16,7 +15,8 @@ if TYPE_CHECKING:
     from harness.history.record import RunRecord
 
 
-class Read(msgspec.Struct, frozen=True):
+@dataclass(frozen=True, slots=True)
+class Read:
     """A successful read of a list.
 
     Attributes:
