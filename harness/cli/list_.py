@@ -82,7 +82,7 @@ def command(kind: str | None, name: str | None, verbose: bool) -> int:
             whole = (f"  {term:18} {text}".rstrip() for term, text in rows)
             for line in format_two_columns(rows, width) if wraps else whole:
                 echo(line)
-    gc.freeze()  # otherwise the next collection would scan all those objects
+    gc.freeze()  # otherwise the first collection afterwards would scan every imported module
     return 0
 
 

@@ -58,14 +58,19 @@ def unavailable_reason(
 def _implements(env: Environment, kind: type | tuple[type, ...]) -> bool:
     """Return whether an environment implements a protocol, or one of several.
 
-    `harness list` asks thousands of times, and in Python 3.11 each `isinstance` collects the
-    protocol's members again.
+    `harness list` calls this thousands of times, and in Python 3.11 each `isinstance` collects the
+    protocol's members again. As with `isinstance`, a method that is set to None is missing.
     """
     if isinstance(kind, tuple):
         return any(_implements(env, each) for each in kind)
     if Protocol not in kind.__bases__:
         return isinstance(env, kind)
-    return all(hasattr(env, name) for name in _members(kind))
+    return all(
+        getattr(env, name, None) is not None
+        if callable(getattr(kind, name, None))
+        else hasattr(env, name)
+        for name in _members(kind)
+    )
 
 
 @functools.cache

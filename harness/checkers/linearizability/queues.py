@@ -367,7 +367,7 @@ class _PushOrderAttempt:
             now, gone = self._steps[-1][1:3] if self._steps else (-1, 0)
             found = self._next_push_candidates(now, gone) if tries >= 0 else []
             if not found and tries >= 0:
-                late.add(self._first_pending_return())
+                late.add(self._first_returned_push())
             while not found:
                 if not self._steps or tries < 0:
                     # The elements are shared between attempts, so the next attempt pushes the late
@@ -385,7 +385,7 @@ class _PushOrderAttempt:
             self._steps.append(_PushStep(element, now, gone, found))
         return True
 
-    def _first_pending_return(self) -> _QueueElement:
+    def _first_returned_push(self) -> _QueueElement:
         """Return the pending element whose push returned first."""
         first = self._pending[0]
         for e in self._pending:
@@ -419,7 +419,7 @@ class _PushOrderAttempt:
         # `due[n]` is the history position by which the next pop must happen, once n more elements
         # are popped.
         due = [*accumulate(reversed(queue), min, initial=OPEN)][::-1]
-        deadline = self._first_pending_return().in_ret
+        deadline = self._first_returned_push().in_ret
         # Find the two earliest pop completions among the pending elements. In FIFO order, an
         # element cannot be pushed next if another pending element was popped before its own pop
         # began.

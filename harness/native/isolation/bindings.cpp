@@ -252,8 +252,10 @@ class PythonTransactionReader {
       std::vector<Token>& elements = reader.list_;
       elements.resize(Py_SIZE(seen.ptr()));
       // `token` may run Python code, which could change the length of the list.
-      for (Py_ssize_t i = 0; i < std::ssize(elements) && i < Py_SIZE(seen.ptr()); i++)
-        elements[i] = reader.token(item_at(seen, i));
+      Py_ssize_t count = 0;
+      for (; count < std::ssize(elements) && count < Py_SIZE(seen.ptr()); count++)
+        elements[count] = reader.token(item_at(seen, count));
+      elements.resize(count);
       steps.add_list_read(key, elements);
     }
   };

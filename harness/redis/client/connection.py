@@ -143,7 +143,6 @@ class RedisConnection:
         self._certified_as = certified_as
         connection_class: Callable[..., AbstractConnection] = Connection
         endpoint_options: dict[str, Any] = {"host": address[0], "port": address[1]}
-        endpoint_options["socket_keepalive"] = False  # the default depends on redis-py's version
         self._tls = credentials.tls
         if is_socket(address):
             connection_class, endpoint_options = UnixDomainSocketConnection, {"path": address[0]}

@@ -285,7 +285,7 @@ class Node:
                         self.run_node_command(session, command, own)
                     else:
                         self._handle_on_slow_path(session, command)
-                    # Most operations of the harness are enclosed in ROLE, which changes no mode.
+                    # The harness sends ROLE with most operations, and it changes no mode.
                     if own is None or own.name != "ROLE":
                         use_fast_path, clock_check_at = self._may_use_fast_path(session), 0
             if not todo or session.blocked or session.is_output_full:

@@ -87,7 +87,7 @@ class SlotMap(Generic[T]):
         return self._values[bisect_right(self.edges, first) - 1 : bisect_right(self.edges, last)]
 
     def ranges(self) -> Iterator[tuple[int, int, T]]:
-        """Yield (first slot, last slot, value) for each longest range with a single value."""
+        """Yield (first slot, last slot, value) for each maximal range with one value."""
         for a, b, value in equal_value_runs(self._values[:-1]):
             yield self.edges[a], self.edges[b + 1] - 1, value
 
