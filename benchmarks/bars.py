@@ -34,15 +34,22 @@ from typing import Any
 # group of benchmarks imports only the code that it needs.
 FIGURES = {
     "GET": (1.1, "d13a406"),
-    "SET": (2.5, "d13a406"),
+    "SET": (1.8, "0.4"),
+    "SET, with the log": (3.9, "0.4"),
     "GET, pipelined": (0.84, "d13a406"),
-    "SET, pipelined": (6.9, "0.1"),
-    "simulated run": (10.8, "3c86ee4"),
-    "judging it": (1.2, "3c86ee4"),
-    "register": (0.79, "3c86ee4"),
-    "queue": (0.73, "3c86ee4"),
-    "serializable": (0.41, "b88464c"),
+    "SET, pipelined": (8.4, "0.4"),
+    "simulated run": (5.9, "0.4"),
+    "judging it": (1.0, "0.4"),
+    "register": (0.72, "0.4"),
+    "queue": (0.67, "0.4"),
+    "serializable": (0.27, "0.4"),
     "causal": (0.19, "952a347"),
+    "hot keys": (1.45, "0.4"),
+    "declared model": (1.85, "0.4"),
+    "start of check": (1.7, "0.4"),
+    "start of run --help": (2.2, "0.4"),
+    "start of list": (8.1, "0.4"),
+    "two-second run": (50, "0.4"),
 }
 TOLERANCE = 0.2  # Tolerated slowdown: the noise of five rounds on a busy machine.
 
@@ -72,32 +79,38 @@ def cpu_time_of(work: Workload) -> float:
 REQUESTS = {
     "GET": (1, 20_000),
     "SET": (1, 10_000),
+    "SET, with the log": (1, 10_000),
     "GET, pipelined": (16, 100_000),
     "SET, pipelined": (16, 40_000),
 }
 
 
 def server_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
-    """Yield benchmarks that compare a MemoryDB node, excluding its log, with redis-server."""
+    """Yield benchmarks that compare a MemoryDB node with redis-server; one includes the log."""
     from harness.redis.bench.servers import running
 
     ours, peer = stack.enter_context(running(("memorydb", "redis"), folder))
     for name, (depth, requests) in REQUESTS.items():
         command = name.lower().partition(",")[0]
         load = partial(server_cpu_time, command=command, depth=depth, requests=requests // divisor)
-        yield BenchmarkPair(name, partial(load, ours), partial(load, peer))
+        # The node starts last, after the log replicas.
+        counted = ours.processes if name.endswith("with the log") else ours.processes[-1:]
+        yield BenchmarkPair(
+            name, partial(load, ours.port, counted), partial(load, peer.port, peer.processes)
+        )
 
 
-def server_cpu_time(server: Any, *, command: str, depth: int, requests: int) -> float:
-    """Return the CPU seconds that a server spends on a run of redis-benchmark."""
-    node = server.processes[-1].pid  # The node starts last, after the log replicas.
-    before = process_cpu_seconds(node)
+def server_cpu_time(
+    port: int, processes: Sequence[Any], *, command: str, depth: int, requests: int
+) -> float:
+    """Return the CPU seconds that a server's processes spend on a run of redis-benchmark."""
+    before = sum(process_cpu_seconds(each.pid) for each in processes)
     subprocess.run(
-        ["redis-benchmark", "-p", str(server.port), "-c", "50", "-P", str(depth),
+        ["redis-benchmark", "-p", str(port), "-c", "50", "-P", str(depth),
          "-n", str(requests), "-d", "100", "-r", "10000", "-t", command, "--csv"],
         capture_output=True, check=True,
     )  # fmt: skip
-    return process_cpu_seconds(node) - before
+    return sum(process_cpu_seconds(each.pid) for each in processes) - before
 
 
 def process_cpu_seconds(pid: int) -> float:
@@ -189,11 +202,63 @@ def isolation_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Iterat
         yield BenchmarkPair(level, partial(cpu_time_of, partial(check_isolation, ops, level)), peer)
 
 
+def search_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
+    """Yield benchmarks for an unknown version order, and for a register model in Python."""
+    from histories import generate_register_history
+    from python_model import DeclaredRegisterModel, to_checker_columns
+    from unordered import SHAPES, SimulatedDatabase, session_events
+
+    from harness.checkers.isolation import Isolation
+    from harness.checkers.linearizability.checker import decide_columns
+    from harness.checkers.linearizability.outcome import default_budget
+    from harness.history import History
+    from harness.history.recorded import Recorded
+
+    shape = next(each for each in SHAPES if each.name == "100 hot keys")
+    shape = shape._replace(transactions=shape.transactions // divisor)
+    ops = list(session_events(SimulatedDatabase(shape, 0, snapshots=False).run_sessions()))
+    rows = to_checker_columns(generate_register_history(20_000 // divisor, 20))
+
+    def search_version_order() -> None:
+        assert Isolation("serializable", timed=False).check(Recorded(History(ops))).valid is True
+
+    def decide_register() -> None:
+        _, (outcome,) = decide_columns(rows, DeclaredRegisterModel(), default_budget(len(rows)))
+        assert outcome.valid is True
+
+    peer = partial(cpu_time_of, partial(run_python_baseline, 200_000 // divisor))
+    yield BenchmarkPair("hot keys", partial(cpu_time_of, search_version_order), peer)
+    yield BenchmarkPair("declared model", partial(cpu_time_of, decide_register), peer)
+
+
+# --- start-up, compared with a Python process that imports the libraries of every command
+
+STARTUP_COMMANDS = {
+    "start of check": "check --model register register.jsonl",
+    "start of run --help": "run --help",
+    "start of list": "list",
+    "two-second run": "run --target memorydb --time-limit 2 --seed 1",
+}
+
+
+def startup_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Iterator[BenchmarkPair]:
+    """Yield benchmarks of short commands, as whole processes with all their children."""
+    from startup import cpu_seconds, write_histories
+
+    write_histories(folder)
+    program = Path(sys.executable).with_name("harness")
+    peer = partial(cpu_seconds, [sys.executable, "-c", "import click, msgspec"], folder)
+    for name, command in STARTUP_COMMANDS.items():
+        yield BenchmarkPair(name, partial(cpu_seconds, [program, *command.split()], folder), peer)
+
+
 BENCHMARK_GROUPS = {
     server_benchmarks: tuple(REQUESTS),
     simulation_benchmarks: ("simulated run", "judging it"),
     linearizability_benchmarks: ("register", "queue"),
     isolation_benchmarks: ("serializable", "causal"),
+    search_benchmarks: ("hot keys", "declared model"),
+    startup_benchmarks: tuple(STARTUP_COMMANDS),
 }
 
 
@@ -223,10 +288,10 @@ def main() -> None:
             for pair in part(100 if args.quick else 1, Path(folder), stack)
             if args.only in pair.name
         ]
-        print(f"{'':16}{'ratio':>8}{'to hold':>10}")
+        print(f"{'':20}{'ratio':>8}{'to hold':>10}")
         for name, ratio in measure_ratios(pairs, args.rounds):
             figure, commit = FIGURES[name]
-            print(f"{name:16}{ratio:>8.2f}{figure:>10.2f}")
+            print(f"{name:20}{ratio:>8.2f}{figure:>10.2f}")
             if ratio > figure * (1 + TOLERANCE):
                 regressions.append(f"{name}: {ratio / figure - 1:.0%} slower than {commit}")
     if regressions and not args.quick:

@@ -36,6 +36,17 @@ COMMANDS = (
 )
 
 
+def write_histories(folder: Path) -> None:
+    """Write the tiny history files that `COMMANDS` check."""
+    for name, operations in HISTORIES.items():
+        events = (
+            {"process": process, "type": kind, "f": f, "value": value}
+            for process, (f, value) in enumerate(operations)
+            for kind in ("invoke", "ok")
+        )
+        (folder / name).write_text("".join(f"{json.dumps(event)}\n" for event in events))
+
+
 def cpu_seconds(command: Sequence[str | Path], folder: Path) -> float:
     """Run a command, and return its CPU time, including that of the children that it waited for."""
     environment = {k: v for k, v in os.environ.items() if k != "PYTHONDONTWRITEBYTECODE"}
@@ -78,13 +89,7 @@ def main() -> None:
     print(f"{'':48} {'this':>9} {'other':>9}  ratio")
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
-        for name, operations in HISTORIES.items():
-            events = (
-                {"process": process, "type": kind, "f": f, "value": value}
-                for process, (f, value) in enumerate(operations)
-                for kind in ("invoke", "ok")
-            )
-            (folder / name).write_text("".join(f"{json.dumps(event)}\n" for event in events))
+        write_histories(folder)
         for command in (each for each in COMMANDS if given.only in each):
             measures = [partial(cpu_seconds, [each, *command.split()], folder) for each in programs]
             for measure in measures:
