@@ -6,6 +6,7 @@ from bisect import bisect
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
 from functools import cache, partial
 from itertools import accumulate
+from typing import Any
 
 from harness.checkers.durability.ledger import Ledger
 from harness.checkers.findings import Findings
@@ -29,7 +30,8 @@ class WaitDurability:
 
     Replicas confirm writes in memory, so a write and a read are not compared if a fault stopped a
     process in between. The same goes for a slot migration, because the replicas of the receiving
-    shard get a key later than its primary.
+    shard get a key later than its primary. WAIT confirms only the replicas of one shard, and those
+    of another shard can lag for any time. So after a migration, their reads are not compared either.
     """
 
     def __init__(self, stopping: Container[str], migrating: Container[str] = ()) -> None:
@@ -56,7 +58,18 @@ class WaitDurability:
         for p in recorded.pairs:
             by_key.setdefault(p.invoke.value[0], []).append(p)
         findings = Findings(recorded)
-        exempt = _ExemptSpans(self._exempt_spans(recorded))
+        migrations = (
+            began.index
+            for began, _ in recorded.events.faults()
+            if began.happened and began.what.fault in self._migrating
+        )
+        found = recorded.record and recorded.record.found
+        shards = found.shards if found else ()
+        exempt = _ExemptSpans(
+            self._exempt_spans(recorded),
+            min(migrations, default=OPEN),
+            {node: shard.name for shard in shards for node in shard.nodes},
+        )
         writes = reads = 0
         for pairs in by_key.values():
             ledger = Ledger.by_kind(pairs, reads={"read"})
@@ -86,7 +99,17 @@ class _ExemptSpans:
     Writes and reads are not compared across such a range.
     """
 
-    def __init__(self, spans: Iterable[tuple[int, int]]) -> None:
+    def __init__(
+        self, spans: Iterable[tuple[int, int]], first_migration: int, shard_of: Mapping[Any, str]
+    ) -> None:
+        """Create the ranges.
+
+        Args:
+            first_migration: The history index at which the first slot migration began.
+            shard_of: The shard of each node.
+        """
+        self._first_migration = first_migration
+        self._shard_of = shard_of
         ordered = sorted(spans)
         self._begins = [begin for begin, _ in ordered]
         self._ends = list(accumulate((end for _, end in ordered), max))  # running maximum
@@ -94,8 +117,16 @@ class _ExemptSpans:
     def between(self, write: Pair, read: Pair) -> bool:
         """Return whether a process stop or slot migration lies between a write and a read.
 
-        The interval runs from the invocation of the write to the end of the read.
+        The interval runs from the invocation of the write to the end of the read. For a replica of
+        another shard, it includes all earlier migrations, which that replica may not have applied.
         """
+        wrote, saw = write.outcome, read.outcome
+        if (
+            saw.index > self._first_migration
+            and saw.role != "primary"
+            and self._shard_of.get(saw.node) != self._shard_of.get(wrote.node)
+        ):
+            return True
         begun = bisect(self._begins, _completion_index(read))
         return begun > 0 and self._ends[begun - 1] >= write.invoke.index
 

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from harness.checkers.durability.wait_durability import REPLICATED_WRITE_LOST, WaitDurability
 from harness.checkers.verdict import Verdict
 from harness.history.events import FaultBegan, FaultEnded, operations
 from harness.history.operations import History, Op
+from harness.history.record import DiscoveredServers
 from harness.history.recorded import Recorded
-from tests.support.history_builders import MS, Row, overlapping
+from harness.topology import Shard
+from tests.support.history_builders import MS, Row, make_run_record, overlapping
 
 
 def write(value: int, call: int, ret: int | None) -> Row:
@@ -57,6 +60,33 @@ def test_write_that_not_every_replica_confirmed_may_be_lost() -> None:
 def test_read_that_began_before_the_confirmation_may_return_the_older_value() -> None:
     rows = [write(1, 0, 1), write(2, 3, 5), read(1, 4, 6), read(2, 7, 8)]
     assert check_wait_durability(*rows, confirmed={2}).valid is True
+
+
+@pytest.mark.parametrize("migrated", [False, True])
+@pytest.mark.parametrize(
+    ("node", "role"), [("n1", "primary"), ("n2", "replica"), ("n3", "primary"), ("n4", "replica")]
+)
+def test_only_another_shards_replica_may_lag_after_a_migration(migrated, node, role) -> None:
+    """Bug: a partitioned replica of a slot's former owner served a read that counted as stale."""
+    faults = [
+        *operations(FaultBegan(fault="move-slots", did={"first": 0}), None, 0, MS),
+        *operations(FaultEnded(fault="move-slots", effective=True), None, 0, 2 * MS),
+    ]
+    ops = [
+        *(faults if migrated else ()),
+        Op(0, 3 * MS, "invoke", 0, "write", [0, 1]),
+        Op(0, 4 * MS, "ok", 0, "write", [0, 1], node="n1", everywhere=True),
+        Op(0, 5 * MS, "invoke", 1, "read", [0, None]),
+        Op(0, 6 * MS, "ok", 1, "read", [0, None], node=node, role=role),
+    ]
+    shards = [
+        Shard(name="s1", nodes=["n1", "n2"], primary="n1"),
+        Shard(name="s2", nodes=["n3", "n4"], primary="n3"),
+    ]
+    record = replace(make_run_record(), found=DiscoveredServers(shards=shards))
+    history = History(replace(op, index=i) for i, op in enumerate(ops))
+    verdict = WaitDurability([], ["move-slots"]).check(Recorded(history, record))
+    assert verdict.valid == ("unknown" if migrated and node == "n4" else False)
 
 
 def test_nothing_is_checked_across_a_slot_migration() -> None:
