@@ -1,4 +1,7 @@
-"""The workload `differential`, which connects the rounds to the phases and the history of a run."""
+"""Send random writes, and compare a server's data with its replicas, RDB and AOF.
+
+This module connects the rounds of the comparison to the phases and the history of a run.
+"""
 
 from __future__ import annotations
 
