@@ -31,7 +31,7 @@ class WaitDurability:
     Replicas confirm writes in memory, so a write and a read are not compared if a fault stopped a
     process in between. The same goes for a slot migration, because the replicas of the receiving
     shard get a key later than its primary. WAIT confirms only the replicas of one shard, and those
-    of another shard can lag for any time. So after a migration, their reads are not compared either.
+    of another shard can lag for any time. After a migration, their reads are not compared either.
     """
 
     def __init__(self, stopping: Container[str], migrating: Container[str] = ()) -> None:
