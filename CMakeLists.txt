@@ -11,12 +11,12 @@ option(HARNESS_STRICT "Treat warnings as errors, as CI does" OFF)
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 # Every installation from source waits for the compiler. With GCC, -O1 and these passes compile much
-# faster than -O2 or -O3, and the core runs at most a tenth slower. Published wheels keep -O3,
-# because their users compile nothing. Flags that the user has set are kept too.
+# faster than -O2 or -O3, and parts of the core run about a tenth slower. Published wheels keep
+# -O3, because their users compile nothing. Flags that the user has set are kept too.
 if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND NOT DEFINED ENV{CIBUILDWHEEL}
     AND CMAKE_CXX_FLAGS_RELEASE STREQUAL "-O3 -DNDEBUG")
   string(JOIN " " CMAKE_CXX_FLAGS_RELEASE -DNDEBUG -O1
-    # comdat-sharing-probability usually keeps reallocation out of `push_back`, so that it is inlined.
+    # With comdat-sharing-probability, GCC usually inlines `push_back` but not its reallocation.
     -finline-functions -finline-small-functions --param=comdat-sharing-probability=100
     -fcaller-saves -fipa-ra -foptimize-sibling-calls -fno-plt
     -fstrict-aliasing -ftree-pre -fexpensive-optimizations -fpeephole2 -foptimize-strlen

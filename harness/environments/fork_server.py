@@ -8,7 +8,8 @@ The harness sends each request with one end of a new socket pair. On that socket
 sends its pid once it can be signalled, and the fork server later sends `exit CODE`. Linux kills the
 fork server when the harness exits, and the forked processes when the fork server exits.
 
-`multiprocessing` has a fork server too, but only one per program, and nobody waits for it to exit.
+The fork server of `multiprocessing` does not fit: a program can have only one, whereas each set of
+environment variables needs its own, and it cannot be stopped and reaped at the end of a run.
 """
 
 from __future__ import annotations

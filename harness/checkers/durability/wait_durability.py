@@ -106,7 +106,7 @@ class _ExemptSpans:
 
         Args:
             first_migration: The history index at which the first slot migration began.
-            shard_of: The shard of each node.
+            shard_of: The shard of each node at the start of the run.
         """
         self._first_migration = first_migration
         self._shard_of = shard_of
@@ -120,11 +120,11 @@ class _ExemptSpans:
         The interval runs from the invocation of the write to the end of the read. For a replica of
         another shard, it includes all earlier migrations, which that replica may not have applied.
         """
-        wrote, saw = write.outcome, read.outcome
+        reply = read.outcome
         if (
-            saw.index > self._first_migration
-            and saw.role != "primary"
-            and self._shard_of.get(saw.node) != self._shard_of.get(wrote.node)
+            reply.index > self._first_migration
+            and reply.role != "primary"
+            and self._shard_of.get(reply.node) != self._shard_of.get(write.outcome.node)
         ):
             return True
         begun = bisect(self._begins, _completion_index(read))

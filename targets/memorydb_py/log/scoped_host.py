@@ -54,5 +54,6 @@ class _PrefixedDisk:
     def remove(self, name: str) -> None:
         self._disk.remove(self._prefix + name)
 
+    # Returns the coroutine instead of awaiting it, which saves a frame for every fsync.
     def fsync(self, name: str) -> Coroutine[Any, Any, None]:
         return self._disk.fsync(self._prefix + name)

@@ -193,7 +193,7 @@ class Execution:
 
     def count_hits(self, outcome: Outcome) -> None:
         """Count a read's keyspace hits and misses."""
-        found = sum(map(self._engine.keys.__contains__, outcome.reads))
+        found = sum(key in self._engine.keys for key in outcome.reads)
         self._statistics.hits += found
         self._statistics.misses += len(outcome.reads) - found
 
