@@ -92,9 +92,16 @@ def _serialize_error(error: Exception) -> tuple[str, str]:
 
 
 class ApiServer(uvicorn.Server):
-    """Serves `http_api` on a free port, until `stop` is called or requested."""
+    """Serves `http_api` on a free port, until `stop` is called or requested.
 
-    def __init__(self, controller: FaultController) -> None:
+    Args:
+        before_shutdown: Called before the server begins to refuse connections.
+    """
+
+    def __init__(
+        self, controller: FaultController, before_shutdown: Callable[[], None] = lambda: None
+    ) -> None:
+        self._before_shutdown = before_shutdown
         self.token = secrets.token_urlsafe()
         config = uvicorn.Config(
             application(controller, self.token, self.stop), log_level="warning", lifespan="off",
@@ -106,6 +113,10 @@ class ApiServer(uvicorn.Server):
 
     def stop(self) -> None:
         self.should_exit = True
+
+    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
+        self._before_shutdown()
+        await super().shutdown(sockets)
 
     async def serve_requests(self) -> None:
         with self._listener:
@@ -166,12 +177,13 @@ class BackgroundDatabase:
     async def _serve(self, run: RunContext, controller: FaultController) -> None:
         """Serve the HTTP API until a request or a signal stops the database."""
         await controller.status()  # if this fails, the startup fails
-        server = ApiServer(controller)
+        # A client whose connection is refused reads the state file to learn why, so `ending` must
+        # be set before the port closes.
+        server = ApiServer(controller, lambda: self._update_state(ending=True))
         self._update_state(url=server.url, token=server.token)
         self._parent.finish(ready=True)
         watchdog = asyncio.create_task(_watch_auxiliary_processes(run, server.stop))
         await server.serve_requests()
-        self._update_state(ending=True)
         await controller.close()
         controller.save_fault_plan()
         if watchdog.done():

@@ -151,6 +151,16 @@ def send_control_request(
     file: StateFile, method: str, path: str, body: Mapping[str, Any] | None = None
 ) -> Any:
     """Send a request to a background database and return the response. Raises `HarnessError`."""
+    state = _require_serving(file)
+    try:
+        return request(state.url, state.token, method, path, body)
+    except ConnectionError as e:
+        _require_serving(file)  # the daemon may have begun to stop since the first check
+        raise Unreachable(f"database {file.name!r} is not responding: {e}") from e
+
+
+def _require_serving(file: StateFile) -> DatabaseState:
+    """Return the state of a daemon that accepts requests. Raises `HarnessError` otherwise."""
     state = file.read()
     if not file.is_running:
         raise Unreachable(f"database {file.name!r} has stopped; run `harness down` to see why")
@@ -158,10 +168,7 @@ def send_control_request(
         raise UsageError(f"database {file.name!r} has not started yet")
     if state.ending:
         raise Unreachable(f"database {file.name!r} is being stopped")
-    try:
-        return request(state.url, state.token, method, path, body)
-    except ConnectionError as e:
-        raise Unreachable(f"database {file.name!r} is not responding: {e}") from e
+    return state
 
 
 def stop_background_database(file: StateFile) -> DatabaseState:
@@ -169,9 +176,13 @@ def stop_background_database(file: StateFile) -> DatabaseState:
 
     Raises `HarnessError` if the database did not shut down cleanly.
     """
-    state = file.read()
-    if file.is_running and not (state is not None and state.ending):
+    try:
         send_control_request(file, "DELETE", "/")
+    except Unreachable:
+        # A signal, a failure or an earlier `harness down` can stop the daemon at any moment.
+        state = file.read()
+        if file.is_running and not (state is not None and state.ending):
+            raise
     # The daemon holds the lock until it exits, so this waits for its exit.
     file.claim(wait=True)
     state = file.read()

@@ -7,10 +7,12 @@ import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
@@ -22,7 +24,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.errors import Unreachable, UsageError
-from harness.testing.launcher import stop_background_database
+from harness.testing.launcher import describe, request, stop_background_database
 from harness.testing.state_file import DatabaseState, StateFile, boot_id, find_database
 from tests.conftest import processes_using_folder
 from tests.repository.test_docs import application_examples
@@ -30,6 +32,7 @@ from tests.support.conditions import wait_until
 from tests.support.exploration import amount
 
 Harness = Callable[..., subprocess.CompletedProcess[str]]
+DAEMON = "harness.testing.daemon"
 
 
 @pytest.fixture
@@ -114,6 +117,12 @@ def active_faults(variables: dict[str, str]) -> list[Any]:
         return json.load(http.getresponse())["faults"]
 
 
+def find_process(folder: Path, module: str) -> int:
+    """Return the pid of the one process that runs `module` for the test's folder."""
+    (process,) = [p for p in processes_using_folder(folder) if f" {module} " in f"{p} "]
+    return int(process.split()[0])
+
+
 def has_socket(pid: int) -> bool:
     """Return whether a process has opened a socket, besides its standard streams."""
     with contextlib.suppress(FileNotFoundError):  # a file was closed meanwhile
@@ -133,10 +142,7 @@ def test_a_timed_fault_heals_and_an_interrupted_down_can_be_repeated(
     wait_until(lambda: not active_faults(variables), 0.1)
     assert harness("heal").stdout == "no fault is active\n"
     state = {"XDG_STATE_HOME": str(nothing_left / "state")}
-    (process,) = [
-        p for p in processes_using_folder(nothing_left) if " harness.testing.daemon " in f"{p} "
-    ]
-    daemon_pid = int(process.split()[0])
+    daemon_pid = find_process(nothing_left, DAEMON)
     os.kill(daemon_pid, signal.SIGSTOP)  # so that `down` still waits when it is interrupted
     try:
         first = subprocess.Popen(
@@ -152,10 +158,75 @@ def test_a_timed_fault_heals_and_an_interrupted_down_can_be_repeated(
     assert "unknown  redis application, faults pause" in harness("down").stdout, "no commands ran"
 
 
+def refuses_connections(address: tuple[str, int]) -> bool:
+    try:
+        socket.create_connection(address).close()
+    except ConnectionError:
+        return True
+    return False
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("stopped_by", ["request", "signal"])
+def test_daemon_records_that_it_is_stopping_before_it_refuses_connections(
+    harness: Harness, nothing_left: Path, stopped_by: str
+) -> None:
+    variables = start_database(harness, "--nodes", "1")["variables"]
+    url, token = variables["HARNESS_URL"], variables["HARNESS_TOKEN"]
+    address = ("127.0.0.1", urlsplit(url).port)
+    (state_file,) = nothing_left.glob("state/**/shop.json")
+    with socket.create_connection(address) as unfinished:
+        # The daemon waits for the body of this request, which holds it in mid-shutdown.
+        unfinished.sendall(
+            f"POST /faults HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer {token}\r\n"
+            "Content-Length: 2\r\nExpect: 100-continue\r\n\r\n".encode()
+        )
+        assert unfinished.recv(100).startswith(b"HTTP/1.1 100")
+        if stopped_by == "request":
+            request(url, token, "DELETE", "/")
+        else:
+            os.kill(find_process(nothing_left, DAEMON), signal.SIGTERM)
+        wait_until(lambda: refuses_connections(address))
+        assert json.loads(state_file.read_text())["ending"]
+    assert "unknown  redis application" in harness("down").stdout
+
+
+@pytest.mark.parametrize("daemon", ["stops", "has exited", "keeps running"])
+@pytest.mark.parametrize("command", [stop_background_database, describe])
+def test_a_lost_connection_is_explained_by_the_state_of_the_daemon(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: Callable[..., Any], daemon: str
+) -> None:
+    """The daemon can begin to stop after a command has read its state file."""
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    entry = StateFile("shop")
+    assert entry.claim()
+    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        entry.write(DatabaseState(run="results", url=url))
+        final = DatabaseState(run="results", url=url, ending=True, ended=True)
+        result = pool.submit(command, StateFile("shop"))
+        with listener.accept()[0]:
+            if daemon != "keeps running":
+                entry.write(final)
+            if daemon == "has exited":
+                os.close(entry._locked_fd)
+        if command is stop_background_database and daemon != "keeps running":
+            if daemon == "stops":
+                os.close(entry._locked_fd)
+            assert result.result() == final
+            return
+        error = result.exception()
+    if daemon != "has exited":
+        entry.remove()
+    expected = {"stops": "is being stopped", "has exited": "has stopped"}
+    assert isinstance(error, Unreachable)
+    assert expected.get(daemon, "is not responding") in str(error)
+
+
 @pytest.mark.real
 @pytest.mark.parametrize(
     ("part", "why"),
-    [("harness.testing.daemon", "its process was killed"),
+    [(DAEMON, "its process was killed"),
      ("harness.environments.fault_proxy.server", "the fault proxy exited unexpectedly"),
      ("harness.environments.guard", "the guard exited unexpectedly")],
 )  # fmt: skip
@@ -163,8 +234,7 @@ def test_everything_stops_when_a_component_is_killed(
     harness: Harness, nothing_left: Path, part: str, why: str
 ) -> None:
     start_database(harness, "--nodes", "2")
-    (process,) = [p for p in processes_using_folder(nothing_left) if f" {part} " in f"{p} "]
-    os.kill(int(process.split()[0]), signal.SIGKILL)
+    os.kill(find_process(nothing_left, part), signal.SIGKILL)
     wait_until(lambda: not processes_using_folder(nothing_left), 0.1)
     assert "has stopped" in harness("fault", "kill").stderr
     down = harness("down")
