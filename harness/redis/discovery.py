@@ -35,6 +35,7 @@ from harness.host import Address
 from harness.inputs.addresses import PORT, is_socket
 from harness.inputs.credentials import Credentials
 from harness.printing import echo
+from harness.redis.client.connection import NO_DRIVER_INFO
 from harness.redis.client.tls import tls_arguments
 
 SENTINEL_PORT = 26379
@@ -304,9 +305,9 @@ def _query_announced_addresses(address: Address, login: Credentials) -> list[Any
         where |= {"ssl": True, **tls_arguments(login)}
     where["username"], where["password"] = login.encoded()
     with redis.Redis(
-        **where, protocol=2, driver_info=None, decode_responses=True, encoding_errors="replace",
-        socket_timeout=PROBE_TIMEOUT_S, socket_connect_timeout=PROBE_TIMEOUT_S,
-        retry=Retry(NoBackoff(), 0),
+        **where, protocol=2, driver_info=NO_DRIVER_INFO, decode_responses=True,
+        encoding_errors="replace", socket_timeout=PROBE_TIMEOUT_S,
+        socket_connect_timeout=PROBE_TIMEOUT_S, retry=Retry(NoBackoff(), 0),
     ) as client:  # fmt: skip
         client.response_callbacks.clear()
         pipeline = client.pipeline(transaction=False)

@@ -18,7 +18,7 @@ from harness.host import Address
 from harness.inputs.addresses import format_server_address, is_socket
 from harness.inputs.credentials import Credentials
 from harness.printing import echo
-from harness.redis.client import SYNC_PARSER, diagnose_tls, tls_arguments
+from harness.redis.client import NO_DRIVER_INFO, SYNC_PARSER, diagnose_tls, tls_arguments
 from targets.control import parse_info_fields
 
 DISCOVERY_TIMEOUT_S = 2.0
@@ -243,7 +243,7 @@ def make_query_function(address: Address, credentials: Credentials) -> QueryFunc
         password=password,
         decode_responses=True,
         protocol=2,
-        driver_info=None,
+        driver_info=NO_DRIVER_INFO,
         socket_timeout=DISCOVERY_TIMEOUT_S,
         socket_connect_timeout=DISCOVERY_TIMEOUT_S,
         retry=Retry(NoBackoff(), 0),

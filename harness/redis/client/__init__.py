@@ -7,6 +7,7 @@ from harness.client import ConnectFailed, WrongReply
 from harness.inputs.credentials import Credentials
 from harness.redis.client import replies
 from harness.redis.client.connection import (
+    NO_DRIVER_INFO,
     ConnectionProvider,
     RedisConnection,
     error_of_exec,
@@ -28,6 +29,7 @@ from harness.redis.client.write_concern import (
 
 __all__ = [
     "DEFINITE_CODES",
+    "NO_DRIVER_INFO",
     "SYNC_PARSER",
     "Apply",
     "ConnectFailed",

@@ -22,6 +22,7 @@ from redis.asyncio.connection import (
 )
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
+from redis.driver_info import DriverInfo
 from redis.event import EventDispatcher
 
 from harness.client import ConnectFailed, WrongReply
@@ -49,6 +50,8 @@ with contextlib.suppress(ImportError):  # hiredis is an optional dependency of r
 
     _hiredis_pack_command = hiredis.pack_command
 
+# Keeps redis-py from sending CLIENT SETINFO. None would do that too, but not in redis-py 7.2.
+NO_DRIVER_INFO: Final = DriverInfo(name="", lib_version="")
 # All connections share these objects, because creating them is much of the cost of connecting.
 _NO_RETRY: Final = Retry(NoBackoff(), 0)
 _EVENT_DISPATCHER: Final = EventDispatcher()
@@ -160,7 +163,7 @@ class RedisConnection:
             encoding="latin-1",  # maps any byte in a reply to one character
             socket_timeout=None,
             socket_connect_timeout=None,  # `open` has its own timeout
-            driver_info=None,
+            driver_info=NO_DRIVER_INFO,
             health_check_interval=0,
             event_dispatcher=_EVENT_DISPATCHER,
         )
