@@ -70,25 +70,35 @@ class WaitDurability:
             min(migrations, default=OPEN),
             {node: shard.name for shard in shards for node in shard.nodes},
         )
-        writes = reads = 0
+        writes = reads = skipped = 0
         for pairs in by_key.values():
             ledger = Ledger.by_kind(pairs, reads={"read"})
             if replicated := sum(write.op.everywhere for write in ledger.acknowledged):
                 writes += replicated
                 ok_reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
-                reads += _check_reads_of_key(ledger, ok_reads, exempt, findings)
+                compared, exempted = _check_reads_of_key(ledger, ok_reads, exempt, findings)
+                reads, skipped = reads + compared, skipped + exempted
         evidence = {"writes": writes, "reads": reads}
+        not_checked = ""
+        if skipped:
+            evidence["skipped_reads"] = skipped
+            not_checked = (
+                f"; {format_count(skipped, 'read')} could not be checked because of a process exit "
+                "or slot migration"
+            )
         if findings:
             return findings.verdict(evidence)
         if not reads:
             why = (
-                "no read followed a write that WAIT had confirmed on every replica, so there was "
-                "nothing to check"
+                f"WAIT confirmed {format_count(writes, 'write')} on every replica{not_checked}"
+                if skipped
+                else "no read followed a write that WAIT had confirmed on every replica, so there "
+                "was nothing to check"
             )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         why = (
             f"WAIT confirmed {format_count(writes, 'write')} on every replica, and "
-            f"{format_count(reads, 'later read')} found none of them lost"
+            f"{format_count(reads, 'later read')} found none of them lost{not_checked}"
         )
         return Verdict(valid=True, why=why, evidence=evidence)
 
@@ -124,17 +134,25 @@ class _ExemptSpans:
         if (
             reply.index > self._first_migration
             and reply.role != "primary"
-            and self._shard_of.get(reply.node) != self._shard_of.get(write.outcome.node)
+            and not self._share_a_shard(reply.node, write.outcome.node)
         ):
             return True
         begun = bisect(self._begins, _completion_index(read))
         return begun > 0 and self._ends[begun - 1] >= write.invoke.index
 
+    def _share_a_shard(self, first: str | None, second: str | None) -> bool:
+        """Return whether two nodes are known to be in one shard; a node added later is in none."""
+        shard = self._shard_of.get(first)
+        return first == second or (shard is not None and shard == self._shard_of.get(second))
+
 
 def _check_reads_of_key(
     ledger: Ledger, reads: list[Pair], exempt: _ExemptSpans, findings: Findings
-) -> int:
-    """Check the reads of a key. Return how many followed a write that every replica confirmed."""
+) -> tuple[int, int]:
+    """Check the reads of a key that follow a write which every replica confirmed.
+
+    Returns how many of these reads were compared, and how many were exempt.
+    """
     by_value = {w.pair.invoke.value[1]: w.pair for w in ledger.acknowledged if w.op.f == "write"}
     replicated = sorted(
         (w.pair for w in ledger.acknowledged if w.op.everywhere), key=_completion_index
@@ -143,14 +161,17 @@ def _check_reads_of_key(
     latest: Pair | None = None
     appended: list[Pair] = []
     last_seen = cache(partial(_last_read_by_value, reads))
-    count = at = 0
+    count = skipped = at = 0
     for read in reads:
         while at < len(replicated) and _completion_index(replicated[at]) < read.invoke.index:
             if latest is None or replicated[at].invoke.index > latest.invoke.index:
                 latest = replicated[at]
             appended.append(replicated[at])
             at += 1
-        if latest is None or exempt.between(latest, read):
+        if latest is None:
+            continue
+        if exempt.between(latest, read):
+            skipped += 1
             continue
         count += 1
         value = read.value[1]
@@ -165,7 +186,7 @@ def _check_reads_of_key(
         if value is None or (shown is not None and _completion_index(shown) < latest.invoke.index):
             seen = "nothing" if shown is None else str(value)
             _report_missed_write(findings, read, seen, shown, latest, last_seen)
-    return count
+    return count, skipped
 
 
 def _last_read_by_value(reads: list[Pair]) -> dict[Hashable, int]:

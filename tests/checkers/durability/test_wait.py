@@ -64,9 +64,20 @@ def test_read_that_began_before_the_confirmation_may_return_the_older_value() ->
 
 @pytest.mark.parametrize("migrated", [False, True])
 @pytest.mark.parametrize(
-    ("node", "role"), [("n1", "primary"), ("n2", "replica"), ("n3", "primary"), ("n4", "replica")]
+    ("writer", "node", "role", "may_lag"),
+    [
+        ("n1", "n1", "primary", False),
+        ("n1", "n2", "replica", False),
+        ("n1", "n3", "primary", False),
+        ("n1", "n4", "replica", True),
+        ("n1", "added", "replica", True),
+        ("added", "added too", "replica", True),
+        ("added", "added", "replica", False),
+    ],
 )
-def test_only_another_shards_replica_may_lag_after_a_migration(migrated, node, role) -> None:
+def test_only_another_shards_replica_may_lag_after_a_migration(
+    migrated, writer, node, role, may_lag
+) -> None:
     """Bug: a partitioned replica of a slot's former owner served a read that counted as stale."""
     faults = [
         *operations(FaultBegan(fault="move-slots", did={"first": 0}), None, 0, MS),
@@ -75,7 +86,7 @@ def test_only_another_shards_replica_may_lag_after_a_migration(migrated, node, r
     ops = [
         *(faults if migrated else ()),
         Op(0, 3 * MS, "invoke", 0, "write", [0, 1]),
-        Op(0, 4 * MS, "ok", 0, "write", [0, 1], node="n1", everywhere=True),
+        Op(0, 4 * MS, "ok", 0, "write", [0, 1], node=writer, everywhere=True),
         Op(0, 5 * MS, "invoke", 1, "read", [0, None]),
         Op(0, 6 * MS, "ok", 1, "read", [0, None], node=node, role=role),
     ]
@@ -86,7 +97,11 @@ def test_only_another_shards_replica_may_lag_after_a_migration(migrated, node, r
     record = replace(make_run_record(), found=DiscoveredServers(shards=shards))
     history = History(replace(op, index=i) for i, op in enumerate(ops))
     verdict = WaitDurability([], ["move-slots"]).check(Recorded(history, record))
-    assert verdict.valid == ("unknown" if migrated and node == "n4" else False)
+    if migrated and may_lag:
+        assert (verdict.valid, verdict.evidence["skipped_reads"]) == ("unknown", 1)
+        assert "1 read could not be checked" in verdict.why
+    else:
+        assert verdict.valid is False
 
 
 def test_nothing_is_checked_across_a_slot_migration() -> None:
