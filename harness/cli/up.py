@@ -35,7 +35,7 @@ from harness.cli.server_options import (
     WITHOUT_OPTION,
     deployment_options,
 )
-from harness.errors import HarnessError
+from harness.errors import HarnessError, UsageError
 from harness.history.sentences import describe_fault_action
 from harness.nemesis import catalogue
 from harness.printing import Styled, echo, echo_data, echo_json
@@ -172,8 +172,12 @@ def command(
     state_file = StateFile(default_database_name() if name is None else name)
     try:
         if not (reuse and state_file.is_running):
-            with LiveLine(quiet=form is not None) as line:
-                _start_database(state_file, params, dict(fault_commands), results_dir, line)
+            try:
+                with LiveLine(quiet=form is not None) as line:
+                    _start_database(state_file, params, dict(fault_commands), results_dir, line)
+            except UsageError:
+                if not (reuse and state_file.is_running):  # a concurrent `up` may have started it
+                    raise
         status = describe(state_file)
     except HarnessError:
         if form == "export":

@@ -95,7 +95,7 @@ class ApiServer(uvicorn.Server):
     """Serves `http_api` on a free port, until `stop` is called or requested.
 
     Args:
-        before_shutdown: Called before the server begins to refuse connections.
+        before_shutdown: Called at least once before the server begins to refuse connections.
     """
 
     def __init__(
@@ -121,6 +121,7 @@ class ApiServer(uvicorn.Server):
     async def serve_requests(self) -> None:
         with self._listener:
             await self.serve(sockets=[self._listener])
+            self._before_shutdown()  # uvicorn 0.30 skips `shutdown` if it is stopped as it starts
 
 
 # --- harness up
@@ -165,8 +166,6 @@ class BackgroundDatabase:
             raise Unreachable(error)
         with (run.folder.path / "logs" / "harness.log").open("ab") as log:
             os.dup2(log.fileno(), 2)
-        for number in (signal.SIGINT, signal.SIGTERM):  # the HTTP server handles them, and exits
-            signal.signal(number, signal.SIG_IGN)
         workload = run.workload
         serving = (
             workload.recording if isinstance(workload, RecordingWorkload) else unrecorded.serving
@@ -180,6 +179,9 @@ class BackgroundDatabase:
         # A client whose connection is refused reads the state file to learn why, so `ending` must
         # be set before the port closes.
         server = ApiServer(controller, lambda: self._update_state(ending=True))
+        # uvicorn handles these signals only while it serves, and raises them again afterwards.
+        for number in (signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, lambda *_: server.stop())
         self._update_state(url=server.url, token=server.token)
         self._parent.finish(ready=True)
         watchdog = asyncio.create_task(_watch_auxiliary_processes(run, server.stop))
@@ -206,6 +208,13 @@ async def _watch_auxiliary_processes(run: RunContext, stop: Callable[[], None]) 
     )
 
 
+def _close_previous(file: StateFile, previous: DatabaseState) -> str:
+    """Clean up after a database that stopped without `harness down`; return a message about it."""
+    if not previous.ended:
+        return clean_up_killed(file, previous)
+    return f"an earlier database {file.name!r} has stopped; its results are in {previous.run}"
+
+
 def _run_background(name: str, launch: LaunchRequest, parent: ParentPipe) -> None:
     def interrupt_if_abandoned() -> None:
         # Standard input ends when the parent exits. If it exits during startup, no process waits
@@ -217,14 +226,15 @@ def _run_background(name: str, launch: LaunchRequest, parent: ParentPipe) -> Non
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     threading.Thread(target=interrupt_if_abandoned, daemon=True).start()
     file = StateFile(name)
-    if not file.claim():
+    is_claimed = file.claim()
+    if is_claimed and (previous := file.read()) is not None:
+        is_claimed = file.renew()
+        parent.send(progress=f"{_close_previous(file, previous)}\n")
+    if not is_claimed:
         raise UsageError(
             f"database {name!r} is already running; reuse it with `harness up --reuse`, "
             "or stop it with `harness down`"
         )
-    previous = file.read()
-    if previous is not None and not previous.ended:
-        parent.send(progress=f"{clean_up_killed(file, previous)}\n")
     try:
         BackgroundDatabase(launch, file, parent).run()
     except BaseException:

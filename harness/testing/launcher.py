@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import json
 import subprocess
+import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import IO, Any
@@ -20,6 +21,7 @@ from harness.spec import Spec
 from harness.testing.state_file import DatabaseState, StateFile, clean_up_killed
 
 REQUEST_TIMEOUT_S = 300.0  # the longest that injecting or healing a fault may take
+POLL_S = 0.05
 
 
 class LaunchRequest(msgspec.Struct, kw_only=True):
@@ -160,15 +162,21 @@ def send_control_request(
 
 
 def _require_serving(file: StateFile) -> DatabaseState:
-    """Return the state of a daemon that accepts requests. Raises `HarnessError` otherwise."""
-    state = file.read()
-    if not file.is_running:
-        raise Unreachable(f"database {file.name!r} has stopped; run `harness down` to see why")
-    if state is None or not state.url:
-        raise UsageError(f"database {file.name!r} has not started yet")
-    if state.ending:
-        raise Unreachable(f"database {file.name!r} is being stopped")
-    return state
+    """Return the state of a daemon that accepts requests, after waiting for its startup.
+
+    Raises `HarnessError` if the daemon is stopping or has exited.
+    """
+    deadline = time.monotonic() + REQUEST_TIMEOUT_S
+    while file.is_running:
+        state = file.read()
+        if state is not None and state.ending:
+            raise Unreachable(f"database {file.name!r} is being stopped")
+        if state is not None and state.url:
+            return state
+        if time.monotonic() > deadline:
+            raise UsageError(f"database {file.name!r} has not started yet; see {file.log}")
+        time.sleep(POLL_S)
+    raise Unreachable(f"database {file.name!r} has stopped; run `harness down` to see why")
 
 
 def stop_background_database(file: StateFile) -> DatabaseState:
@@ -176,17 +184,7 @@ def stop_background_database(file: StateFile) -> DatabaseState:
 
     Raises `HarnessError` if the database did not shut down cleanly.
     """
-    try:
-        send_control_request(file, "DELETE", "/")
-    except Unreachable:
-        # A signal, a failure or an earlier `harness down` can stop the daemon at any moment.
-        state = file.read()
-        if file.is_running and not (state is not None and state.ending):
-            raise
-    # The daemon holds the lock until it exits, so this waits for its exit.
-    file.claim(wait=True)
-    state = file.read()
-    file.remove()
+    state = file.collect(stop=lambda: _request_stop(file))
     if state is None:
         raise Unreachable(f"database {file.name!r} is not running")
     if not state.ended:
@@ -194,3 +192,13 @@ def stop_background_database(file: StateFile) -> DatabaseState:
     if state.error is not None:
         raise _deserialize_error(*state.error)
     return state
+
+
+def _request_stop(file: StateFile) -> None:
+    try:
+        send_control_request(file, "DELETE", "/")
+    except Unreachable:
+        # A signal, a failure or another `harness down` can stop the daemon at any moment.
+        state = file.read()
+        if file.is_running and not (state is not None and state.ending):
+            raise

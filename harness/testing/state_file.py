@@ -14,6 +14,7 @@ import os
 import shutil
 import socket
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -105,7 +106,7 @@ class StateFile:
                 fcntl.flock(fd, fcntl.LOCK_EX | (0 if wait else fcntl.LOCK_NB))
                 # The previous holder may have removed the file meanwhile. The lock counts only if
                 # the path still names the locked file.
-                if os.path.exists(self.path) and os.path.samestat(os.fstat(fd), os.stat(self.path)):
+                if self._is_at_path(fd):
                     self._locked_fd = fd
                     return True
             except BlockingIOError:
@@ -114,6 +115,40 @@ class StateFile:
                 if self._locked_fd != fd:
                     os.close(fd)
         return False
+
+    def _is_at_path(self, fd: int) -> bool:
+        try:
+            return os.path.samestat(os.fstat(fd), os.stat(self.path))
+        except FileNotFoundError:
+            return False
+
+    def renew(self) -> bool:
+        """Replace the locked file with an empty one; return whether that could be locked.
+
+        A new daemon must not reuse a file, because `collect` may be waiting for the lock on it.
+        """
+        assert self._locked_fd is not None
+        self.path.unlink()
+        os.close(self._locked_fd)
+        self._locked_fd = None
+        return self.claim()
+
+    def collect(self, stop: Callable[[], None]) -> DatabaseState | None:
+        """Call `stop`, wait for the daemon to exit, remove the file, and return its final state.
+
+        The file stays open meanwhile, so that concurrent callers all get the state, and none waits
+        for a later daemon with the same name.
+        """
+        try:
+            opened = self.path.open("rb")
+        except FileNotFoundError:
+            return None
+        with opened:
+            stop()
+            fcntl.flock(opened, fcntl.LOCK_EX)
+            if self._is_at_path(opened.fileno()):
+                self._unlink()
+            return _decode_state(opened.read())
 
     @property
     def is_running(self) -> bool:
@@ -132,8 +167,8 @@ class StateFile:
 
     def read(self) -> DatabaseState | None:
         """Return the state; None if the daemon has not written one."""
-        with contextlib.suppress(FileNotFoundError, ValueError):
-            return msgspec.convert(json.loads(self.path.read_text()), DatabaseState)
+        with contextlib.suppress(FileNotFoundError):
+            return _decode_state(self.path.read_bytes())
         return None
 
     def belongs_to_current_folder(self) -> bool:
@@ -159,10 +194,19 @@ class StateFile:
     def remove(self) -> None:
         """Remove the locked file, which frees the name."""
         assert self._locked_fd is not None
-        self.log.unlink(missing_ok=True)
-        self.path.unlink(missing_ok=True)
+        self._unlink()
         os.close(self._locked_fd)
         self._locked_fd = None
+
+    def _unlink(self) -> None:
+        self.log.unlink(missing_ok=True)
+        self.path.unlink(missing_ok=True)
+
+
+def _decode_state(content: bytes) -> DatabaseState | None:
+    with contextlib.suppress(ValueError):
+        return msgspec.convert(json.loads(content), DatabaseState)
+    return None
 
 
 def default_database_name() -> str:
@@ -176,24 +220,37 @@ def _all_files() -> list[StateFile]:
     return [StateFile(file.replace("%2F", "/").replace("%25", "%")) for file in files]
 
 
+def _candidates_for_current_folder(known: list[StateFile]) -> list[StateFile]:
+    """Return the databases that a command without --name may mean.
+
+    Running databases are preferred. However, the database that is named after the folder remains a
+    candidate after it has stopped. Otherwise, a repeated `harness down` would stop another database
+    and report that one's verdict.
+    """
+    named = [file for file in known if file.name == default_database_name()]
+    if named and named[0].is_running:
+        return named
+    nearby = [file for file in known if file.belongs_to_current_folder()]
+    return [*named, *(file for file in nearby if file.is_running)] or nearby
+
+
 def find_database(name: str | None) -> StateFile:
     """Return the state file of the database with this name. Raises `UsageError`.
 
     Without a name, choose the database that is named after the current folder, or else the only
-    database that was started above or below it. Running databases are preferred.
+    database that was started above or below it; see `_candidates_for_current_folder`.
     """
     known = _all_files()
     running = [file for file in known if file.is_running] or known
     if name is not None:
         chosen = [file for file in known if file.name == name]
     else:
-        chosen = [file for file in running if file.name == default_database_name()]
-        chosen = chosen or [file for file in running if file.belongs_to_current_folder()]
+        chosen = _candidates_for_current_folder(known)
     if len(chosen) == 1:
         return chosen[0]
-    names = command_line(file.name for file in running)
+    names = command_line(file.name for file in chosen or running)
     if chosen:
-        raise UsageError(f"several databases are running; pass --name with one of: {names}")
+        raise UsageError(f"this folder has several databases; pass --name with one of: {names}")
     which = "no database is running" if name is None else f"no database named {name!r} is running"
     if not running:
         raise UsageError(f"{which}; start one with `harness up`")

@@ -24,7 +24,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.errors import Unreachable, UsageError
-from harness.testing.launcher import describe, request, stop_background_database
+from harness.testing.launcher import request, stop_background_database
 from harness.testing.state_file import DatabaseState, StateFile, boot_id, find_database
 from tests.conftest import processes_using_folder
 from tests.repository.test_docs import application_examples
@@ -191,36 +191,23 @@ def test_daemon_records_that_it_is_stopping_before_it_refuses_connections(
     assert "unknown  redis application" in harness("down").stdout
 
 
-@pytest.mark.parametrize("daemon", ["stops", "has exited", "keeps running"])
-@pytest.mark.parametrize("command", [stop_background_database, describe])
-def test_a_lost_connection_is_explained_by_the_state_of_the_daemon(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command: Callable[..., Any], daemon: str
+@pytest.mark.real
+def test_concurrent_commands_share_the_startup(harness: Harness) -> None:
+    with ThreadPoolExecutor() as pool:
+        ups = [*pool.map(lambda _: harness("up", "--reuse", "--export", "--nodes", "1"), range(3))]
+    assert [up.returncode for up in ups] == [0, 0, 0], [up.stderr for up in ups]
+    assert len({up.stdout for up in ups}) == 1
+
+
+@pytest.mark.real
+def test_up_names_the_results_of_a_database_that_stopped_without_down(
+    harness: Harness, nothing_left: Path
 ) -> None:
-    """The daemon can begin to stop after a command has read its state file."""
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    entry = StateFile("shop")
-    assert entry.claim()
-    with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor() as pool:
-        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        entry.write(DatabaseState(run="results", url=url))
-        final = DatabaseState(run="results", url=url, ending=True, ended=True)
-        result = pool.submit(command, StateFile("shop"))
-        with listener.accept()[0]:
-            if daemon != "keeps running":
-                entry.write(final)
-            if daemon == "has exited":
-                os.close(entry._locked_fd)
-        if command is stop_background_database and daemon != "keeps running":
-            if daemon == "stops":
-                os.close(entry._locked_fd)
-            assert result.result() == final
-            return
-        error = result.exception()
-    if daemon != "has exited":
-        entry.remove()
-    expected = {"stops": "is being stopped", "has exited": "has stopped"}
-    assert isinstance(error, Unreachable)
-    assert expected.get(daemon, "is not responding") in str(error)
+    start_database(harness, "--nodes", "1")
+    os.kill(find_process(nothing_left, DAEMON), signal.SIGTERM)
+    wait_until(lambda: not processes_using_folder(nothing_left), 0.1)
+    (results,) = nothing_left.glob("shop/results/redis*/2*/results.json")
+    assert f"its results are in {results.parent}" in harness("up", "--nodes", "1").stderr
 
 
 @pytest.mark.real
