@@ -4,10 +4,10 @@
 
 Each result is the CPU time of a fixed workload divided by that of a comparison workload. The two
 alternate, so load on the machine affects both. Exits with status 1 and lists each ratio that
-exceeds its baseline in `FIGURES` by more than `TOLERANCE`. Needs redis-server and redis-benchmark
+exceeds its baseline in `BASELINES` by more than `TOLERANCE`. Needs redis-server and redis-benchmark
 on PATH, and `.[bench]`.
 
-Update `FIGURES` after a speedup or a deliberate slowdown, and justify a slowdown in the commit.
+Update `BASELINES` after a speedup or a deliberate slowdown, and justify a slowdown in the commit.
 Baselines are fixed because comparing with the previous commit lets small regressions accumulate.
 Porcupine is not used here: it needs Go and its source, and takes a hundred times as long.
 """
@@ -29,27 +29,27 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-# The baseline ratios, measured by `python benchmarks/bars.py --rounds 15`, each with the release or
-# commit that achieved it. An earlier release can run this file too, with `--only`, because each
+# The baseline ratios, measured by `python benchmarks/bars.py --rounds 15`, each with the commit
+# that was measured. An earlier release can run this file too, with `--only`, because each
 # group of benchmarks imports only the code that it needs.
-FIGURES = {
+BASELINES = {
     "GET": (1.1, "d13a406"),
-    "SET": (1.8, "0.4"),
-    "SET, with the log": (3.9, "0.4"),
+    "SET": (1.8, "2151b703"),
+    "SET, with the log": (3.9, "2151b703"),
     "GET, pipelined": (0.84, "d13a406"),
-    "SET, pipelined": (8.4, "0.4"),
-    "simulated run": (5.9, "0.4"),
-    "judging it": (1.0, "0.4"),
-    "register": (0.72, "0.4"),
-    "queue": (0.67, "0.4"),
-    "serializable": (0.27, "0.4"),
+    "SET, pipelined": (8.4, "2151b703"),
+    "simulated run": (5.9, "2151b703"),
+    "checking the run": (1.0, "2151b703"),
+    "register": (0.72, "2151b703"),
+    "queue": (0.67, "2151b703"),
+    "serializable": (0.27, "2151b703"),
     "causal": (0.19, "952a347"),
-    "hot keys": (1.45, "0.4"),
-    "declared model": (1.85, "0.4"),
-    "start of check": (1.7, "0.4"),
-    "start of run --help": (2.2, "0.4"),
-    "start of list": (8.1, "0.4"),
-    "two-second run": (50, "0.4"),
+    "hot keys": (1.45, "2151b703"),
+    "declared model": (1.85, "2151b703"),
+    "start of check": (1.7, "2151b703"),
+    "start of run --help": (2.2, "2151b703"),
+    "start of list": (8.1, "2151b703"),
+    "two-second run": (50, "2151b703"),
 }
 TOLERANCE = 0.2  # Tolerated slowdown: the noise of five rounds on a busy machine.
 
@@ -90,6 +90,8 @@ def server_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Iterator[
     from harness.redis.bench.servers import running
 
     ours, peer = stack.enter_context(running(("memorydb", "redis"), folder))
+    for server in (ours, peer):  # so that GET finds values, even if `--only` omits SET
+        server_cpu_time(server.port, (), command="set", depth=16, requests=40_000 // divisor)
     for name, (depth, requests) in REQUESTS.items():
         command = name.lower().partition(",")[0]
         load = partial(server_cpu_time, command=command, depth=depth, requests=requests // divisor)
@@ -160,7 +162,9 @@ def simulation_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Itera
     peer = partial(cpu_time_of, lambda: asyncio.run(run_asyncio_baseline(10_000 // divisor)))
     yield BenchmarkPair("simulated run", partial(cpu_time_of, execute_run), peer)
     peer = partial(cpu_time_of, partial(run_python_baseline, 100_000 // divisor))
-    yield BenchmarkPair("judging it", partial(cpu_time_of, lambda: pipeline.judge(runs[0])), peer)
+    yield BenchmarkPair(
+        "checking the run", partial(cpu_time_of, lambda: pipeline.judge(runs[0])), peer
+    )
 
 
 def linearizability_benchmarks(
@@ -254,7 +258,7 @@ def startup_benchmarks(divisor: int, folder: Path, stack: ExitStack) -> Iterator
 
 BENCHMARK_GROUPS = {
     server_benchmarks: tuple(REQUESTS),
-    simulation_benchmarks: ("simulated run", "judging it"),
+    simulation_benchmarks: ("simulated run", "checking the run"),
     linearizability_benchmarks: ("register", "queue"),
     isolation_benchmarks: ("serializable", "causal"),
     search_benchmarks: ("hot keys", "declared model"),
@@ -275,10 +279,14 @@ def measure_ratios(pairs: Sequence[BenchmarkPair], rounds: int) -> Iterator[tupl
 
 def main() -> None:
     parser = argparse.ArgumentParser()
-    parser.add_argument("--only", default="", help="only figures whose names contain this")
+    parser.add_argument("--only", default="", help="only benchmarks whose names contain this")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--quick", action="store_true", help="try it with a hundredth of the work")
     args = parser.parse_args()
+    if not any(args.only in name for name in BASELINES):
+        parser.error(f"--only matches none of the benchmarks: {'; '.join(BASELINES)}")
+    if args.rounds < 1:
+        parser.error("--rounds must be at least 1")
     regressions = []
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         pairs = [
@@ -288,12 +296,12 @@ def main() -> None:
             for pair in part(100 if args.quick else 1, Path(folder), stack)
             if args.only in pair.name
         ]
-        print(f"{'':20}{'ratio':>8}{'to hold':>10}")
+        print(f"{'':20}{'ratio':>8}{'baseline':>10}")
         for name, ratio in measure_ratios(pairs, args.rounds):
-            figure, commit = FIGURES[name]
-            print(f"{name:20}{ratio:>8.2f}{figure:>10.2f}")
-            if ratio > figure * (1 + TOLERANCE):
-                regressions.append(f"{name}: {ratio / figure - 1:.0%} slower than {commit}")
+            baseline, commit = BASELINES[name]
+            print(f"{name:20}{ratio:>8.2f}{baseline:>10.2f}")
+            if ratio > baseline * (1 + TOLERANCE):
+                regressions.append(f"{name}: {ratio / baseline - 1:.0%} slower than {commit}")
     if regressions and not args.quick:
         sys.exit("\n".join(regressions))
 
