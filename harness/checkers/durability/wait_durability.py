@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from bisect import bisect
-from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from functools import cache, partial
 from itertools import accumulate
-from typing import Any
 
 from harness.checkers.durability.ledger import Ledger
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
-from harness.history.operations import Pair
+from harness.history.events import Primaries
+from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
+from harness.topology import Shard
 from harness.violations import TYPES
 
 REPLICATED_WRITE_LOST = TYPES["replicated-write-lost"]
@@ -30,8 +31,9 @@ class WaitDurability:
 
     Replicas confirm writes in memory, so a write and a read are not compared if a fault stopped a
     process in between. The same goes for a slot migration, because the replicas of the receiving
-    shard get a key later than its primary. WAIT confirms only the replicas of one shard, and those
-    of another shard can lag for any time. After a migration, their reads are not compared either.
+    shard get a key later than its primary. WAIT confirms only the replicas of one shard. In
+    another shard, replicas and replaced primaries can lag for any time. After a migration, their
+    reads are not compared either.
     """
 
     def __init__(self, stopping: Container[str], migrating: Container[str] = ()) -> None:
@@ -63,12 +65,8 @@ class WaitDurability:
             for began, _ in recorded.events.faults()
             if began.happened and began.what.fault in self._migrating
         )
-        found = recorded.record and recorded.record.found
-        shards = found.shards if found else ()
         exempt = _ExemptSpans(
-            self._exempt_spans(recorded),
-            min(migrations, default=OPEN),
-            {node: shard.name for shard in shards for node in shard.nodes},
+            self._exempt_spans(recorded), min(migrations, default=OPEN), _ShardMembers(recorded)
         )
         writes = reads = skipped = 0
         for pairs in by_key.values():
@@ -79,28 +77,56 @@ class WaitDurability:
                 compared, exempted = _check_reads_of_key(ledger, ok_reads, exempt, findings)
                 reads, skipped = reads + compared, skipped + exempted
         evidence = {"writes": writes, "reads": reads}
-        not_checked = ""
         if skipped:
             evidence["skipped_reads"] = skipped
-            not_checked = (
-                f"; {format_count(skipped, 'read')} could not be checked because of a process exit "
-                "or slot migration"
-            )
         if findings:
             return findings.verdict(evidence)
+        why = _summarize(writes, reads, skipped)
         if not reads:
-            why = (
-                f"WAIT confirmed {format_count(writes, 'write')} on every replica{not_checked}"
-                if skipped
-                else "no read followed a write that WAIT had confirmed on every replica, so there "
-                "was nothing to check"
-            )
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
-        why = (
-            f"WAIT confirmed {format_count(writes, 'write')} on every replica, and "
-            f"{format_count(reads, 'later read')} found none of them lost{not_checked}"
-        )
         return Verdict(valid=True, why=why, evidence=evidence)
+
+
+def _summarize(writes: int, reads: int, skipped: int) -> str:
+    """Return the message of a check that found no violation."""
+    confirmed = f"WAIT confirmed {format_count(writes, 'write')} on every replica"
+    cause = "because of a process exit or slot migration"
+    if reads:
+        checked = f"{confirmed}, and {format_count(reads, 'later read')} found none of them lost"
+        unchecked = f"; {format_count(skipped, 'other read')} could not be checked {cause}"
+        return checked + unchecked if skipped else checked
+    if skipped:
+        return f"{confirmed}, but no later read could be checked {cause}"
+    return (
+        "no read followed a write that WAIT had confirmed on every replica, so there was nothing "
+        "to check"
+    )
+
+
+class _ShardMembers:
+    """The shards that the nodes had at the start of the run, and the shards that failed over."""
+
+    def __init__(self, recorded: Recorded) -> None:
+        found = recorded.record and recorded.record.found
+        shards: Sequence[Shard] = found.shards if found else ()
+        self._shard_of: dict[str | None, str] = {n: s.name for s in shards for n in s.nodes}
+        first_primary = {shard.name: shard.primary for shard in shards}
+        self._without_failover = set(first_primary) - {
+            shard
+            for event in recorded.events.of(Primaries)
+            for _, shard, primary in event.what.changes
+            if primary not in (None, first_primary.get(shard))
+        }
+
+    def may_lag(self, write: Op, read: Op) -> bool:
+        """Return whether a read's node may be neither in the write's shard nor a current primary.
+
+        A node that joined during the run may belong to any shard.
+        """
+        shard = self._shard_of.get(read.node)
+        if read.node == write.node or (shard and shard == self._shard_of.get(write.node)):
+            return False
+        return read.role != "primary" or shard not in self._without_failover
 
 
 class _ExemptSpans:
@@ -110,16 +136,15 @@ class _ExemptSpans:
     """
 
     def __init__(
-        self, spans: Iterable[tuple[int, int]], first_migration: int, shard_of: Mapping[Any, str]
+        self, spans: Iterable[tuple[int, int]], first_migration: int, members: _ShardMembers
     ) -> None:
         """Create the ranges.
 
         Args:
             first_migration: The history index at which the first slot migration began.
-            shard_of: The shard of each node at the start of the run.
         """
         self._first_migration = first_migration
-        self._shard_of = shard_of
+        self._members = members
         ordered = sorted(spans)
         self._begins = [begin for begin, _ in ordered]
         self._ends = list(accumulate((end for _, end in ordered), max))  # running maximum
@@ -127,23 +152,15 @@ class _ExemptSpans:
     def between(self, write: Pair, read: Pair) -> bool:
         """Return whether a process stop or slot migration lies between a write and a read.
 
-        The interval runs from the invocation of the write to the end of the read. For a replica of
-        another shard, it includes all earlier migrations, which that replica may not have applied.
+        The interval runs from the invocation of the write to the end of the read. For a node of
+        another shard that may lag, it includes all earlier migrations, which that node may have
+        missed.
         """
         reply = read.outcome
-        if (
-            reply.index > self._first_migration
-            and reply.role != "primary"
-            and not self._share_a_shard(reply.node, write.outcome.node)
-        ):
+        if reply.index > self._first_migration and self._members.may_lag(write.outcome, reply):
             return True
         begun = bisect(self._begins, _completion_index(read))
         return begun > 0 and self._ends[begun - 1] >= write.invoke.index
-
-    def _share_a_shard(self, first: str | None, second: str | None) -> bool:
-        """Return whether two nodes are known to be in one shard; a node added later is in none."""
-        shard = self._shard_of.get(first)
-        return first == second or (shard is not None and shard == self._shard_of.get(second))
 
 
 def _check_reads_of_key(

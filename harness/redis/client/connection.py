@@ -50,7 +50,7 @@ with contextlib.suppress(ImportError):  # hiredis is an optional dependency of r
 
     _hiredis_pack_command = hiredis.pack_command
 
-# Keeps redis-py from sending CLIENT SETINFO. None would do that too, but not in redis-py 7.2.
+# Keeps redis-py from sending CLIENT SETINFO. In redis-py 7.2, `driver_info=None` still sends it.
 NO_DRIVER_INFO: Final = DriverInfo(name="", lib_version="")
 # All connections share these objects, because creating them is much of the cost of connecting.
 _NO_RETRY: Final = Retry(NoBackoff(), 0)

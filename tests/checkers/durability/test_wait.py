@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from harness.checkers.durability.wait_durability import REPLICATED_WRITE_LOST, WaitDurability
 from harness.checkers.verdict import Verdict
-from harness.history.events import FaultBegan, FaultEnded, operations
+from harness.history.events import FaultBegan, FaultEnded, Primaries, operations
 from harness.history.operations import History, Op
 from harness.history.record import DiscoveredServers
 from harness.history.recorded import Recorded
@@ -70,12 +70,15 @@ def test_read_that_began_before_the_confirmation_may_return_the_older_value() ->
         ("n1", "n2", "replica", False),
         ("n1", "n3", "primary", False),
         ("n1", "n4", "replica", True),
+        ("n1", "n5", "primary", True),  # replaced by n6
+        ("n5", "n6", "primary", False),
+        ("n1", "added", "primary", True),
         ("n1", "added", "replica", True),
         ("added", "added too", "replica", True),
         ("added", "added", "replica", False),
     ],
 )
-def test_only_another_shards_replica_may_lag_after_a_migration(
+def test_only_another_shards_replica_or_stale_primary_may_lag_after_a_migration(
     migrated, writer, node, role, may_lag
 ) -> None:
     """Bug: a partitioned replica of a slot's former owner served a read that counted as stale."""
@@ -89,19 +92,38 @@ def test_only_another_shards_replica_may_lag_after_a_migration(
         Op(0, 4 * MS, "ok", 0, "write", [0, 1], node=writer, everywhere=True),
         Op(0, 5 * MS, "invoke", 1, "read", [0, None]),
         Op(0, 6 * MS, "ok", 1, "read", [0, None], node=node, role=role),
+        *operations(Primaries(changes=[(0, "s2", "n3"), (MS, "s3", "n6")]), None, 0, 7 * MS),
     ]
     shards = [
         Shard(name="s1", nodes=["n1", "n2"], primary="n1"),
         Shard(name="s2", nodes=["n3", "n4"], primary="n3"),
+        Shard(name="s3", nodes=["n5", "n6"], primary="n5"),
     ]
     record = replace(make_run_record(), found=DiscoveredServers(shards=shards))
     history = History(replace(op, index=i) for i, op in enumerate(ops))
     verdict = WaitDurability([], ["move-slots"]).check(Recorded(history, record))
     if migrated and may_lag:
         assert (verdict.valid, verdict.evidence["skipped_reads"]) == ("unknown", 1)
-        assert "1 read could not be checked" in verdict.why
+        assert "no later read could be checked" in verdict.why
     else:
         assert verdict.valid is False
+
+
+def test_a_valid_verdict_counts_the_reads_that_were_not_checked() -> None:
+    ops = [
+        Op(0, 0, "invoke", 0, "write", [0, 1]),
+        Op(0, MS, "ok", 0, "write", [0, 1], everywhere=True),
+        Op(0, 2 * MS, "invoke", 0, "read", [0, None]),
+        Op(0, 3 * MS, "ok", 0, "read", [0, 1]),
+        *operations(FaultBegan(fault="kill", did={"node": "n1"}), None, 0, 4 * MS),
+        Op(0, 5 * MS, "invoke", 0, "read", [0, None]),
+        Op(0, 6 * MS, "ok", 0, "read", [0, None]),
+    ]
+    history = History(replace(op, index=i) for i, op in enumerate(ops))
+    verdict = WaitDurability(["kill"]).check(Recorded(history, None))
+    assert verdict.valid is True
+    assert verdict.evidence == {"writes": 1, "reads": 1, "skipped_reads": 1}
+    assert "1 other read could not be checked" in verdict.why
 
 
 def test_nothing_is_checked_across_a_slot_migration() -> None:
