@@ -154,6 +154,10 @@ class BackgroundDatabase:
             self._update_state(ended=True, error=_serialize_error(e))
         else:
             self._update_state(ended=True)
+        finally:
+            if not self._state.url:  # a `harness down` may be waiting for the startup
+                why = f"database {self._file.name!r} failed to start; `harness up` reports why"
+                self._update_state(ended=True, error=(Unreachable.__name__, why))
 
     def _update_state(self, **fields: Any) -> None:
         self._state = msgspec.structs.replace(self._state, **fields)
@@ -208,10 +212,12 @@ async def _watch_auxiliary_processes(run: RunContext, stop: Callable[[], None]) 
     )
 
 
-def _close_previous(file: StateFile, previous: DatabaseState) -> str:
+def _clean_up_previous(file: StateFile, previous: DatabaseState) -> str:
     """Clean up after a database that stopped without `harness down`; return a message about it."""
     if not previous.ended:
         return clean_up_killed(file, previous)
+    if previous.error is not None:
+        return f"an earlier database {file.name!r} failed: {previous.error[1]}; see {previous.run}"
     return f"an earlier database {file.name!r} has stopped; its results are in {previous.run}"
 
 
@@ -229,7 +235,7 @@ def _run_background(name: str, launch: LaunchRequest, parent: ParentPipe) -> Non
     is_claimed = file.claim()
     if is_claimed and (previous := file.read()) is not None:
         is_claimed = file.renew()
-        parent.send(progress=f"{_close_previous(file, previous)}\n")
+        parent.send(progress=f"{_clean_up_previous(file, previous)}\n")
     if not is_claimed:
         raise UsageError(
             f"database {name!r} is already running; reuse it with `harness up --reuse`, "

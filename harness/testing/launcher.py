@@ -176,6 +176,8 @@ def _require_serving(file: StateFile) -> DatabaseState:
         if time.monotonic() > deadline:
             raise UsageError(f"database {file.name!r} has not started yet; see {file.log}")
         time.sleep(POLL_S)
+    if not file.path.exists():
+        raise Unreachable(f"database {file.name!r} failed to start, or `harness down` stopped it")
     raise Unreachable(f"database {file.name!r} has stopped; run `harness down` to see why")
 
 
@@ -184,7 +186,7 @@ def stop_background_database(file: StateFile) -> DatabaseState:
 
     Raises `HarnessError` if the database did not shut down cleanly.
     """
-    state = file.collect(stop=lambda: _request_stop(file))
+    state = file.stop_and_remove(stop=lambda: _request_stop(file))
     if state is None:
         raise Unreachable(f"database {file.name!r} is not running")
     if not state.ended:

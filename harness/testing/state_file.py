@@ -125,7 +125,7 @@ class StateFile:
     def renew(self) -> bool:
         """Replace the locked file with an empty one; return whether that could be locked.
 
-        A new daemon must not reuse a file, because `collect` may be waiting for the lock on it.
+        A new daemon must not reuse a file, because `stop_and_remove` may be waiting for its lock.
         """
         assert self._locked_fd is not None
         self.path.unlink()
@@ -133,7 +133,7 @@ class StateFile:
         self._locked_fd = None
         return self.claim()
 
-    def collect(self, stop: Callable[[], None]) -> DatabaseState | None:
+    def stop_and_remove(self, stop: Callable[[], None]) -> DatabaseState | None:
         """Call `stop`, wait for the daemon to exit, remove the file, and return its final state.
 
         The file stays open meanwhile, so that concurrent callers all get the state, and none waits
@@ -223,15 +223,17 @@ def _all_files() -> list[StateFile]:
 def _candidates_for_current_folder(known: list[StateFile]) -> list[StateFile]:
     """Return the databases that a command without --name may mean.
 
-    Running databases are preferred. However, the database that is named after the folder remains a
-    candidate after it has stopped. Otherwise, a repeated `harness down` would stop another database
-    and report that one's verdict.
+    Running databases are preferred. However, the folder's own database remains a candidate until
+    `harness down` has collected its verdict. Otherwise, repeating an interrupted `harness down`
+    would stop another database and report that one's verdict.
     """
     named = [file for file in known if file.name == default_database_name()]
     if named and named[0].is_running:
         return named
     nearby = [file for file in known if file.belongs_to_current_folder()]
-    return [*named, *(file for file in nearby if file.is_running)] or nearby
+    if running := [file for file in nearby if file.is_running]:
+        return [*(file for file in named if file in nearby), *running]
+    return named or nearby
 
 
 def find_database(name: str | None) -> StateFile:

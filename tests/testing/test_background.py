@@ -231,6 +231,14 @@ def test_everything_stops_when_a_component_is_killed(
 
 
 @pytest.mark.real
+def test_up_reports_why_the_previous_database_failed(harness: Harness, nothing_left: Path) -> None:
+    start_database(harness, "--nodes", "1")
+    os.kill(find_process(nothing_left, "harness.environments.guard"), signal.SIGKILL)
+    wait_until(lambda: not processes_using_folder(nothing_left), 0.1)
+    assert "failed: the guard exited unexpectedly" in harness("up", "--nodes", "1").stderr
+
+
+@pytest.mark.real
 def test_writes_during_shutdown_are_not_reported_as_lost(harness: Harness) -> None:
     details = start_database(harness, "--nodes", "1")
     disconnected, is_working = [], threading.Event()

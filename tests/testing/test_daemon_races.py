@@ -131,6 +131,23 @@ def test_a_request_waits_for_the_startup(daemon, monkeypatch):
     assert send_control_request(StateFile("shop"), "GET", "/") == SERVING.url
 
 
+def test_a_waiting_request_reports_a_failed_startup(daemon, monkeypatch):
+    daemon.file.write(replace(SERVING, url=""))
+    monkeypatch.setattr(launcher.time, "sleep", lambda _: daemon.file.remove())
+    with pytest.raises(Unreachable, match="failed to start"):
+        send_control_request(StateFile("shop"), "GET", "/")
+
+
+def test_a_stopped_database_of_another_project_is_no_candidate(daemon, tmp_path, monkeypatch):
+    daemon.exit(replace(STOPPED, run=str(tmp_path / "a" / "shop" / "results" / "redis" / "today")))
+    folder = tmp_path / "b" / "shop"
+    folder.mkdir(parents=True)
+    monkeypatch.chdir(folder)
+    mine = FakeDaemon("mine", replace(SERVING, run=str(folder / "results" / "redis" / "today")))
+    assert find_database(None).name == "mine"
+    mine.exit()
+
+
 @pytest.mark.parametrize(
     ("shop", "other_folder", "other", "expected"),
     [
