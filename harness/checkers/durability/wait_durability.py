@@ -55,6 +55,14 @@ class WaitDurability:
             elif began.happened and began.what.fault in self._stopping:
                 yield began.index, began.index
 
+    def _exemption_causes(self, recorded: Recorded) -> str:
+        """Name the kinds of exempting faults that occurred."""
+        faults = {began.what.fault for began, _ in recorded.events.faults() if began.happened}
+        causes = {"process exits": self._stopping, "slot migrations": self._migrating}
+        return " and ".join(
+            cause for cause, kinds in causes.items() if any(fault in kinds for fault in faults)
+        )
+
     def check(self, recorded: Recorded, /) -> Verdict:
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.pairs:
@@ -81,22 +89,21 @@ class WaitDurability:
             evidence["skipped_reads"] = skipped
         if findings:
             return findings.verdict(evidence)
-        why = _summarize(writes, reads, skipped)
+        why = _summarize(writes, reads, skipped, self._exemption_causes(recorded))
         if not reads:
             return Verdict(valid=UNKNOWN, judged=False, why=why, evidence=evidence)
         return Verdict(valid=True, why=why, evidence=evidence)
 
 
-def _summarize(writes: int, reads: int, skipped: int) -> str:
+def _summarize(writes: int, reads: int, skipped: int, causes: str) -> str:
     """Return the message of a check that found no violation."""
     confirmed = f"WAIT confirmed {format_count(writes, 'write')} on every replica"
-    cause = "because of a process exit or slot migration"
     if reads:
         checked = f"{confirmed}, and {format_count(reads, 'later read')} found none of them lost"
-        unchecked = f"; {format_count(skipped, 'other read')} could not be checked {cause}"
+        unchecked = f"; the check skipped {format_count(skipped, 'other read')} because of {causes}"
         return checked + unchecked if skipped else checked
     if skipped:
-        return f"{confirmed}, but no later read could be checked {cause}"
+        return f"{confirmed}, but the check skipped every later read because of {causes}"
     return (
         "no read followed a write that WAIT had confirmed on every replica, so there was nothing "
         "to check"
@@ -104,29 +111,30 @@ def _summarize(writes: int, reads: int, skipped: int) -> str:
 
 
 class _ShardMembers:
-    """The shards that the nodes had at the start of the run, and the shards that failed over."""
+    """The shards that the nodes had at the start of the run, and the permanent primaries."""
 
     def __init__(self, recorded: Recorded) -> None:
         found = recorded.record and recorded.record.found
         shards: Sequence[Shard] = found.shards if found else ()
         self._shard_of: dict[str | None, str] = {n: s.name for s in shards for n in s.nodes}
         first_primary = {shard.name: shard.primary for shard in shards}
-        self._without_failover = set(first_primary) - {
-            shard
+        # The time of a failover is ignored, because clients learn of it after an unknown delay.
+        self._permanent_primaries = set(first_primary.values()) - {
+            first_primary.get(shard)
             for event in recorded.events.of(Primaries)
             for _, shard, primary in event.what.changes
             if primary not in (None, first_primary.get(shard))
         }
 
     def may_lag(self, write: Op, read: Op) -> bool:
-        """Return whether a read's node may be neither in the write's shard nor a current primary.
+        """Return whether the read's node may be a replica or stale primary of another shard.
 
         A node that joined during the run may belong to any shard.
         """
         shard = self._shard_of.get(read.node)
         if read.node == write.node or (shard and shard == self._shard_of.get(write.node)):
             return False
-        return read.role != "primary" or shard not in self._without_failover
+        return read.role != "primary" or read.node not in self._permanent_primaries
 
 
 class _ExemptSpans:

@@ -70,6 +70,7 @@ def test_read_that_began_before_the_confirmation_may_return_the_older_value() ->
         ("n1", "n2", "replica", False),
         ("n1", "n3", "primary", False),
         ("n1", "n4", "replica", True),
+        ("n1", "n4", "primary", True),  # a second primary
         ("n1", "n5", "primary", True),  # replaced by n6
         ("n5", "n6", "primary", False),
         ("n1", "added", "primary", True),
@@ -104,7 +105,7 @@ def test_only_another_shards_replica_or_stale_primary_may_lag_after_a_migration(
     verdict = WaitDurability([], ["move-slots"]).check(Recorded(history, record))
     if migrated and may_lag:
         assert (verdict.valid, verdict.evidence["skipped_reads"]) == ("unknown", 1)
-        assert "no later read could be checked" in verdict.why
+        assert verdict.why.endswith("skipped every later read because of slot migrations")
     else:
         assert verdict.valid is False
 
@@ -123,7 +124,7 @@ def test_a_valid_verdict_counts_the_reads_that_were_not_checked() -> None:
     verdict = WaitDurability(["kill"]).check(Recorded(history, None))
     assert verdict.valid is True
     assert verdict.evidence == {"writes": 1, "reads": 1, "skipped_reads": 1}
-    assert "1 other read could not be checked" in verdict.why
+    assert verdict.why.endswith("skipped 1 other read because of process exits")
 
 
 def test_nothing_is_checked_across_a_slot_migration() -> None:
