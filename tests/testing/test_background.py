@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import json
 import os
@@ -23,6 +24,7 @@ import redis
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from harness.environments.ports import LOOPBACK, accepts_connections
 from harness.errors import Unreachable, UsageError
 from harness.testing.launcher import request, stop_background_database
 from harness.testing.state_file import DatabaseState, StateFile, boot_id, find_database
@@ -158,14 +160,6 @@ def test_a_timed_fault_heals_and_an_interrupted_down_can_be_repeated(
     assert "unknown  redis application, faults pause" in harness("down").stdout, "no commands ran"
 
 
-def refuses_connections(address: tuple[str, int]) -> bool:
-    try:
-        socket.create_connection(address).close()
-    except ConnectionError:
-        return True
-    return False
-
-
 @pytest.mark.real
 @pytest.mark.parametrize("stopped_by", ["request", "signal"])
 def test_daemon_records_that_it_is_stopping_before_it_refuses_connections(
@@ -173,9 +167,9 @@ def test_daemon_records_that_it_is_stopping_before_it_refuses_connections(
 ) -> None:
     variables = start_database(harness, "--nodes", "1")["variables"]
     url, token = variables["HARNESS_URL"], variables["HARNESS_TOKEN"]
-    address = ("127.0.0.1", urlsplit(url).port)
+    port = urlsplit(url).port
     (state_file,) = nothing_left.glob("state/**/shop.json")
-    with socket.create_connection(address) as unfinished:
+    with socket.create_connection((LOOPBACK, port)) as unfinished:
         # The daemon waits for the body of this request, which holds it in mid-shutdown.
         unfinished.sendall(
             f"POST /faults HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer {token}\r\n"
@@ -186,7 +180,7 @@ def test_daemon_records_that_it_is_stopping_before_it_refuses_connections(
             request(url, token, "DELETE", "/")
         else:
             os.kill(find_process(nothing_left, DAEMON), signal.SIGTERM)
-        wait_until(lambda: refuses_connections(address))
+        wait_until(lambda: not asyncio.run(accepts_connections(port)))
         assert json.loads(state_file.read_text())["ending"]
     assert "unknown  redis application" in harness("down").stdout
 

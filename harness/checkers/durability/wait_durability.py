@@ -14,7 +14,7 @@ from harness.history.columns import OPEN, freeze
 from harness.history.events import Primaries
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count
+from harness.history.sentences import format_count, join_with_and
 from harness.topology import Shard
 from harness.violations import TYPES
 
@@ -59,8 +59,8 @@ class WaitDurability:
         """Name the kinds of exempting faults that occurred."""
         faults = {began.what.fault for began, _ in recorded.events.faults() if began.happened}
         causes = {"process exits": self._stopping, "slot migrations": self._migrating}
-        return " and ".join(
-            cause for cause, kinds in causes.items() if any(fault in kinds for fault in faults)
+        return join_with_and(
+            [cause for cause, kinds in causes.items() if any(fault in kinds for fault in faults)]
         )
 
     def check(self, recorded: Recorded, /) -> Verdict:
