@@ -167,10 +167,10 @@ def _check_once(
             subject.scanned = None
             return _check_once(subject, check)
         found = first_unsupported_operation(subject, how.model)
-        why = e if found is None else found.why
+        why = str(e) if found is None else found.why  # a reference to `e` would form a cycle
         hint = (
             "; to map an operation name to a supported one, pass --operation WORD=OPERATION"
-            if " supports " in str(why)
+            if " supports " in why
             else ""
         )
         raise UsageError(f"{file}: cannot be checked with model {how.model}: {why}{hint}") from e

@@ -81,8 +81,54 @@ _GROUPED_VALUE_PATTERN: Final = re.compile(
 )
 
 
+class _Parser:
+    """Reads the files of a history with the full parser, and records what it detects.
+
+    This is separate from `HistoryUnderCheck` so that a `Recorded`, which calls the parser on
+    demand, does not refer back to it. Such a reference cycle would keep the scanner's memory map,
+    and its file descriptor, open until the next garbage collection.
+
+    Attributes:
+        layout: The detected structure of the file. The scanner and the cache also set it.
+        was_translated: Whether synonyms were renamed to the model's operations.
+    """
+
+    def __init__(
+        self, files: Sequence[Path], forms: Sequence[Format], how: HistoryFileOptions, *, ours: bool
+    ) -> None:
+        self._files, self._formats, self._how, self._ours = files, forms, how, ours
+        self.layout = Layout()
+        self.was_read = self.was_translated = False
+
+    def parse(self) -> History:
+        """Read the files, and rename synonyms to the model's operations."""
+        how = self._how
+        reading = layout.ReaderOptions(how.nil_is_a_value, bool(how.independent), how.options)
+        history, self.layout = formats.read_files(self._files, self._formats, reading)
+        self.was_read = True
+        keyed = self.layout.keyed or reading.independent
+        values = (op.value for op in history if op.f == "set" and op.value is not None)
+        has_lists = any(type(sufficient_data.without_key(v, keyed=keyed)) is list for v in values)
+        new_names = self.operation_renames({op.f for op in history}, has_lists=has_lists)
+        if new_names:
+            synonyms.translate(history, new_names, keyed=keyed)
+            self.was_translated = True
+            renamed = ", ".join(f"{old} as {new}" for old, new in sorted(new_names.items()))
+            self.layout.notes.append(f"{self._files[0]}: interpreting the operation {renamed}")
+        return history
+
+    def operation_renames(self, names: Collection[str], *, has_lists: bool) -> Mapping[str, str]:
+        """Return the model's operation for each of `names` that is a synonym."""
+        model = self._how.model
+        if model in (*ISOLATION_LEVELS, *CONSISTENCY_MODELS, "cas-register"):
+            model = "register"
+        return {} if self._ours else synonyms.translations(names, model, has_lists=has_lists)
+
+
 class HistoryUnderCheck:
     """The history file under check, which is read on demand.
+
+    The file may stay open for as long as this object exists.
 
     Attributes:
         file: The path of the history file.
@@ -97,39 +143,18 @@ class HistoryUnderCheck:
         grouped = how.independent is None and _GROUPED_VALUE_PATTERN.search(read_head(self.file))
         self.how = dataclasses.replace(how, independent=True) if grouped else how
         self.ours = is_in_run(self.file)
-        # The detected structure of the file. It is empty until the file has been read, or found in
-        # the cache.
-        self.known_layout = Layout()
-        self._was_read = self._was_translated = False
-        self.recorded = Recorded(self._parse_history)
+        self._parser = _Parser(self._files, self._formats, self.how, ours=self.ours)
+        self.recorded = Recorded(self._parser.parse)
 
-    def _parse_history(self) -> History:
-        """Read the files with the full parser, and rename synonyms to the model's operations."""
-        how = self.how
-        reading = layout.ReaderOptions(how.nil_is_a_value, bool(how.independent), how.options)
-        history, self.known_layout = formats.read_files(self._files, self._formats, reading)
-        self._was_read = True
-        keyed = self.known_layout.keyed or reading.independent
-        values = (op.value for op in history if op.f == "set" and op.value is not None)
-        has_lists = any(type(sufficient_data.without_key(v, keyed=keyed)) is list for v in values)
-        new_names = self._operation_renames({op.f for op in history}, has_lists=has_lists)
-        if new_names:
-            synonyms.translate(history, new_names, keyed=keyed)
-            self._was_translated = True
-            renamed = ", ".join(f"{old} as {new}" for old, new in sorted(new_names.items()))
-            self.known_layout.notes.append(f"{self.file}: interpreting the operation {renamed}")
-        return history
-
-    def _operation_renames(self, names: Collection[str], *, has_lists: bool) -> Mapping[str, str]:
-        model = self.how.model
-        if model in (*ISOLATION_LEVELS, *CONSISTENCY_MODELS, "cas-register"):
-            model = "register"
-        return {} if self.ours else synonyms.translations(names, model, has_lists=has_lists)
+    @property
+    def known_layout(self) -> Layout:
+        """The structure of the file; empty until the file has been read, or found in the cache."""
+        return self._parser.layout
 
     @property
     def layout(self) -> Layout:
         """The structure that the reader detected in the file."""
-        if not self._was_read and self.scanned is None and self._cached is None:
+        if not self._parser.was_read and self.scanned is None and self._cached is None:
             _ = self.recorded.history
         return self.known_layout
 
@@ -150,18 +175,18 @@ class HistoryUnderCheck:
     @property
     def _is_only_cached(self) -> bool:
         # Look in `__dict__`, so that the cached property is not evaluated.
-        return not self._was_read and self.__dict__.get("_cached") is not None
+        return not self._parser.was_read and self.__dict__.get("_cached") is not None
 
     def operations(self, verdict: Verdict) -> int | None:
         """Return the number of operations, from the verdict if the history was never read."""
-        if self._was_read or self.__dict__.get("scanned") is not None:
+        if self._parser.was_read or self.__dict__.get("scanned") is not None:
             return len(self.pairs)
         return verdict.evidence.get("operations")
 
     @property
     def processes(self) -> frozenset[str]:
         """The processes of the first operations; empty unless the file has already been read."""
-        if not self._was_read and self.__dict__.get("scanned") is None:
+        if not self._parser.was_read and self.__dict__.get("scanned") is None:
             return frozenset()
         try:
             return frozenset(str(pair.invoke.process) for pair in self.pairs[:SAMPLE_OPERATIONS])
@@ -172,13 +197,19 @@ class HistoryUnderCheck:
     def scanned(self) -> LazyHistory | None:
         """The operations from the fast C++ reader, or None if the file needs the full parser."""
         how, dialect = self.how, self._formats[0].dialect
-        if self._was_read or dialect is None or how.observe_differed or how.options or how.merge:
+        if (
+            self._parser.was_read
+            or dialect is None
+            or how.observe_differed
+            or how.options
+            or how.merge
+        ):
             return None
         if not self.can_be_read_again:
             return None  # the C++ reader may give up after it has consumed the pipe
         drops_nil = not dialect.own and not how.nil_is_a_value
         found = scan(self.file, dialect, drops_nil=drops_nil, keyed=bool(how.independent))
-        if found is None or self._operation_renames(found.names, has_lists=False):
+        if found is None or self._parser.operation_renames(found.names, has_lists=False):
             return None
         try:
             scanned_layout = Layout() if self.ours else found.layout(self.file)
@@ -186,7 +217,7 @@ class HistoryUnderCheck:
             return None
         if scanned_layout is None:
             return None
-        self.known_layout = scanned_layout
+        self._parser.layout = scanned_layout
         return found
 
     # --- columns, and their cache
@@ -221,7 +252,7 @@ class HistoryUnderCheck:
     @property
     def _is_cacheable(self) -> bool:
         """Whether a later check with any sequential model can use the cache, not the file."""
-        if self.how.merge or self._was_translated or not self.can_be_read_again:
+        if self.how.merge or self._parser.was_translated or not self.can_be_read_again:
             return False
         if self.warnings or self._has_user_model:
             # With a user's model, nothing has verified that the file's writes have values and that
@@ -237,9 +268,9 @@ class HistoryUnderCheck:
         if self.how.merge or not self.can_be_read_again:
             return None
         found = column_cache.load(self.file, self._cache_key)
-        if found is None or self._operation_renames(found[0].names, has_lists=False):
+        if found is None or self._parser.operation_renames(found[0].names, has_lists=False):
             return None
-        columns, self.known_layout = found
+        columns, self._parser.layout = found
         return columns
 
     # --- sufficient data for a verdict
