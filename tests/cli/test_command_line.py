@@ -10,7 +10,6 @@ import signal
 import socket
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from xml.etree import ElementTree as ET
@@ -22,6 +21,7 @@ from harness.cli.output import text
 from harness.redis.binaries import find_server
 from tests.conftest import processes_using_folder
 from tests.support.conditions import PROGRESS, closed_port, read_history_bytes, wait_until
+from tests.support.disks import mounted_disk
 from tests.support.exploration import soak
 from tests.support.external_servers import certificate
 
@@ -453,17 +453,9 @@ def test_sigkill_leaves_nothing_running_and_a_history_that_can_be_checked(
 
 
 @pytest.fixture
-def small_disk(nothing_left: Path) -> Iterator[Path]:
-    disk = nothing_left / "disk"
-    disk.mkdir()
-    mount = ["mount", "-t", "tmpfs", "-o", "size=200k", "tmpfs", str(disk)]
-    if os.geteuid() != 0 or subprocess.run(mount, capture_output=True, check=False).returncode:
-        pytest.skip("can't mount a tmpfs here: that needs root")
-    yield disk
-    for _ in range(50):
-        if not subprocess.run(["umount", disk], capture_output=True, check=False).returncode:
-            break
-        time.sleep(0.1)
+def small_disk() -> Iterator[Path]:
+    with mounted_disk(200) as disk:
+        yield disk
 
 
 @pytest.mark.real
@@ -471,7 +463,7 @@ def test_a_full_disk_is_a_one_line_error_and_the_history_is_retained(
     nothing_left: Path, small_disk: Path, harness: Harness
 ) -> None:
     code, out, err = run_in_subprocess(
-        nothing_left, "run", "--results", "disk", "--time-limit", "20"
+        nothing_left, "run", "--results", str(small_disk), "--time-limit", "20"
     )
     assert (code, out) == (255, "")
     assert err.count("\n") == 1
@@ -494,7 +486,7 @@ def test_recorded_application_traffic_is_deleted_when_the_disk_is_full(
         nothing_left,
         "run",
         "--results",
-        "disk",
+        str(small_disk),
         "--nemesis",
         "none",
         "--application",

@@ -14,6 +14,7 @@ import pytest
 
 from harness.environments.ports import PortReservations
 from targets.memorydb_py.arguments import parse_arguments
+from tests.support.disks import mounted_disk
 from tests.support.exploration import soak
 
 
@@ -80,20 +81,11 @@ def test_unsafe_configuration_is_refused_with_one_line_error(
 
 
 @pytest.fixture
-def mounted(tmp_path: Path) -> Iterator[Callable[[str], Path]]:
+def mounted() -> Iterator[Callable[[str], Path]]:
     """Yield a function that mounts a small full or read-only disk and returns a folder on it."""
-    disk = tmp_path / "disk"
-    disk.mkdir()
-
-    def mount(*options: str) -> None:
-        done = subprocess.run(["mount", "-t", "tmpfs", "-o", *options, "tmpfs", str(disk)])
-        if done.returncode:
-            pytest.skip("can't mount a disk here")
 
     def make(state: str) -> Path:
-        if os.geteuid() != 0:
-            pytest.skip("mounting a disk needs root")
-        mount("size=16k")
+        disk = disks.enter_context(mounted_disk(16))
         folder = disk / "there"
         folder.mkdir()
         if state == "full":
@@ -101,12 +93,11 @@ def mounted(tmp_path: Path) -> Iterator[Callable[[str], Path]]:
                 while True:
                     big.write(bytes(4096))
         else:
-            mount("remount,ro")
+            subprocess.run(["mount", "-o", "remount,ro", disk], check=True)
         return folder
 
-    yield make
-    if os.path.ismount(disk):
-        subprocess.run(["umount", str(disk)], check=True)
+    with contextlib.ExitStack() as disks:
+        yield make
 
 
 @pytest.fixture
