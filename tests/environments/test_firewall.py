@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
 import subprocess
 from collections.abc import Iterator
@@ -51,7 +52,8 @@ def test_table_names_are_identifiers() -> None:
 class NamespacePair:
     """Two network namespaces, joined by a veth pair with IPv4 and IPv6 addresses."""
 
-    names = ("firewalltest1", "firewalltest2")
+    # The pid avoids the namespaces of a concurrent or killed test session.
+    names = (f"firewalltest{os.getpid()}-1", f"firewalltest{os.getpid()}-2")
 
     def __init__(self) -> None:
         # Use nsenter, as the environments do; it leaves this machine's /sys mounted.

@@ -28,7 +28,7 @@ def mounted_disk(size_kb: int) -> Iterator[Path]:
     with tempfile.TemporaryDirectory(prefix="harness-test-disk-") as folder:
         mount = "mount", "-t", "tmpfs", "-o", f"size={size_kb}k", "tmpfs", folder
         if os.geteuid() != 0 or not _succeeds(*mount):
-            pytest.skip("mounting a disk needs root on Linux")
+            pytest.skip("mounting a disk needs Linux, and root with CAP_SYS_ADMIN")
         try:
             yield Path(folder)
             # Processes that the test has stopped may still be exiting.

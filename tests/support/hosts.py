@@ -12,6 +12,7 @@ iproute2 and openssh-server.
 from __future__ import annotations
 
 import contextlib
+import glob
 import os
 import shutil
 import subprocess
@@ -21,7 +22,17 @@ from pathlib import Path
 
 from tests.support.daemon import Daemon, missing_tool_message
 
-TAG = os.getpid() % 250  # the pid keeps concurrent test runs apart
+
+def _unused_tag() -> int:
+    """Return a number for the hosts' names and subnet that no other test session has used.
+
+    The pid keeps concurrent sessions apart. A killed session leaves its hosts, so they are skipped.
+    """
+    tags = [(os.getpid() + offset) % 250 for offset in range(250)]
+    return next((tag for tag in tags if not glob.glob(f"/run/netns/hosttest{tag}-*")), tags[0])
+
+
+TAG = _unused_tag()
 NETWORK = f"10.212.{TAG}"
 SWITCH, DEVICE = f"hosttest{TAG}-switch", f"ht{TAG}-0"
 
