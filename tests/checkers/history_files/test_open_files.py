@@ -6,7 +6,6 @@ map, a check of many files runs out of descriptors, and the disk cannot be unmou
 
 from __future__ import annotations
 
-import gc
 import random
 import resource
 import subprocess
@@ -20,6 +19,7 @@ from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.model_names import ALL_MODELS, WEAK_MODELS
 from harness.cli import run_command
 from harness.history import encode
+from harness.history.files import gc_disabled
 from harness.registry import names
 from tests.checkers.isolation import stores
 from tests.cli.test_check import CASES, jsonl
@@ -33,9 +33,8 @@ OPTIONS = ([], ["--explain"], ["--independent"], ["--json"], ["--time-limit", "6
 
 @pytest.fixture
 def no_garbage_collection() -> Iterator[None]:
-    gc.disable()
-    yield
-    gc.enable()
+    with gc_disabled():
+        yield
 
 
 def is_mapped(path: Path) -> bool:
