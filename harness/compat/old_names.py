@@ -1,4 +1,7 @@
-"""The names of earlier releases, each with its replacement. Keep the rows sorted."""
+"""The names of earlier releases, each with its replacement. Keep the rows sorted.
+
+Add rows only for public names, which docs/library.md defines.
+"""
 
 from typing import Final
 

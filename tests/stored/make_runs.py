@@ -2,8 +2,8 @@
 
     python -m tests.stored.make_runs c9740fa9 path/to/its/bin/harness
 
-The samples are small simulated runs of every workload of the release, one run on real servers, and
-a hunt. Only the files that the harness reads again are stored. The runs of other releases stay in
+The samples are small simulated runs of every workload of the release, runs on real servers, and a
+hunt. Only the files that the harness reads again are stored. The runs of other releases stay in
 the archive unchanged.
 """
 
@@ -43,6 +43,19 @@ WORKLOADS = {
     "d120ed1": (*FIRST_RELEASE_WORKLOADS, "transactions"),
     "8f14c01": SECOND_RELEASE_WORKLOADS,
     "c9740fa9": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues"),
+    "f63831ef": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues"),
+}
+# These releases have a fault-free sample of every workload. Later ones write the same format.
+FIRST_OF_A_FORMAT = ("d120ed1", "8f14c01")
+# Runs on real servers that record the events which a release introduced.
+REAL_RUNS = {
+    "f63831ef": (
+        ("--target", "redis", "--workload", "differential", "--time-limit", "2"),
+        ("--target", "redis", "--workload", "blocking", "--time-limit", "3"),
+        ("--target", "sentinel", "--workload", "set", "--nemesis", "kill", "--time-limit", "10"),
+        ("--target", "etcd", "--nemesis", "kill", "--time-limit", "6"),
+        ("--target", "postgres", "--workload", "list-append", "--time-limit", "3"),
+    ),
 }
 SMALL_RUN_OPTIONS = ("--rate", "60", "--concurrency", "4", "--seed", "1")
 HUNT_OPTIONS = (
@@ -70,15 +83,14 @@ def sample_run_arguments(commit: str) -> list[tuple[str, ...]]:
         quiet = ("--target", "memorydb", "--workload", workload, "--time-limit", "2")
         faulty = ("--target", "redis-model", "--workload", workload, "--time-limit", "3",
                   "--nemesis", "partition,failover")  # fmt: skip
-        # Release c9740fa9 has the same file format as its predecessor, which has fault-free samples
-        # already.
-        if commit != "c9740fa9" or workload in ("set", "messages", "dialogues"):
+        if commit in FIRST_OF_A_FORMAT or workload in ("set", "messages", "dialogues"):
             runs.append((*quiet, "--env", "simulated"))
         if workload != "dialogues":  # redis-model lacks commands that `dialogues` needs
             runs.append((*faulty, "--env", "simulated"))
     memorydb = ("--target", "memorydb", "--env", "simulated", "--time-limit", "6")
     return [
         *runs,
+        *REAL_RUNS.get(commit, ()),
         (*memorydb, "--nemesis", "all"),
         (*memorydb, "--nemesis", "clock-jump,kill", "--workload", "ttl"),
         (*memorydb, "--workload", "commands"),

@@ -52,7 +52,7 @@ VERBS = [
     "exposed",
 ]
 PYTHON_OR_JSON_SYNTAX = re.compile(r"[\[{\]}]|\bNone\b|\bTrue\b|\bFalse\b|\bnull\b|': ")
-HASH_TAG = re.compile(r"(?<=\S)\{\w+\}")  # braces in a key name are not JSON
+HASH_TAG = re.compile(r"(?<=\S)\{\w+\}|\{\w+\}(?=\w)")  # braces in a key name are not JSON
 REPEATED_WORD = re.compile(r"\b(\w+) \1\b")
 
 

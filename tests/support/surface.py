@@ -7,9 +7,10 @@
 `tests/repository/surface.txt` has the items added since, and the accepted removals with their
 reasons. The first command never removes a line, and never adds a line that breaks a listed item.
 
-A Python name is public if `harness` exports it, the documents or `tests/extensions` import it, it
-is the type of a pytest fixture, or it has moved. For exported, documented and fixture classes, all
-public members are included. `tests.support.compatibility` explains the format of a line.
+A Python name is public if `harness` exports it, the documents or `tests/extensions` import it, or
+it is the type of a pytest fixture. For exported, documented and fixture classes, all public members
+are included. Moving an internal name does not make it public; surface.txt keeps the aliases that
+already exist. `tests.support.compatibility` explains the format of a line.
 
 The surface is read from the imported code. griffe is not used because it compares sources
 statically: it reports the old names that `harness.compat` provides as removed, and misses a new
@@ -38,7 +39,7 @@ from unittest import mock
 import click
 import msgspec
 
-from harness.compat.old_names import ENTRY_POINTS, MODULES, NAMES
+from harness.compat.old_names import ENTRY_POINTS
 from harness.registry import load, names
 from tests.support.compatibility import (
     REQUIRED,
@@ -424,14 +425,13 @@ def current_surface(root: Path = ROOT) -> Lines:
     from harness.testing import http_api
     from harness.violations import TYPES
 
-    moved = [old.replace(":", ".") for old in (*MODULES, *NAMES)]
     sources = [path for name in PRODUCT_PACKAGES for path in root.glob(f"{name}/**/*.py")]
     known = {"unreachable": verdicts.UNREACHABLE, "wrong usage": verdicts.USAGE,
              "crash": verdicts.CRASH, "interrupted": verdicts.INTERRUPTED}  # fmt: skip
     codes = {{True: "valid", False: "invalid"}.get(v, "unknown"): c
              for v, c in verdicts.CODES.items()} | known  # fmt: skip
     return {
-        "names": _sorted_unique(map(surface_line, [*public_names(root), *moved])),
+        "names": _sorted_unique(map(surface_line, public_names(root))),
         "commands": _sorted_unique(commands(cli)),
         "options of servers": _sorted_unique(
             each for name in SERVER_MODULES for each in server_options(name)
