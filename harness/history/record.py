@@ -89,6 +89,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         missing: The commands that the server lacks or that --without excludes, each with what was
             not checked as a result. Only the commands that the run could use are probed.
         answers_as: The product and version whose replies are expected; empty for `version`.
+        stand_in: A notice that another product ran because the requested one is not installed.
     """
 
     target: str
@@ -100,6 +101,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     min_lease_ms: int = 0
     missing: dict[str, list[str]] = {}
     answers_as: str = ""
+    stand_in: str = ""
 
 
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):

@@ -254,6 +254,8 @@ def _generic_checkers(
 def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Iterator[str]:
     """Yield the caveats to print with the verdict. `bug_hits` counts the triggers of `--bug`."""
     spec = record.spec
+    if record.target.stand_in:
+        yield record.target.stand_in
     yield from record.omissions
     if record.asked is not None and record.asked.unchecked:
         checks = [PROBE_SUBJECTS.get(probe, probe) for probe in record.asked.unchecked]

@@ -26,7 +26,7 @@ from harness.history.record import TargetInfo
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.suggestions import Suggestion
-from harness.redis.binaries import find_server, version_of
+from harness.redis.binaries import find_server, is_at_least, stand_in_notice, version_of
 from targets.control import POLL_S, ControlPath, parse_info_fields, suppress_unless_refused
 from targets.replicated import guarantees, search_space
 from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
@@ -127,7 +127,7 @@ class Vanilla(OperatorFailover):
     """A target that runs a Redis or Valkey binary, with settings that suit short runs."""
 
     name = "redis"
-    kind = "redis"
+    kind = "redis"  # the product and its minimum version, if any; see `find_server`
     hunting = guarantees.HUNTING
     hunting_for = staticmethod(search_space.replication)
     creates_user = True
@@ -204,6 +204,12 @@ class Vanilla(OperatorFailover):
                 options.binary, upgrade_paths, env.nodes, partial(find_server, self.kind)
             )
             self.version = version_of(Path(self._binary_for(env.nodes[0])))
+            minimum = self.kind.partition("-")[2]
+            if self.version.startswith("Redis") and not is_at_least(self.version, minimum):
+                raise UsageError(
+                    f"target {self.name} requires Redis {minimum} or later, but found "
+                    f"{self.version}"
+                )
         elif options.options or options.binary:
             raise UsageError("--option and --binary apply only to servers that the harness starts")
         else:
@@ -384,9 +390,11 @@ class Vanilla(OperatorFailover):
         return {"appendfsync": "everysec", **SHORT_RUN_SETTINGS, **given}
 
     def describe(self) -> TargetInfo:
+        notice = stand_in_notice(self.kind, self.options.binary, self.version)
         return TargetInfo(
             target=self.name,
             version=self.version,
+            stand_in=notice if self._binaries else "",
             binary=self._binary_for(self.env.nodes[0]).name if self._binaries else None,
             options=dict(self.options.options),
             clock_error_ms=self.clock_error_ms

@@ -21,7 +21,7 @@ _PROBE = (
 
 async def look_at(place: Place) -> list[tuple[str, bool, str]]:
     """Return for each host its name, whether it supports partitions, and a description."""
-    servers = [each.name for each in executables().values()]
+    servers = list(dict.fromkeys(each.name for each in executables().values()))
     script = _PROBE + "".join(f"command -v {name} >/dev/null && echo {name}\n" for name in servers)
     reports = []
     for login in parse_hosts(place.hosts or ""):

@@ -97,6 +97,7 @@ class Outcome:
 
     Attributes:
         side: The definition of the run.
+        stand_in: The notice that Valkey ran in place of Redis, if it did.
     """
 
     side: DemoRun
@@ -105,6 +106,7 @@ class Outcome:
     version: str = ""
     results: Results | None = None
     error: HarnessError | None = None
+    stand_in: str = ""
 
     @property
     def system(self) -> str:
@@ -195,8 +197,8 @@ def execute_demo_run(
         results = pipeline.run(spec, run, say=say)
     except EnvironmentFailed as e:
         return Outcome(side, run, Transcript.read(run.path), error=e)
-    version = run.read_record().target.version
-    return Outcome(side, run, Transcript.read(run.path), version, results)
+    target, transcript = run.read_record().target, Transcript.read(run.path)
+    return Outcome(side, run, transcript, target.version, results, stand_in=target.stand_in)
 
 
 def panels_of(outcomes: Sequence[Outcome]) -> list[Panel]:

@@ -51,4 +51,7 @@ def print_summary(outcomes: Sequence[Outcome], page: Path) -> None:
             echo(title, Styled(verdict, COLOUR[panel.word], bold=True), first)
             for line in rest:
                 echo(" " * indent, line)
+    for outcome in outcomes:
+        for number, line in enumerate(textwrap.wrap(outcome.stand_in, COLUMNS - 8)):
+            echo(f"{'' if number else 'note':8}{line}")
     echo(f"page    {display_path(page)}")

@@ -358,6 +358,7 @@ declare namespace data {
    *     missing: The commands that the server lacks or that --without excludes, each with what was
    *         not checked as a result. Only the commands that the run could use are probed.
    *     answers_as: The product and version whose replies are expected; empty for `version`.
+   *     stand_in: A notice that another product ran because the requested one is not installed.
    */
   interface TargetInfo {
     target: string;
@@ -369,6 +370,7 @@ declare namespace data {
     min_lease_ms: number;
     missing: Record<string, Array<string>>;
     answers_as: string;
+    stand_in: string;
   }
 
   /**

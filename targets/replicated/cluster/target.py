@@ -66,6 +66,7 @@ class Cluster(Vanilla):
     (`--nodes`; one address is enough). Clients route by slot, and follow MOVED and ASK."""
 
     name = "cluster"
+    kind = "redis-7.0"
     ports = ("client", BUS_PORT_NAME)
     announce = True
     elects = True
@@ -120,10 +121,6 @@ class Cluster(Vanilla):
             self._view.reports,
         )
         self._repair_task: asyncio.Task[None] | None = None
-        if starts_nodes and self.version.startswith(("Redis 5", "Redis 6")):
-            raise UsageError(
-                f"target {self.name} requires Redis 7.0 or later, but found {self.version}"
-            )
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:
