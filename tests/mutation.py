@@ -5,10 +5,10 @@
 Mutants (`support/mutate.py`) are sampled evenly from all packages of `harness` and `targets`, and
 tested in two stages:
 
-1. Each mutant is tested alone, with the tests of `make test` that cover its line, quickest first,
+1. Each mutant is tested alone, with the tests without real servers that cover it, quickest first,
    for up to `SINGLE_MUTANT_BUDGET_S`.
-2. The surviving mutants are applied together while the rest of `make test` runs, and then the
-   additional tests of `make test-all`. When a test fails, bisection finds the mutants that it
+2. The surviving mutants are applied together while the rest of those tests run, and then the
+   tests on real servers. When a test fails, bisection finds the mutants that it
    detects.
 
 Running all tests for each mutant would take a night, because no test detects most of the survivors.
@@ -44,8 +44,8 @@ import coverage
 from tests.support.mutate import Mutant, mutants
 
 ROOT = Path(__file__).resolve().parents[1]
-MAKE_TEST_MARKS = "(smoke or not (real or build)) and not soak"
-TEST_ALL_ONLY_MARKS = "real and not (smoke or build or soak)"
+UNIT_AND_SIMULATED_MARKS = "not (real or build or soak)"
+REAL_MARKS = "real and not (build or soak)"
 COVERAGE_SETTINGS = """[run]
 source_pkgs = harness, targets
 data_file = {folder}/coverage/data
@@ -61,7 +61,7 @@ IMPORT_FAILURE_ID = "tests/conftest.py"  # reported as the failed test if pytest
 
 
 class FileMutant(NamedTuple):
-    """A mutant in a file, with the tests of `make test` that cover its line."""
+    """A mutant in a file, with the unit and simulated tests that cover its line."""
 
     path: Path
     mutant: Mutant
@@ -193,7 +193,7 @@ class SourceTreeCopy:
 
 
 class LineCoverage:
-    """The tests of `make test` that cover each line.
+    """The unit and simulated tests that cover each line.
 
     Attributes:
         seconds: The duration of each test that passed.
@@ -204,7 +204,11 @@ class LineCoverage:
         measured = folder / "passed.json"
         if not measured.exists():
             outcomes = copy.run_pytest(
-                "--numprocesses=auto", "--timeout=1200", "-m", MAKE_TEST_MARKS, measured=True
+                "--numprocesses=auto",
+                "--timeout=1200",
+                "-m",
+                UNIT_AND_SIMULATED_MARKS,
+                measured=True,
             )
             shutil.copy(copy.log, folder / "log of all tests")
             combine = [sys.executable, "-m", "coverage", "combine", "--quiet",
@@ -353,24 +357,25 @@ def main() -> None:
         if test := tried.get_or_compute(
             file_mutant, lambda broken=file_mutant: find_killing_test(copy, broken, line_coverage)
         ):
-            print_result("make test", file_mutant, test)
+            print_result("unit or simulated", file_mutant, test)
             survivors.remove(file_mutant)
     for file_mutant, test in run_combined_mutants(
-        copy, tuple(survivors), copy.collect_tests(MAKE_TEST_MARKS)
+        copy, tuple(survivors), copy.collect_tests(UNIT_AND_SIMULATED_MARKS)
     ):
         tried.add(file_mutant, test)
-        print_result("make test", file_mutant, test)
+        print_result("unit or simulated", file_mutant, test)
         survivors.remove(file_mutant)
     quick = args.count - len(survivors)
     for file_mutant, test in run_combined_mutants(
-        copy, tuple(survivors), copy.collect_tests(TEST_ALL_ONLY_MARKS)
+        copy, tuple(survivors), copy.collect_tests(REAL_MARKS)
     ):
-        print_result("make test-all alone", file_mutant, test)
+        print_result("real servers only", file_mutant, test)
         survivors.remove(file_mutant)
     for file_mutant in survivors:
         print_result("none", file_mutant)
     print(
-        f"make test found {quick} of the {args.count - len(survivors)} mutants that make test-all "
+        f"unit and simulated tests found {quick} of the {args.count - len(survivors)} mutants "
+        "that all tests "
         f"found, of {args.count}"
     )
 

@@ -97,6 +97,7 @@ def error_of(text: str) -> str:
     return ""
 
 
+@pytest.mark.slow
 @settings(max_examples=500)
 @given(st.text("xq7:/@ ,;?#%[]a", max_size=8), st.text(":/@ ,;?#%[]a1", max_size=12))
 def test_no_error_shows_a_part_of_a_password(before: str, after: str) -> None:
@@ -112,6 +113,7 @@ PATHS = st.text(st.characters(codec="utf-8", exclude_characters="/\0"), min_size
 )
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(HOSTS, PORTS) | PATHS, min_size=1, max_size=4))
 def test_addresses_round_trip_through_text(
     addresses: list[tuple[str, int]],

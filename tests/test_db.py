@@ -78,17 +78,20 @@ def assert_valid_under_faults(run: harness.Run) -> None:
     assert NOT_CHECKED in (run.path / "report.html").read_text()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("workload", ["register", "append"])
 def test_a_store_without_resp_is_valid(simulated: dict[str, harness.Run], workload: str) -> None:
     assert_valid_under_faults(simulated[workload])
 
 
+@pytest.mark.system
 def test_split_brain_is_found_in_a_store_without_resp(simulated: dict[str, harness.Run]) -> None:
     results = simulated["buggy"].read_results()
     assert results.valid is False
     assert {violation.claim for violation in results.violations} == {"linearizable"}
 
 
+@pytest.mark.system
 def test_the_other_commands_work_without_redis(simulated: dict[str, harness.Run]) -> None:
     run = simulated["register"].path
     lines = ["--help", "run --help", "list", f"check '{run}'", f"report '{run}'", "demo"]
@@ -177,6 +180,7 @@ def simulate(kind: type, folder: Path, steps: Callable[[Any], Awaitable[None]]) 
     env.run(main())
 
 
+@pytest.mark.system
 def test_starting_waits_until_nodes_accept_connections(tmp_path: Path) -> None:
     async def steps(database: Listening) -> None:
         await database.start()
@@ -187,6 +191,7 @@ def test_starting_waits_until_nodes_accept_connections(tmp_path: Path) -> None:
     simulate(Listening, tmp_path, steps)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("elected", "primary", "stale_primary"),
     [
@@ -216,6 +221,7 @@ def test_the_topology_follows_the_leaders(
     simulate(ElectingDatabase, tmp_path, steps)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("elected", "message"),
     [
@@ -234,6 +240,7 @@ def test_starting_fails_without_a_leader(elected: Any, message: str, tmp_path: P
     simulate(ElectingDatabase, tmp_path, steps)
 
 
+@pytest.mark.system
 def test_settling_reports_a_node_that_has_exited(tmp_path: Path) -> None:
     async def steps(database: Any) -> None:
         await database.start()
@@ -246,6 +253,7 @@ def test_settling_reports_a_node_that_has_exited(tmp_path: Path) -> None:
     simulate(Listening, tmp_path, steps)
 
 
+@pytest.mark.system
 def test_a_failed_start_quotes_the_error_and_the_log(tmp_path: Path) -> None:
     class Stuck(Listening):
         async def ready(self, node: str) -> bool:
@@ -262,6 +270,7 @@ def test_a_failed_start_quotes_the_error_and_the_log(tmp_path: Path) -> None:
     simulate(Stuck, tmp_path, steps)
 
 
+@pytest.mark.system
 def test_an_exit_is_explained_by_the_crash_line(tmp_path: Path) -> None:
     async def logs() -> dict[str, str]:
         return {"n1": "BROKEN log index\n" + "a stack frame\n" * 20}
@@ -276,6 +285,7 @@ def test_an_exit_is_explained_by_the_crash_line(tmp_path: Path) -> None:
     simulate(Listening, tmp_path, steps)
 
 
+@pytest.mark.system
 def test_every_node_that_claims_leadership_has_the_primary_role(tmp_path: Path) -> None:
     async def steps(database: Any) -> None:
         database.elected = ["n3", "n1"]

@@ -76,6 +76,7 @@ def read_main_element(page: Path) -> str:
     return page.read_text().partition("<main>")[2].partition("</main>")[0].replace("&#39;", "'")
 
 
+@pytest.mark.system
 def test_each_script_has_its_expected_replies_and_verdict(outcomes: list[Outcome]) -> None:
     assert [panel.conclusion for panel in panels_of(outcomes) if not panel.as_expected] == []
     for outcome in outcomes:
@@ -88,6 +89,7 @@ def test_each_script_has_its_expected_replies_and_verdict(outcomes: list[Outcome
         assert pipeline.judge(outcome.run).results.valid is outcome.results.valid
 
 
+@pytest.mark.system
 def test_the_read_is_lost_on_redis_and_blocked_on_memorydb(outcomes: list[Outcome]) -> None:
     redis, memorydb = panels_of(outcomes)[:2]
     commands = redis.outcome.transcript.commands
@@ -98,6 +100,7 @@ def test_the_read_is_lost_on_redis_and_blocked_on_memorydb(outcomes: list[Outcom
     assert [each.text for each in commands if each.blocked] == ["SET A 2", "GET A"]
 
 
+@pytest.mark.system
 def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcome]) -> None:
     results, transcript = outcomes[2].results, outcomes[2].transcript
     assert results is not None
@@ -109,6 +112,7 @@ def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcom
     assert results.claims["converged"].valid is True
 
 
+@pytest.mark.system
 def test_readme_picture_is_up_to_date(outcomes: list[Outcome]) -> None:
     """The picture comes from real servers, so this also compares the simulation with them."""
     svg = drawing.standalone_svg(panels_of(outcomes[:2]))
@@ -116,6 +120,7 @@ def test_readme_picture_is_up_to_date(outcomes: list[Outcome]) -> None:
     assert ElementTree.fromstring(svg).get("width") == "830"
 
 
+@pytest.mark.system
 def test_the_demo_ends_with_a_summary_and_links_its_reports(
     results: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -131,6 +136,7 @@ def test_the_demo_ends_with_a_summary_and_links_its_reports(
     assert page.count("<svg") == 4
 
 
+@pytest.mark.system
 def test_an_unexpected_outcome_is_shown_as_it_happened(
     results: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -145,6 +151,7 @@ def test_an_unexpected_outcome_is_shown_as_it_happened(
         assert "the 2 is lost" not in shown
 
 
+@pytest.mark.system
 def test_without_redis_the_other_runs_are_still_shown(
     results: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -163,6 +170,7 @@ def test_without_redis_the_other_runs_are_still_shown(
         assert "the failover lost it" not in shown
 
 
+@pytest.mark.system
 def test_a_script_that_fails_keeps_its_transcript(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -178,6 +186,7 @@ def test_a_script_that_fails_keeps_its_transcript(
     assert "no reply" in drawing.standalone_svg(outcome.panels)
 
 
+@pytest.mark.system
 def test_replies_are_html_escaped_on_the_page(outcomes: list[Outcome], tmp_path: Path) -> None:
     command = Command(client="B", node="n1", text="GET A", operation=0, sent=0, sent_ns=0, ended=1,
                       reply="<i>&</i>" * 20)  # fmt: skip

@@ -206,6 +206,7 @@ def send_to_driver(
     return [json.loads(line) for line in done.stdout.splitlines()], done.stderr
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("driver", BUILT_IN)
 def test_driver_refuses_to_start_without_redis_url(driver: str, tmp_path: Path) -> None:
     replies, errors = send_to_driver(
@@ -215,6 +216,7 @@ def test_driver_refuses_to_start_without_redis_url(driver: str, tmp_path: Path) 
     assert errors == "REDIS_URL is not set\n"
 
 
+@pytest.mark.real
 def test_driver_package_is_loaded_from_the_working_directory(tmp_path: Path) -> None:
     url = "redis://127.0.0.1:1"
     replies, errors = send_to_driver("ioredis", tmp_path, REDIS_URL=url)

@@ -49,6 +49,7 @@ def run_example(results: Path, arguments: str) -> Results:
     return Run(results / "latest").read_results()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("workload", "check"), [("hello:Hello", "linearizable"), ("tickets:Tickets", "unique")]
 )
@@ -125,6 +126,7 @@ def test_example_models_accept_only_one_value(
     assert code == (0 if read == legal else 1)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("quorum", "valid"), [(2, True), (1, False)])
 def test_example_database_is_linearizable_only_with_a_majority_quorum(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, quorum: int, valid: bool
@@ -175,6 +177,7 @@ def test_custom_environment_accepts_only_its_declared_options(tmp_path: Path, ca
     gc.collect()
 
 
+@pytest.mark.system
 def test_custom_fault_is_injected_and_replayed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -195,6 +198,7 @@ SIMULATED = Spec(
 )
 
 
+@pytest.mark.system
 def test_custom_listener_prints_the_rate_every_second(tmp_path: Path) -> None:
     output = io.StringIO()
     run = Run(tmp_path / "run")
@@ -208,6 +212,7 @@ def test_custom_listener_prints_the_rate_every_second(tmp_path: Path) -> None:
     assert phases[-1] == "stop"
 
 
+@pytest.mark.system
 def test_listener_error_is_reported_without_stopping_the_run(tmp_path: Path) -> None:
     messages: list[str] = []
 
@@ -223,6 +228,7 @@ def test_listener_error_is_reported_without_stopping_the_run(tmp_path: Path) -> 
     )
 
 
+@pytest.mark.system
 def test_custom_phase_runs_at_its_position(tmp_path: Path) -> None:
     events: list[object] = []
     run = Run(tmp_path / "run")
@@ -232,6 +238,7 @@ def test_custom_phase_runs_at_its_position(tmp_path: Path) -> None:
     assert results.valid is True, results.why
 
 
+@pytest.mark.system
 def test_a_search_removes_faults_from_a_failing_plan(tmp_path: Path) -> None:
     harmless = PlannedFault(at_s=0.1, fault="pause", until_s=0.3, arguments={"victim": "replica 1"})
     plan = Plan(faults=(harmless, *LOSSY_FAILOVER.faults))
@@ -244,6 +251,7 @@ def test_a_search_removes_faults_from_a_failing_plan(tmp_path: Path) -> None:
     assert not fails(SIMULATED, Plan(), tmp_path)
 
 
+@pytest.mark.system
 def test_report_data_can_be_rendered_as_plain_text(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -276,6 +284,7 @@ def nodes_by_shard(run: Run) -> dict[str, set[str]]:
     return found
 
 
+@pytest.mark.system
 def test_operations_and_faults_are_routed_to_the_right_simulated_shard(tmp_path: Path) -> None:
     """Operations follow the shard of their key, also after a failover of that shard alone.
 
@@ -327,6 +336,7 @@ def test_two_redis_servers_with_half_of_the_slots_each(tmp_path: Path) -> None:
     assert nodes_by_shard(Run(tmp_path / "latest")) == {"s1": {"n1"}, "s2": {"n3"}}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("nemesis", ["kill", soak("pause"), soak("partition-client,pause-lease")])
 def test_reference_is_valid_on_a_custom_log(tmp_path: Path, nemesis: str) -> None:
     """With a custom transaction log, MemoryDB nodes fail over and the `log-audit` check passes."""

@@ -18,6 +18,8 @@ from harness.spec import Spec
 from tests.extensions import faulty_engines, faulty_servers
 from tests.support.exploration import seeds, soak
 
+pytestmark = pytest.mark.system
+
 WRITING_WORKLOADS = ("register", "wait", "set", "counter", "queue", "lock", "ttl", "rw-register",
            "list-append", "bank", "replica-reads")  # fmt: skip
 # The workloads that read back the values that they wrote.

@@ -71,6 +71,7 @@ def test_time_limit_starts_when_it_is_first_polled() -> None:
     assert max(op.time for op in ops) == 1040
 
 
+@pytest.mark.slow
 def test_stagger_keeps_a_rate_on_average() -> None:
     ops = invocations(simulate(TimeLimit(rate(1000, forever("a")), 10 * NANOS), workers=5,
                                limit=50_000))  # fmt: skip
@@ -112,6 +113,7 @@ def test_mix_chooses_uniformly() -> None:
     assert 400 < counts["a"] < 600
 
 
+@pytest.mark.slow
 def test_mix_waits_for_a_slow_generator_and_stays_uniform() -> None:
     counts: Counter = Counter()
     for seed in range(20):
@@ -133,6 +135,7 @@ def test_mix_skips_generators_reserved_for_other_workers() -> None:
         assert Counter(names(ops)) == {"a": 5, "b": 5}
 
 
+@pytest.mark.slow
 def test_mix_choices_of_a_worker_do_not_depend_on_other_workers() -> None:
     def operations_by_process(workers: int) -> dict[int | str, list[str]]:
         parts = Delay(forever("slow"), 30), forever("fast"), Limit(forever("few"), 10_000)

@@ -22,6 +22,7 @@ OPTIONS = {"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"}
 SAMPLE = ("last first", "served after they left", "XACK not logged", "replicas forget")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", [name if name in SAMPLE else soak(name) for name in BUG_SCENARIOS])
 def test_scripted_operations_detect_an_incorrect_reply(

@@ -22,6 +22,8 @@ from targets.memorydb_py.invariants import InvariantViolation
 from targets.replicated.vanilla import Redis
 from tests.conftest import require_server_binary
 
+pytestmark = pytest.mark.system
+
 INVARIANT_MESSAGE = "the commit index fell from 7 to 5"
 
 

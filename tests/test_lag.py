@@ -19,6 +19,7 @@ from tests.conftest import require_server_binary
 UNITS = {"redis-model": "bytes", "memorydb": "entries", "redis": "bytes"}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("target", "environment"),
     [

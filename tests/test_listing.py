@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
@@ -11,6 +12,8 @@ from harness.history.record import FaultCoverage, Verdict
 from harness.results import plan_run
 from harness.results.listing import entries
 from harness.spec import Spec
+
+pytestmark = pytest.mark.system
 
 
 def test_line_qualifies_a_fault_only_if_its_effect_was_limited(

@@ -17,6 +17,7 @@ DURABLE = {"appendonly": "yes", "appendfsync": "always"}
 SKIPPED_PAUSE = fault("kill", 0.2, 0.6, victim="n2"), fault("pause", 0.3, 0.5, victim="n2")
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(2))
 def test_only_the_fault_without_effect_is_repeated(tmp_path, seed):
     options = {**SHORT, "seed": seed, "options": DURABLE}
@@ -29,11 +30,13 @@ def test_only_the_fault_without_effect_is_repeated(tmp_path, seed):
     assert added.until_s < extended.record.extended_to_s < 3
 
 
+@pytest.mark.system
 def test_extended_run_can_be_replayed(tmp_path):
     extended = simulate(tmp_path, *SKIPPED_PAUSE, overtime_s=10, options=DURABLE, **SHORT)
     assert replay(extended.run).identical
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize("workload", ["register", "replica-reads"])
 def test_clients_continue_until_enough_operations_succeed(tmp_path, workload, seed):
@@ -44,12 +47,14 @@ def test_clients_continue_until_enough_operations_succeed(tmp_path, workload, se
     assert extended.record.extended_to_s < 100
 
 
+@pytest.mark.system
 def test_conclusive_run_is_unchanged(tmp_path):
     plain, allowed = (simulate(tmp_path, SKIPPED_PAUSE[0], overtime_s=s, **SHORT) for s in (0, 10))
     assert allowed.record.extended_to_s is None
     assert allowed.run.history.read_bytes() == plain.run.history.read_bytes()
 
 
+@pytest.mark.system
 def test_run_is_unknown_if_the_overtime_does_not_suffice(tmp_path):
     checked = simulate(tmp_path, *SKIPPED_PAUSE, overtime_s=0.5, require_ok=10_000, **SHORT)
     assert checked.results.valid == UNKNOWN
@@ -63,6 +68,7 @@ def test_overtime_is_refused_if_operations_cannot_be_counted(other):
         Spec(overtime_s=1, **other)
 
 
+@pytest.mark.system
 def test_a_planned_fault_is_repeated_on_its_victim_as_often_as_required(tmp_path):
     pause = fault("pause", 0.2, 0.4, victim="n2")
     options = {**SHORT, "plan": "plan.json", "require_faults": {"pause": 4}}

@@ -194,12 +194,14 @@ def verdict_from_files(spec: harness.Spec, folder: Path) -> harness.Results:
     return harness.judge_run(run).results
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("workload", [*Store.clients, *OWN_WORKLOADS])
 def test_the_documented_operations_suffice_for_a_valid_run(workload: str, tmp_path: Path) -> None:
     results = verdict_from_files(make_spec(workload=workload), tmp_path)
     assert results.valid is True, results.why
 
 
+@pytest.mark.system
 def test_lost_writes_make_the_run_invalid(tmp_path: Path) -> None:
     assert verdict_from_files(make_spec("ForgetfulStore"), tmp_path).valid is False
 
@@ -240,6 +242,7 @@ class LostReplies(Registers):
         return isinstance(error, ValueError)
 
 
+@pytest.mark.system
 def test_an_async_is_definite_causes_no_false_positive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -249,6 +252,7 @@ def test_an_async_is_definite_causes_no_false_positive(
     assert "LostReplies.is_definite() must not be async" in " ".join(results.warnings)
 
 
+@pytest.mark.system
 def test_occasional_malformed_results_are_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -52,6 +52,7 @@ def assert_plan_is_valid(assembled: RunParts) -> None:
     assert limit_s < 8 or not plan.no_room, "every chosen kind of fault must fit in the run"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", TARGETS)
 def test_every_kind_in_a_plan_is_available_and_no_plan_is_harmless(
     target: str, tmp_path: Path
@@ -127,6 +128,7 @@ def test_short_run_has_one_cycle_and_lists_faults_that_do_not_fit(tmp_path: Path
     assert omitted_kinds
 
 
+@pytest.mark.system
 def test_faults_that_do_not_fit_are_printed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -297,6 +299,7 @@ def test_fault_that_the_target_does_not_support_is_rejected(tmp_path: Path) -> N
         plan_from_file(tmp_path, [{"at_s": 1, "fault": "wipe", "until_s": 2}], target="redis-model")
 
 
+@pytest.mark.system
 def test_edited_plan_is_executed_unchanged_and_replays(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -332,6 +335,7 @@ def test_run_record_file_is_accepted_as_a_plan(tmp_path: Path) -> None:
     assert again.faults == assembled.plan.faults
 
 
+@pytest.mark.system
 def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: Path) -> None:
     """The `wipe` fault ends only when the wiped log replica votes again.
 
@@ -357,6 +361,7 @@ def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: 
     assert "kill had no effect (0 injected, 1 skipped)" in checked.results.why
 
 
+@pytest.mark.system
 def test_requested_fault_that_does_not_fit_makes_the_run_unknown(tmp_path: Path) -> None:
     spec = Spec(target="memorydb", environment="simulated", workload="set", interval_s=2.5,
                 nemesis="kill,partition", time_limit_s=3, rate=40)  # fmt: skip
@@ -412,6 +417,7 @@ def test_arguments_of_a_users_fault_have_its_own_types(tmp_path: Path) -> None:
         complete([wrong], spec, assembled.system)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [None, 1, 2, 3, 6])
 @pytest.mark.parametrize("target", TARGETS)
 def test_generated_plan_passes_validation_unchanged(

@@ -30,6 +30,7 @@ PIECES = ("::error::", "::", "##[", "#", "[", "##vso[", "\n", "\r", " ", "\x1b[8
 TEXTS = st.lists(st.sampled_from(PIECES) | st.characters(), max_size=8).map("".join)
 
 
+@pytest.mark.slow
 @given(st.lists(st.builds(Styled, TEXTS, st.sampled_from([None, "red"])) | TEXTS, max_size=3))
 def test_printed_line_has_no_control_characters(parts: list[str | Styled]) -> None:
     line = CODES.sub("", format_safe_line(*parts))

@@ -86,6 +86,7 @@ def choices_by_client(
     return sequences
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "workload", [w if w == "register" else soak(w) for w in EXTRACT_RANDOM_CHOICE]
 )
@@ -110,6 +111,7 @@ def test_client_choices_are_independent_of_other_faults_and_clients(
     )
 
 
+@pytest.mark.system
 def test_each_command_consumes_one_random_number_regardless_of_replies(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -41,6 +41,7 @@ def test_engine_plain_returns_only_strings_without_a_ttl() -> None:
             engine.plain(key)
 
 
+@pytest.mark.system
 def test_reference_calls_spec_for_every_process_start(tmp_path) -> None:
     STARTED.clear()
     spec = harness.Spec(target=f"{__name__}:Observed", environment="simulated", nemesis="kill",

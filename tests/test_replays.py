@@ -73,6 +73,7 @@ def test_fresh_processes_give_the_same_run(tmp_path: Path, seed: int) -> None:
     assert hashes_in_new_process(tmp_path, make_spec(seed), "no-hiredis") == first
 
 
+@pytest.mark.system
 def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_path: Path) -> None:
     runs = [hashes_in_this_process(tmp_path, make_spec(seed)) for seed in seeds(5)]
     assert [hashes_in_this_process(tmp_path, make_spec(seed)) for seed in seeds(5)] == runs
@@ -121,6 +122,7 @@ def run_from_command_line(tmp_path: Path, *options: str) -> Path:
     return tmp_path / "results" / "latest"
 
 
+@pytest.mark.system
 def test_replay_reports_an_identical_run_with_its_hashes(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -204,6 +206,7 @@ def test_the_first_difference_is_shown_with_the_ten_lines_before(tmp_path: Path)
     assert first_difference("history", one, one) is None
 
 
+@pytest.mark.system
 def test_replay_notices_a_history_that_was_changed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -225,6 +228,7 @@ class Hangs(RedisModel):
         await super().settle(timeout_s)
 
 
+@pytest.mark.system
 def test_a_run_that_ended_in_a_livelock_replays(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -264,6 +268,7 @@ def test_an_interrupted_run_can_not_be_replayed(tmp_path: Path) -> None:
         replay(run)
 
 
+@pytest.mark.system
 def test_malformed_hashes_are_one_line_of_error(tmp_path: Path, capsys) -> None:
     run = run_from_command_line(tmp_path)
     for content in ("[]", "{}", '{"history": 1}', "nonsense"):
@@ -273,6 +278,7 @@ def test_malformed_hashes_are_one_line_of_error(tmp_path: Path, capsys) -> None:
         assert capsys.readouterr().err.count("\n") == 1, content
 
 
+@pytest.mark.system
 def test_replay_reports_that_the_code_has_changed(tmp_path: Path, capsys) -> None:
     """After a code change, two replays match each other but differ from the original run."""
     run = run_from_command_line(tmp_path)
@@ -286,6 +292,7 @@ def test_replay_reports_that_the_code_has_changed(tmp_path: Path, capsys) -> Non
     assert "note: two replays match each other but differ from the original run" in out
 
 
+@pytest.mark.system
 def test_a_trace_contains_messages_disks_roles_and_faults(tmp_path: Path) -> None:
     run = run_from_command_line(tmp_path, "--trace", "--option", "appendonly=yes")
     trace = (run / "trace.log").read_text()

@@ -95,6 +95,7 @@ class Mine(OperatorFailover):
 """
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("right", "wrong", "why"),
     [
@@ -201,6 +202,7 @@ class Mine(Register):
 '''
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("does", "why"),
     [

@@ -60,6 +60,7 @@ def run_lossy_failover(folder: Path, workload: str, seed: int) -> Results:
     return results
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("story", ANOMALY_SCENARIOS, ids=lambda s: s.__name__)
 def test_model_reproduces_the_anomalies_of_real_servers(
     tmp_path: Path, story: AnomalyScenario
@@ -68,6 +69,7 @@ def test_model_reproduces_the_anomalies_of_real_servers(
     env.run(run_anomaly_scenario(env, RedisModel(env, TargetOptions(timeout_s=5.0)), story))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_without_faults_every_workload_is_valid(tmp_path: Path, workload: str) -> None:
     results, folder = run_and_check(tmp_path, workload=workload, time_limit_s=2)
@@ -76,6 +78,7 @@ def test_without_faults_every_workload_is_valid(tmp_path: Path, workload: str) -
     assert folder.report.exists() is False
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_wait_with_partition_and_failover_finds_the_anomaly(tmp_path: Path, seed: int) -> None:
     results = run_lossy_failover(tmp_path, "wait", seed)
@@ -86,6 +89,7 @@ def test_wait_with_partition_and_failover_finds_the_anomaly(tmp_path: Path, seed
     assert len({o["node"] for o in reads}) > 1, "the counterexample must read from both primaries"
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_lost_writes_and_stale_reads_are_found(tmp_path: Path, seed: int) -> None:
     results = run_lossy_failover(tmp_path, "set", seed)
@@ -108,6 +112,7 @@ def test_lost_writes_and_stale_reads_are_found(tmp_path: Path, seed: int) -> Non
     assert results.claims["converged"].valid is True, results.claims["converged"].why
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     "fault",
@@ -128,6 +133,7 @@ def test_every_fault_has_an_effect_and_a_durable_primary_loses_nothing(
     assert history[-1].f == "end"
 
 
+@pytest.mark.system
 def test_clock_faults_do_not_undo_each_other(tmp_path: Path) -> None:
     victim = {"victim": "primary"}
     plan = Plan(faults=(
@@ -156,6 +162,7 @@ def test_faults_that_nothing_depends_on_are_refused(tmp_path: Path, workload: st
         run_and_check(tmp_path, workload=workload, nemesis="clock-drift,clock-jump")
 
 
+@pytest.mark.system
 def test_a_power_loss_loses_unsynced_writes_and_a_kill_does_not(tmp_path: Path) -> None:
     options = {"appendonly": "yes", "appendfsync": "no"}
     spec_fields = {"workload": "set", "time_limit_s": 2, "options": options}
@@ -167,6 +174,7 @@ def test_a_power_loss_loses_unsynced_writes_and_a_kill_does_not(tmp_path: Path) 
     assert powerless.claims["set"].evidence["lost"] > 0
 
 
+@pytest.mark.system
 def test_time_is_virtual_and_nodes_log_their_roles(tmp_path: Path) -> None:
     _, folder = run_and_check(tmp_path, workload="set", time_limit_s=600, rate=0.2, nodes=2)
     history, _ = read_history(folder.history)
@@ -175,6 +183,7 @@ def test_time_is_virtual_and_nodes_log_their_roles(tmp_path: Path) -> None:
     assert "role: replica of n1" in (folder.path / "logs/n2/n2.log").read_text()
 
 
+@pytest.mark.system
 def test_node_that_crashes_makes_the_run_unknown(tmp_path: Path) -> None:
     class Fragile(RedisModel):
         def spec(self, node: str):
@@ -281,6 +290,7 @@ def planned_fault_kinds(seed: int, tmp_path: Path, **spec_fields) -> list[str]:
     return assemble(randomized_spec(seed, **spec_fields), tmp_path).plan.kinds
 
 
+@pytest.mark.slow
 def test_seeds_generate_different_settings_and_every_kind_of_fault(tmp_path: Path) -> None:
     specs = [randomized_spec(seed) for seed in range(300)]
     assert len({(spec.nodes, spec.world) for spec in specs}) > 290
@@ -301,6 +311,7 @@ def test_seeds_generate_different_settings_and_every_kind_of_fault(tmp_path: Pat
     assert any(len(plan) > 5 for plan in plans)
 
 
+@pytest.mark.system
 def test_random_settings_are_in_the_record_but_not_in_the_command(tmp_path: Path) -> None:
     results, folder = run_and_check(tmp_path, workload="set", nemesis="all", time_limit_s=3, seed=5)
     test = json.loads(folder.test.read_text())
@@ -330,6 +341,7 @@ def test_explicit_settings_are_not_randomized() -> None:
     assert "--interval 0.7" in spec.command()
 
 
+@pytest.mark.system
 def test_read_ratio_follows_the_simulator_configuration(tmp_path: Path) -> None:
     shares = []
     for seed in (1, 2, 3, 4):
@@ -345,6 +357,7 @@ def test_read_ratio_follows_the_simulator_configuration(tmp_path: Path) -> None:
     assert len(set(shares)) > 1
 
 
+@pytest.mark.system
 def test_report_of_a_simulated_run_shows_replay_command_and_random_settings(tmp_path: Path) -> None:
     code = run_simulated_command(
         "--nemesis",
@@ -385,6 +398,7 @@ def test_run_uses_the_randomly_chosen_settings(tmp_path: Path) -> None:
         assert len({getattr(world, field) for world in worlds}) >= 4, field
 
 
+@pytest.mark.system
 def test_latest_link_points_to_the_newest_run_and_replaces_no_user_file(tmp_path: Path) -> None:
     """A replay's folder, or a folder that the user named, gets no `latest` link.
 
@@ -401,6 +415,7 @@ def test_latest_link_points_to_the_newest_run_and_replaces_no_user_file(tmp_path
     assert (tmp_path / "latest").read_text() == "a file of the user's"
 
 
+@pytest.mark.system
 def test_a_finished_simulation_that_ran_scripts_can_be_freed(tmp_path):
     """The cached Lua interpreter outlives a run, and must not refer to that run's servers."""
     spec = Spec(target="memorydb", environment="simulated", seed=1, time_limit_s=0.3)

@@ -63,6 +63,7 @@ def test_a_storm_has_no_cycles_to_draw_or_to_rest_between(given: dict) -> None:
         Spec(storm=True, **given)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("nemesis", ["wipe-behind,power-all", soak("wipe,partition-az,kill")])
 def test_wiped_az_is_readmitted_during_a_storm(tmp_path: Path, nemesis: str, seed: int) -> None:
@@ -81,6 +82,7 @@ def test_storm_accepts_unhashable_faults(tmp_path: Path, monkeypatch: pytest.Mon
     assert assemble(Spec(**SIMULATED, nemesis="kill,pause", storm=True), tmp_path).plan.faults
 
 
+@pytest.mark.system
 def test_storm_does_not_wait_long_for_a_primary_while_its_faults_prevent_an_election(
     tmp_path: Path,
 ) -> None:
@@ -120,6 +122,7 @@ def turn_at_the_next_renewal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(PartitionTurn, "inject", inject_at_renewal)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int
@@ -162,6 +165,7 @@ def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
     assert buggy.results.claims["one-primary"].valid is False
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_wiped_az_that_votes_immediately_causes_data_loss(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, seed: int

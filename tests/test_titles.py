@@ -3,6 +3,8 @@
 import ast
 from pathlib import Path
 
+import pytest
+
 import harness
 from harness.checkers.guarantees import CLAIM
 from harness.redis.differential.checker import CHECKS
@@ -30,6 +32,7 @@ def check_ids_in_source(path: Path) -> set[str]:
     return found
 
 
+@pytest.mark.slow
 def test_exactly_the_built_in_checks_have_titles():
     packages = ("judging", "workloads", "redis")
     files = [path for package in packages for path in (SOURCES / package).rglob("*.py")]

@@ -13,6 +13,7 @@ from harness.spec import Spec
 from tests.support.fault_plans import LOSSY_FAILOVER, plan_file
 
 
+@pytest.mark.system
 def test_expected_failures_are_not_reported_as_findings(tmp_path: Path) -> None:
     spec = Spec(
         target="redis-model", environment="simulated", workload="set", time_limit_s=3, rate=100,

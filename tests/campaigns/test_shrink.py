@@ -176,6 +176,7 @@ def test_run_is_shrunk_even_if_its_operations_cannot_be_scripted() -> None:
     assert candidate.spec.time_limit_s < 2
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_shrunk_run_shows_the_same_violation(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], seed: int
@@ -215,6 +216,7 @@ def test_shrunk_run_shows_the_same_violation(
     assert repeated == small.history.read_bytes()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_shrinking_ignores_expected_failures(tmp_path: Path, seed: int) -> None:
     """Otherwise a real bug could shrink to a run without persistence, which fails by design."""
@@ -226,6 +228,7 @@ def test_shrinking_ignores_expected_failures(tmp_path: Path, seed: int) -> None:
     assert not unexpected_violations(checked)
 
 
+@pytest.mark.system
 def test_shrinking_and_hunting_both_expect_losses_in_an_automatic_failover(tmp_path: Path) -> None:
     checked = simulate(
         tmp_path, fault("partition-primary", 0.3, 1.2), fault("failover", 0.8, 1.0),
@@ -238,6 +241,7 @@ def test_shrinking_and_hunting_both_expect_losses_in_an_automatic_failover(tmp_p
     assert not unexpected_violations(checked)
 
 
+@pytest.mark.system
 def test_a_valid_run_has_nothing_to_shrink(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

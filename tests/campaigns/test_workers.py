@@ -28,6 +28,7 @@ def two() -> Iterator[Executor]:
         yield executor
 
 
+@pytest.mark.system
 def test_worker_process_is_reused_for_consecutive_calls(two: Executor) -> None:
     first = two.submit(partial(isolated, os.getpid)).result()
     assert first != os.getpid()
@@ -35,6 +36,7 @@ def test_worker_process_is_reused_for_consecutive_calls(two: Executor) -> None:
     assert two.capacity() == 2
 
 
+@pytest.mark.system
 def test_exception_in_a_worker_reaches_the_caller(two: Executor) -> None:
     with pytest.raises(ValueError, match="invalid literal"):
         two.submit(partial(isolated, int, "x")).result()
@@ -51,15 +53,18 @@ def die_once(mark: str) -> str:
     return "survived"
 
 
+@pytest.mark.system
 def test_call_is_retried_if_its_process_dies(two: Executor, tmp_path: Path) -> None:
     assert two.submit(partial(isolated, die_once, str(tmp_path / "mark"))).result() == "done"
 
 
+@pytest.mark.system
 def test_each_job_is_returned_with_its_result(two: Executor) -> None:
     jobs = (Job(text, partial(isolated, int, text)) for text in "312")
     assert {key: future.result() for key, future in execute(jobs, two)} == {"3": 3, "1": 1, "2": 2}
 
 
+@pytest.mark.system
 def test_crashed_worker_fails_only_its_own_call(two: Executor) -> None:
     sleeping = two.submit(partial(isolated, time.sleep, 0.5))
     dying = two.submit(partial(isolated, signal.raise_signal, signal.SIGKILL))
@@ -74,6 +79,7 @@ def sleep_forever(started: Path) -> None:
     threading.Event().wait()
 
 
+@pytest.mark.system
 def test_running_calls_are_stopped_at_shutdown(tmp_path: Path) -> None:
     threads = set(threading.enumerate())
     with workers(1) as executor:

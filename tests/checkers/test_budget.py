@@ -36,6 +36,7 @@ def exceed_time_limit(seconds: float) -> None:
             time.sleep(0.03)
 
 
+@pytest.mark.slow
 def test_an_interrupt_that_a_finalizer_swallows_is_silently_repeated() -> None:
     """The swallowed interrupt must not reach `sys.unraisablehook`, or pytest fails the test."""
     for hundredths in range(4, 7):
@@ -97,6 +98,7 @@ def test_a_limit_ends_with_its_context_wherever_it_interrupts() -> None:
     assert step > 30
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("by_hand")
 def test_an_interrupted_checker_gives_the_same_verdict_when_run_again() -> None:
     """`--model all` reuses one checker for all isolation levels, each with its own time budget."""

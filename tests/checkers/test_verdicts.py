@@ -303,6 +303,7 @@ def test_junit_failures_carry_the_witness(tmp_path: Path) -> None:
     assert text.splitlines()[-3:] == ["gone", "w 1", "r 1"]
 
 
+@pytest.mark.system
 def test_a_verdict_does_not_depend_on_the_current_code_of_the_target(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

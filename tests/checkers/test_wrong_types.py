@@ -125,6 +125,7 @@ def write_corrupted_history(model: str, seed: int, folder: Path) -> list[str]:
     return ["check", str(path), "--model", "all" if seed % 5 == 4 else model, *options]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", MODELS)
 def test_a_wrong_type_gets_a_verdict_or_an_error(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], model: str

@@ -22,6 +22,8 @@ from harness.results.listing import entries
 from tests.support.application_results import GUIDE, client_check, exit_check
 from tests.support.scripted_runs import simulate
 
+pytestmark = pytest.mark.system
+
 MUST_PASS = "--application-must-pass"
 FAILED = {
     "stalled": client_check(False, "7 jobs waited in <queue>"),

@@ -131,6 +131,7 @@ def junit_counts(path: Path) -> tuple[int, int, int]:
     return failures, errors, skipped
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", SITUATIONS)
 def test_each_situation_has_its_exit_code_and_outputs(
     folder: Path, capsys: pytest.CaptureFixture[str], name: str
@@ -168,6 +169,7 @@ def test_an_interrupted_run_is_reported_in_the_output_files(
     assert "interrupted" in (folder / "s.md").read_text()
 
 
+@pytest.mark.system
 def test_a_crash_of_the_harness_overwrites_the_previous_junit_file(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -196,6 +198,7 @@ def test_control_characters_and_markup_are_escaped_in_every_output(
     assert "##[" not in printed.out + printed.err
 
 
+@pytest.mark.system
 def test_the_summary_distinguishes_known_failures_from_new_ones(folder: Path) -> None:
     outputs = ["--quiet", "--summary", "s.md"]
     assert run_command(["run", *LOSSY_RUN, *outputs, "--baseline", "known.toml"]) == 0
@@ -212,6 +215,7 @@ def test_devices_are_not_replaced(path: str, expected: bool) -> None:
     assert is_replaceable(Path(path)) is expected
 
 
+@pytest.mark.system
 def test_a_pipe_gets_one_document_and_is_not_replaced(folder: Path) -> None:
     os.mkfifo("pipe")
     (folder / "link").symlink_to("j.xml")
@@ -258,6 +262,7 @@ def test_runs_continue_after_stdout_is_closed(folder: Path) -> None:
     assert len(ET.parse(folder / "j.xml").getroot()) == 2
 
 
+@pytest.mark.system
 def test_timed_out_operations_count_towards_the_latency_limit() -> None:
     """All successful operations complete within the timeout of 50 ms."""
     pauses = ["--target", "redis-model", "--nodes", "1", "--env", "simulated", "--nemesis", "pause",
@@ -267,6 +272,7 @@ def test_timed_out_operations_count_towards_the_latency_limit() -> None:
     assert run_command(["run", *pauses, "--max-p99", "60s"]) == 0
 
 
+@pytest.mark.system
 def test_junit_test_names_do_not_depend_on_the_seed(folder: Path) -> None:
     found = []
     for seed in ("1", "2"):
@@ -281,6 +287,7 @@ def test_junit_test_names_do_not_depend_on_the_seed(folder: Path) -> None:
     assert found[0] == found[1]
 
 
+@pytest.mark.system
 def test_a_known_failure_that_did_not_occur_is_reported(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -288,6 +295,7 @@ def test_a_known_failure_that_did_not_occur_is_reported(
     assert "linearizable passed, although the baseline lists it" in capsys.readouterr().out
 
 
+@pytest.mark.system
 def test_mismatches_between_baseline_and_run_are_explained(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
@@ -297,6 +305,7 @@ def test_mismatches_between_baseline_and_run_are_explained(
     assert "\n  not known linearizable: " in output
 
 
+@pytest.mark.system
 def test_runs_are_repeated_until_one_is_invalid(capsys: pytest.CaptureFixture[str]) -> None:
     assert run_command(["run", *LOSSY_RUN, "--repeat", "until-invalid", "--quiet"]) == 1
     assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == ["invalid"]
@@ -325,6 +334,7 @@ def test_an_invalid_option_is_a_one_line_error(
     assert err.count("\n") == 1
 
 
+@pytest.mark.system
 def test_the_folders_of_output_files_are_created(folder: Path) -> None:
     assert run_command(["run", *VALID_RUN, "--junit", "a/b/j.xml", "--summary", "c/s.md"]) == 0
     assert run_command(["check", "results/latest", "--junit", "d/j.xml"]) == 0

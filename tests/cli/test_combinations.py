@@ -142,6 +142,7 @@ def system(option: str, nothing_left: Path, monkeypatch: pytest.MonkeyPatch) -> 
             yield System((option, "redis-py"), lambda: results_contain('"redis-py"'))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "option"), [pair for pair, cell in EXPECTED.items() if cell != WORKS]
 )
@@ -173,6 +174,7 @@ def test_run_uses_the_system_and_check_and_shrink_handle_the_result(
     assert ("no check failed" if is_accepted else "servers that the harness starts") in output
 
 
+@pytest.mark.system
 def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:
     Path("plan.json").write_text(
         '[{"at_s": 0.1, "fault": "partition-primary", "until_s": 0.9},'

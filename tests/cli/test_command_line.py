@@ -19,7 +19,7 @@ import pytest
 from harness.cli import run_command
 from harness.cli.output import text
 from harness.redis.binaries import find_server
-from tests.conftest import processes_using_folder
+from tests.conftest import processes_using_folder, require_server_binary
 from tests.support.conditions import PROGRESS, closed_port, read_history_bytes, wait_until
 from tests.support.disks import mounted_disk
 from tests.support.exploration import soak
@@ -84,7 +84,6 @@ SIMULATED_RUN = ("run", "--target", "redis-model", "--env", "simulated", "--work
 
 
 @pytest.mark.real
-@pytest.mark.smoke
 def test_a_valid_run_exits_0_and_leaves_a_folder_that_can_be_checked_again(
     nothing_left: Path, harness: Harness
 ) -> None:
@@ -112,7 +111,6 @@ def test_a_valid_run_exits_0_and_leaves_a_folder_that_can_be_checked_again(
 
 
 @pytest.mark.real
-@pytest.mark.smoke
 def test_an_invalid_run_exits_1_and_reports_the_lost_writes(
     nothing_left: Path, harness: Harness
 ) -> None:
@@ -172,12 +170,26 @@ def test_demo_shows_both_systems_and_exits_0(nothing_left: Path, harness: Harnes
         assert harness("check", folder)[0] == 0
 
 
+@pytest.mark.real
+def test_runs_and_the_demo_say_when_valkey_stands_in_for_redis(nothing_left, harness, monkeypatch):
+    valkey = require_server_binary("valkey-9.1")
+    monkeypatch.setattr("harness.redis.binaries.installed_servers", lambda product: [valkey])
+    for command in (("run", "--target", "cluster", "--nodes", "3", "--time-limit", "2"), ("demo",)):
+        code, out, err = harness(*command)
+        assert code == 0, out + err
+        assert "stands in for Redis" in out + err
+        assert "apt install redis-server" in " ".join((out + err).split())
+    assert "stands in for Redis" in (nothing_left / "results" / "demo.html").read_text()
+
+
+@pytest.mark.system
 def test_expect_invalid_inverts_the_exit_code(harness: Harness) -> None:
     code, out, _ = harness(*SIMULATED_RUN, "--expect", "invalid")
     assert code == 1
     assert "(expected to be invalid)" in out
 
 
+@pytest.mark.system
 def test_several_runs_use_consecutive_seeds(harness: Harness) -> None:
     code, out, _ = harness(*SIMULATED_RUN, "--test-count", "2", "--concurrency", "2n")
     assert code == 0
@@ -289,6 +301,7 @@ def test_a_system_that_cannot_be_reached_or_started_exits_253(
     assert "n1 is not ready after 1 s" in err
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "command",
     [
@@ -315,6 +328,7 @@ def test_wrong_usage_is_one_line_of_error_and_exit_code_254(
     assert lines[0].startswith("harness: ")
 
 
+@pytest.mark.system
 def test_without_a_server_the_error_names_the_options(nothing_left: Path, monkeypatch) -> None:
     hide = nothing_left / "hide"
     hide.mkdir()
@@ -328,6 +342,7 @@ def test_without_a_server_the_error_names_the_options(nothing_left: Path, monkey
     assert "cannot find redis-server: pass --binary, set HARNESS_REDIS_SERVER" in err
 
 
+@pytest.mark.system
 def test_a_port_in_use_is_reported(harness: Harness) -> None:
     with socket.socket() as s:
         s.bind(("127.0.0.1", 0))

@@ -72,6 +72,7 @@ def test_violation_is_shrunk_into_a_regression_test_and_hunt_continues(
     assert run_command(["hunt", "--resume", str(hunt), "--seed", "3"]) == 254
 
 
+@pytest.mark.system
 def test_a_hunt_of_a_correct_target_finds_no_violation(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -130,6 +131,7 @@ class Fragile(RedisModel):
 """
 
 
+@pytest.mark.system
 def test_a_run_in_which_a_node_crashed_is_kept(
     folder: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -178,6 +180,7 @@ def test_a_generated_regression_test_preserves_each_option() -> None:
 COMMAND = "--command 'BINARY --bind {host} --port {port}'"
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("options", "environment"),
     [
@@ -215,6 +218,7 @@ def test_the_expected_failures_of_redis_do_not_apply_to_a_custom_server() -> Non
     assert not hunt_config_of("redis", "mydb --port {port}").fails_by_design("set", ["kill"], {})
 
 
+@pytest.mark.slow
 def test_a_hunt_of_external_servers_generates_no_server_options(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

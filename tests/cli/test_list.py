@@ -40,6 +40,7 @@ def test_docstrings_from_the_source_equal_those_of_the_imported_workloads() -> N
         assert first_sentence(text) == plugin_summary("workloads", name)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("imports", "expected"),
     [

@@ -112,6 +112,7 @@ def test_compare_does_not_report_an_undecided_property_as_fixed() -> None:
     assert (changed, worse) == (["valid 0 of 1 -> 0 of 1", "1 unknown"], True)
 
 
+@pytest.mark.system
 def test_a_run_with_a_plan_is_listed_as_a_separate_test(
     folder: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

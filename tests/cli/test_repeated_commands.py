@@ -95,6 +95,7 @@ OPTIONS = [
 ]  # fmt: skip
 
 
+@pytest.mark.slow
 @settings(max_examples=amount(25, 750))
 @given(st.tuples(*OPTIONS))
 def test_the_printed_command_gives_the_same_specification(options: tuple[list[str], ...]) -> None:

@@ -16,6 +16,8 @@ from harness.checkers import consistency, convergence, isolation, model_names
 from targets.memorydb_py.deployment import SERVER_IMPORTS
 from targets.memorydb_py.slots.ownership import slot_of
 
+pytestmark = pytest.mark.system
+
 LIST_MODULES_AT_EXIT = (
     "import atexit, sys, harness.__main__ as m; "
     "atexit.register(lambda: print(*sys.modules)); m.main()"

@@ -111,6 +111,7 @@ def invalid(tmp_path_factory: pytest.TempPathFactory) -> Run:
     return find_run(results / "latest")
 
 
+@pytest.mark.system
 def test_failures_are_shown_in_full_and_passed_checks_are_counted(invalid: Run) -> None:
     results, record = invalid.read_results(), invalid.read_record()
     lines = lines_printed_by(lambda: print_verdict(results, invalid, record))
@@ -127,6 +128,7 @@ def test_failures_are_shown_in_full_and_passed_checks_are_counted(invalid: Run) 
     assert all(len(line) <= 80 for line in lines if not line.startswith(("again", "rep")))
 
 
+@pytest.mark.system
 def test_a_valid_run_fits_on_the_screen_and_shows_its_scope() -> None:
     code, lines = run_on_terminal(VALID)
     assert (code, closing_block(lines).split()[0]) == (0, "valid")
@@ -134,6 +136,7 @@ def test_a_valid_run_fits_on_the_screen_and_shows_its_scope() -> None:
     assert sum(len(line) // 80 + 1 for line in lines) < 24
 
 
+@pytest.mark.system
 def test_the_verdict_stays_last_after_long_failures_and_text_is_not_markup(invalid: Run) -> None:
     why = "[red]key[/red] :smile: \x1b[8m 漢字 " + "word " * 900 + "end"
     claims = {"my-check": Verdict(valid=False, why=why)}
@@ -150,6 +153,7 @@ def test_long_words_and_quoted_commands_are_not_broken() -> None:
     assert lines == ["see", path, ("and " * 15).strip(), f"{command} now"]
 
 
+@pytest.mark.system
 def test_verbose_shows_every_check_and_no_color_removes_colours(
     invalid: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,6 +171,7 @@ def test_verbose_shows_every_check_and_no_color_removes_colours(
     assert "measured Data corruption [damage]" in join_lines(lines)
 
 
+@pytest.mark.system
 def test_piped_output_begins_with_the_verdict(capsys: pytest.CaptureFixture[str]) -> None:
     assert run_command([*VALID.split(), "-v"]) == 0
     lines = capsys.readouterr().out.splitlines()
@@ -175,11 +180,13 @@ def test_piped_output_begins_with_the_verdict(capsys: pytest.CaptureFixture[str]
     assert any(re.fullmatch(r"  valid     copies: .* \[Replicas converge\]", x) for x in lines)
 
 
+@pytest.mark.system
 def test_quiet_is_one_line_on_a_terminal_too() -> None:
     code, (line,) = run_on_terminal(f"{VALID} --quiet")
     assert (code, line[:22]) == (0, "valid  redis-model set")
 
 
+@pytest.mark.system
 def test_several_runs_end_with_the_first_failure() -> None:
     Path("known.toml").write_text('[[known]]\nclaim = "*"')
     code, lines = run_on_terminal(f"{INVALID} --test-count 2 --baseline known.toml")
@@ -189,6 +196,7 @@ def test_several_runs_end_with_the_first_failure() -> None:
     assert "--seed 1 " in [line for line in lines if line.startswith("again")][-1]
 
 
+@pytest.mark.system
 def test_other_commands_end_with_their_verdict(invalid: Run) -> None:
     for command, code, verdict in (
         (f"replay {invalid.path}", 0, "identical "),
@@ -200,6 +208,7 @@ def test_other_commands_end_with_their_verdict(invalid: Run) -> None:
         assert (found, closing_block(lines)[: len(verdict)]) == (code, verdict), command
 
 
+@pytest.mark.system
 def test_a_hunt_and_a_selftest_end_with_their_verdict(invalid: Run, folder: Path) -> None:
     command = invalid.read_record().command
     group = Group(claim="set", kind="set", folder="set", headline="A lost write", command=command,
@@ -245,6 +254,7 @@ def test_an_interrupted_hunt_is_never_valid(
     assert "<h1>Interrupted. " in page.read_text()
 
 
+@pytest.mark.system
 def test_a_matrix_quotes_control_characters_in_its_commands(
     invalid: Run, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -258,6 +268,7 @@ def test_a_matrix_quotes_control_characters_in_its_commands(
         assert r"again harness run --plan $'a\tb'" in join_lines(output)
 
 
+@pytest.mark.system
 def test_an_interrupted_matrix_is_never_valid(monkeypatch: pytest.MonkeyPatch) -> None:
     def first_only(*arguments: object) -> Iterator[object]:
         yield next(run_matrix(*arguments))
@@ -270,6 +281,7 @@ def test_an_interrupted_matrix_is_never_valid(monkeypatch: pytest.MonkeyPatch) -
     assert f"{RULE} unknown 1 of 2 runs finished: 1 valid Interrupted." in join_lines(lines)
 
 
+@pytest.mark.system
 def test_a_hunt_shows_the_progress_of_minimizing(
     invalid: Run, folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -321,6 +333,7 @@ def while_checking(
     return schedule
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("phase", ["cleanup", "checks"])
 def test_a_complete_run_is_reported_as_usual_despite_ctrl_c(
     while_checking: Callable[[int], None],
@@ -344,6 +357,7 @@ def test_a_complete_run_is_reported_as_usual_despite_ctrl_c(
     assert "interrupted" not in err + Path("j.xml").read_text()
 
 
+@pytest.mark.system
 def test_ctrl_c_during_the_checks_skips_the_remaining_runs(
     while_checking: Callable[[int], None],
 ) -> None:
@@ -353,6 +367,7 @@ def test_ctrl_c_during_the_checks_skips_the_remaining_runs(
     assert "interrupted after 1 run; the remaining runs" in Path("j.xml").read_text()
 
 
+@pytest.mark.system
 def test_a_second_ctrl_c_aborts_the_checks(while_checking: Callable[[int], None]) -> None:
     while_checking(2)
     code, lines = run_on_terminal(f"{VALID} --junit j.xml")
@@ -384,6 +399,7 @@ def test_one_interruption_that_arrives_twice_counts_once(
     assert counter.count == 1
 
 
+@pytest.mark.system
 def test_ctrl_c_on_a_real_terminal_ends_with_a_verdict() -> None:
     controller, device = pty.openpty()
     process = subprocess.Popen(

@@ -108,6 +108,7 @@ def random_test(rng):
     return lines + tables, flags
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(4))
 def test_a_random_file_resolves_to_the_same_specification_as_its_flags(seed):
     rng = random_for(seed)
@@ -122,6 +123,7 @@ def test_a_random_file_resolves_to_the_same_specification_as_its_flags(seed):
         assert resolve("hunt t.toml") == resolve_command_line(["hunt", *flags]), text
 
 
+@pytest.mark.slow
 def test_every_flag_of_run_is_a_key():
     samples = {"--fault-command": "{f = {begin = 'a', heal = 'b', probe = 'c'}}"}
     Path("2").write_text("[database]")  # --database reads the file that it names
@@ -288,6 +290,7 @@ def test_a_password_in_the_file_is_refused_and_not_printed(text, capsys):
     assert "hunter2" not in error
 
 
+@pytest.mark.system
 def test_the_starter_runs_and_so_does_its_workflow_step():
     assert run_command(["init", "my test.toml", "--ci"]) == 0
     steps = yaml.safe_load(WORKFLOW_PATH.read_text())["jobs"]["consistency"]["steps"]

@@ -14,8 +14,12 @@ from harness.compat.renamed import add_old_members
 OLD = "ignore:.* has been renamed to :DeprecationWarning"
 
 
-@pytest.mark.parametrize("name", RENAMED_MEMBERS)
-def test_old_member_forwards_to_an_existing_member_with_a_warning(name):
+def test_old_member_forwards_to_an_existing_member_with_a_warning():
+    for name in RENAMED_MEMBERS:
+        check_old_members(name)
+
+
+def check_old_members(name):
     cls = pkgutil.resolve_name(name)
     for old, new in RENAMED_MEMBERS[name].items():
         assert hasattr(cls, new) or re.search(rf"\b{new}\b", inspect.getsource(cls))
@@ -73,12 +77,12 @@ def test_old_name_calls_an_override_of_the_new_name():
     assert Child().old_name() == Child().run() == ["child"]
 
 
-@pytest.mark.parametrize("name", RENAMED_PARAMETERS)
-def test_old_parameter_is_mapped_to_an_existing_parameter(name):
-    parameters = inspect.signature(pkgutil.resolve_name(name)).parameters
-    for old, new in RENAMED_PARAMETERS[name].items():
-        assert old not in parameters
-        assert new in parameters
+def test_old_parameter_is_mapped_to_an_existing_parameter():
+    for name, renamed in RENAMED_PARAMETERS.items():
+        parameters = inspect.signature(pkgutil.resolve_name(name)).parameters
+        for old, new in renamed.items():
+            assert old not in parameters, name
+            assert new in parameters, name
 
 
 @pytest.mark.filterwarnings(OLD)

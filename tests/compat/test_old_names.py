@@ -32,12 +32,16 @@ def test_old_cli_name_maps_to_a_registered_name(old: str) -> None:
     assert ENTRY_POINTS[old] in names(group)
 
 
-@pytest.mark.parametrize("old", [*MODULES, *NAMES])
-def test_old_import_warns_once_and_names_its_replacement(old: str) -> None:
+def test_old_import_warns_once_and_names_its_replacement() -> None:
+    for old in [*MODULES, *NAMES]:
+        check_old_import(old)
+
+
+def check_old_import(old: str) -> None:
     module, _, name = old.partition(":")
     new_module, _, successor = (MODULES | NAMES)[old].partition(":")
     imported = importlib.import_module(new_module)
-    assert not successor or hasattr(imported, successor)
+    assert not successor or hasattr(imported, successor), old
     if name and module not in MODULES:
         # Drop the cached alias, so that the import warns again.
         vars(importlib.import_module(module)).pop(name, None)
@@ -53,8 +57,8 @@ def test_old_import_warns_once_and_names_its_replacement(old: str) -> None:
     replacement = MODULES[module] if module in MODULES else NAMES[old]
     deprecated = module if module in MODULES else old
     assert messages == [f"{deprecated} has been renamed to {replacement}".replace(":", ".")]
-    assert caught[0].category is DeprecationWarning
-    assert caught[0].filename == "<string>", "the warning must point to the importing line"
+    assert caught[0].category is DeprecationWarning, old
+    assert caught[0].filename == "<string>", f"{old}: the warning must point to the importing line"
 
 
 @pytest.mark.parametrize("name", ["print_verdict", "print_line", "TERMS", "COLOUR", "shown"])
@@ -143,6 +147,7 @@ def test_time_limit_of_an_old_budget_restarts_for_each_check(
     assert exceeded_limits == [None]
 
 
+@pytest.mark.system
 @pytest.mark.filterwarnings(OLD)
 def test_old_judge_function_checks_a_run_without_its_workload(tmp_path: Path) -> None:
     from harness.judge import judge
@@ -162,6 +167,7 @@ def test_old_number_parser_accepts_integer_replies_of_scripts() -> None:
         number("twelve")
 
 
+@pytest.mark.system
 @pytest.mark.filterwarnings(OLD)
 def test_workload_and_target_of_the_first_release_still_run(tmp_path: Path) -> None:
     """The example workload and target use the import paths of the first release.
@@ -184,6 +190,7 @@ def test_workload_and_target_of_the_first_release_still_run(tmp_path: Path) -> N
     assert "processes read growing numbers" in claims["growing"].why
 
 
+@pytest.mark.system
 @pytest.mark.filterwarnings(OLD)
 def test_run_command_accepts_old_target_and_workload_names(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]

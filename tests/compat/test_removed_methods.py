@@ -39,6 +39,7 @@ def test_credentials_return_the_arguments_of_redis_py() -> None:
     assert Credentials(tls_ca="ca.pem").of_redis_py()["ssl_ca_certs"] == "ca.pem"
 
 
+@pytest.mark.system
 def test_a_phase_queries_the_primary(tmp_path: Path) -> None:
     replies = []
 

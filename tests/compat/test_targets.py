@@ -74,6 +74,7 @@ def spec(target: str, nemesis: str = "partition") -> harness.Spec:
     )  # fmt: skip
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("by_entry_point", [False, True])
 def test_a_standalone_target_gets_the_redis_clients_and_probes(
     by_entry_point: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -92,6 +93,7 @@ def test_a_standalone_target_gets_the_redis_clients_and_probes(
     assert run.read_record().asked.classes["target"] == path
 
 
+@pytest.mark.system
 def test_the_optional_methods_of_a_target_are_called(tmp_path: Path) -> None:
     run = harness.Run(tmp_path / "run")
     harness.execute(spec(f"{__name__}:Declared", "none"), run)

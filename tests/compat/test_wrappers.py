@@ -107,6 +107,7 @@ def run_and_check(
     return pipeline.judge(Run(folder))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("wrapper", ["Delegating", "Inheriting", "Forwarding"])
 def test_a_wrapper_performs_the_operations_of_its_workload(tmp_path: Path, wrapper: str) -> None:
     plain = run_and_check(tmp_path / "plain")
@@ -118,6 +119,7 @@ def test_a_wrapper_performs_the_operations_of_its_workload(tmp_path: Path, wrapp
     assert type(Set(harness.WorkloadOptions(nodes=("n1",), concurrency=1))) is Set
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", ["set", "register", "queue", "list-append", "replica-reads"])
 def test_a_subclass_may_call_its_base_by_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str
@@ -164,6 +166,7 @@ def test_a_subclass_inherits_the_forms_of_the_binding() -> None:
     assert forms == {**RedisRegister.forms, "mine": "script"}
 
 
+@pytest.mark.system
 def test_defaults_do_not_shadow_the_forwarded_members_of_a_target(tmp_path: Path) -> None:
     results = run_and_check(tmp_path / "run", target=f"{__name__}:ForwardingTarget").results
     assert results.valid == "unknown"

@@ -66,6 +66,7 @@ def test_an_installed_environment_can_add_its_own_options(installed: Path) -> No
     assert result.stderr == "harness: --racks cannot be used with --env local\n"
 
 
+@pytest.mark.system
 def test_an_installed_environment_is_listed_with_its_options(installed: Path) -> None:
     lines = harness(installed, "list").stdout.splitlines()
     assert any(line.startswith("  racks ") and line.endswith("(--racks)") for line in lines)
@@ -111,6 +112,7 @@ INVALID_DECLARATIONS = {
 }
 
 
+@pytest.mark.system
 def test_invalid_option_declarations_are_ignored_with_a_warning(installed: Path) -> None:
     factory_source = "made = lambda name, **its: Option(name=name, help='', environments=(), **its)"
     with (installed / "racks-1.0.dist-info" / "entry_points.txt").open("a") as file:

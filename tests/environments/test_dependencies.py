@@ -13,6 +13,7 @@ from harness.environments.dependencies import PACKAGES, package_files
 ROOT = Path(__file__).resolve().parents[2]
 
 
+@pytest.mark.slow
 def test_package_files_include_the_native_core_under_the_console_script(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

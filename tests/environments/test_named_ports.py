@@ -115,6 +115,7 @@ def check_links(env, *, announce: bool) -> None:
     env.run(main())
 
 
+@pytest.mark.system
 def test_named_ports_work_in_the_simulator(tmp_path: Path) -> None:
     check_links(make("simulated", tmp_path), announce=True)
 

@@ -110,6 +110,7 @@ def test_the_simulator_has_all_capabilities_and_an_address_per_link(tmp_path: Pa
     assert asyncio.run(env.state("n1")) == "dead"
 
 
+@pytest.mark.system
 def test_a_partition_affects_only_the_named_client_host(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         one, other = await connect(env, "n1", "c1"), await connect(env, "n1", "c2")
@@ -125,6 +126,7 @@ def test_a_partition_affects_only_the_named_client_host(tmp_path: Path) -> None:
     run_scenario(tmp_path, scenario)
 
 
+@pytest.mark.system
 def test_healing_removes_partitions_delays_throttling_and_loss(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         await env.network.apply({"n1": frozenset({"c1"})})
@@ -142,6 +144,7 @@ def test_healing_removes_partitions_delays_throttling_and_loss(tmp_path: Path) -
     run_scenario(tmp_path, scenario)
 
 
+@pytest.mark.system
 def test_a_kill_may_drop_the_bytes_that_links_hold(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         for drop, left in ((False, b"x"), (True, b"")):
@@ -162,6 +165,7 @@ def test_a_kill_may_drop_the_bytes_that_links_hold(tmp_path: Path) -> None:
     run_scenario(tmp_path, scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("name", "strength", "effects"),
     [("clock-drift", 100, {True, False}), ("clock-jump", 1, {True})],  # a jump is 1 ms at least
@@ -188,6 +192,7 @@ def test_a_clock_error_below_a_millisecond_does_not_count_as_an_effect(
     run_scenario(tmp_path, scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", ["slow", "lossy"])
 def test_link_faults_have_no_effect_on_idle_links_and_heal(tmp_path: Path, name: str) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
@@ -209,6 +214,7 @@ def test_link_faults_have_no_effect_on_idle_links_and_heal(tmp_path: Path, name:
     run_scenario(tmp_path, scenario)
 
 
+@pytest.mark.system
 def test_power_loss_of_all_includes_killed_nodes(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         killed = await inject(system, "kill")
@@ -224,6 +230,7 @@ def test_power_loss_of_all_includes_killed_nodes(tmp_path: Path) -> None:
     run_scenario(tmp_path, scenario)
 
 
+@pytest.mark.system
 def test_other_nodes_restart_even_if_one_fails_to_start(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         power = await inject(system, "power-all")
@@ -240,6 +247,7 @@ def test_other_nodes_restart_even_if_one_fails_to_start(tmp_path: Path) -> None:
     run_scenario(tmp_path, scenario)
 
 
+@pytest.mark.system
 def test_slow_links_are_slow_in_both_directions(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         node = (await inject(system, "slow")).did["node"]
@@ -250,6 +258,7 @@ def test_slow_links_are_slow_in_both_directions(tmp_path: Path) -> None:
     run_scenario(tmp_path, scenario)
 
 
+@pytest.mark.system
 def test_strength_scales_faults(tmp_path: Path) -> None:
     async def scenario(env: SimulatedEnvironment, system: System) -> None:
         for name, key, most in (("slow", "delay_ms", 400), ("clock-drift", "ppm", 200_000)):

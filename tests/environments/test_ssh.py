@@ -263,6 +263,7 @@ def test_wrong_host_keys_and_identities_are_rejected(ssh: SshHosts, tmp_path: Pa
     assert "SSH authentication failed" in result.err
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("options", "code", "expected_error"),
     [

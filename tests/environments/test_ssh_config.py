@@ -26,12 +26,14 @@ def resolve_host_config(folder: Path, text: str, host: str = "db1") -> HostConfi
     return host_config(parse_hosts(host)[0], file=file)
 
 
+@pytest.mark.real
 def test_include_directive_is_applied(tmp_path: Path) -> None:
     (tmp_path / "hosts").write_text("Host db1\n  HostName 10.1.2.3\n  User ann\n  Port 2222\n")
     found = resolve_host_config(tmp_path, f"Include {tmp_path}/ho*\n")
     assert (found.host, found.user, found.port) == ("10.1.2.3", "ann", 2222)
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("match", ['exec "false"', "originalhost other", "user nobody-like-it"])
 def test_non_matching_match_block_is_ignored(match: str, tmp_path: Path) -> None:
     found = resolve_host_config(
@@ -41,12 +43,14 @@ def test_non_matching_match_block_is_ignored(match: str, tmp_path: Path) -> None
     assert resolve_host_config(tmp_path, f"Match {match}\n  Port 7\n").port == 22
 
 
+@pytest.mark.real
 def test_an_explicit_user_and_port_override_the_configuration(tmp_path: Path) -> None:
     text = "Host db1\n  User ann\n  Port 2222\nMatch user bob\n  HostName for-bob\n"
     found = resolve_host_config(tmp_path, text, "bob@db1:23")
     assert (found.host, found.user, found.port) == ("for-bob", "bob", 23)
 
 
+@pytest.mark.real
 def test_paths_of_identity_and_known_hosts_files_are_expanded(tmp_path: Path) -> None:
     key = tmp_path / "ann_key"
     key.touch()
@@ -58,6 +62,7 @@ def test_paths_of_identity_and_known_hosts_files_are_expanded(tmp_path: Path) ->
     assert found.known_hosts == [f"{tmp_path}/a", f"{tmp_path}/b", "/etc/known"]
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("line", "proxy"),
     [
@@ -72,6 +77,7 @@ def test_jump_host_setting_is_used(line: str, proxy: str | None, tmp_path: Path)
     assert resolve_host_config(tmp_path, f"Host db1\n  {line}\n").proxy == proxy
 
 
+@pytest.mark.real
 def test_settings_that_openssh_rejects_are_reported(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="`ssh -G` rejected the SSH configuration"):
         resolve_host_config(tmp_path, "Host db1\n  NoSuchSetting yes\n")

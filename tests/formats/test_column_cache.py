@@ -82,6 +82,7 @@ def test_a_violation_is_explained_from_the_history(tmp_path: Path) -> None:
     assert verdicts[1].evidence["witnesses"]
 
 
+@pytest.mark.slow
 def test_any_corrupted_byte_invalidates_the_cache_entry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

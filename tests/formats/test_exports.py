@@ -109,6 +109,7 @@ def export_history(ops: list[Op], folder: Path, name: str) -> Path:
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["edn", "json", "csv"])
 @pytest.mark.parametrize(
     ("model", "operations"),

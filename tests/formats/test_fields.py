@@ -123,6 +123,7 @@ def path(tmp_path, syntax):
     return tmp_path / f"history.{syntax}"
 
 
+@pytest.mark.slow
 def test_a_renamed_field_keeps_the_verdict_or_is_reported(path, syntax, shape):
     seen = Counter()
     for rng, records, is_valid in random_cases(shape, 4):
@@ -140,6 +141,7 @@ def test_a_renamed_field_keeps_the_verdict_or_is_reported(path, syntax, shape):
     assert seen[True] + seen[False] > 0
 
 
+@pytest.mark.slow
 def test_an_added_field_keeps_the_verdict_or_is_reported(path, syntax, shape):
     seen = Counter()
     for rng, records, is_valid in random_cases(shape, 4):
@@ -155,6 +157,7 @@ def test_an_added_field_keeps_the_verdict_or_is_reported(path, syntax, shape):
     assert seen[True] > 2 * seen[False], "an extra field should rarely make the verdict unknown"
 
 
+@pytest.mark.slow
 def test_a_missing_required_field_is_named_in_the_error(path, syntax, shape):
     required = {"operations": ["op", "value", "start", "end"], "events": ["f", "value", "type"]}
     for _, records, _ in random_cases(shape, 4):
@@ -175,6 +178,7 @@ def test_a_file_without_the_results_of_reads_is_never_valid(path, syntax, shape)
         assert "no read returned a value" in why
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_encodings_line_ends_and_quoting_keep_the_verdict(path, syntax, shape, encoding):
     for _, records, is_valid in random_cases(shape, 2):
@@ -184,6 +188,7 @@ def test_encodings_line_ends_and_quoting_keep_the_verdict(path, syntax, shape, e
             assert check_outcome(path)[0] == is_valid
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("suffix", [*SYNTAXES, "log", "txt", "out"])
 def test_content_overrides_a_wrong_file_extension(tmp_path, syntax, shape, suffix):
     for _, records, is_valid in random_cases(shape, 2):
@@ -192,6 +197,7 @@ def test_content_overrides_a_wrong_file_extension(tmp_path, syntax, shape, suffi
         assert check_outcome(path)[0] == is_valid
 
 
+@pytest.mark.slow
 def test_malformed_values_give_a_verdict_or_a_one_line_error(path, syntax, shape):
     malformed = [
         None,

@@ -32,6 +32,7 @@ def parse_edn_form(text: str) -> object:
     return form
 
 
+@pytest.mark.slow
 @given(DATA)
 def test_data_written_as_edn_is_read_back(data: object) -> None:
     assert parse_edn_form(edn.write(data)) == data
@@ -261,6 +262,7 @@ def random_edn(rng: random.Random, depth: int = 0) -> str:
     return f"{kind[:-1]}{rng.choice((' ', ', '))[:1].join(inner)}{kind[-1]}"
 
 
+@pytest.mark.slow
 def test_native_edn_parser_matches_python_or_declines() -> None:
     rng = random_for(1)
     parsed = declined = 0

@@ -99,6 +99,7 @@ def test_scanner_declines_unusual_values(tmp_path: Path, value: str) -> None:
 UNUSUAL_VALUES = {1: "a,1", 2: 'é"\n', 3: True, 4: [], 5: [1, [2]], 6: "", 7: -7, 8: "8]"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("separators", [(",", ":"), (", ", ": "), (" , ", " :")])
 def test_scanned_transactions_get_the_same_verdicts_as_parsed_transactions(
     tmp_path: Path, separators: tuple[str, str]

@@ -153,6 +153,7 @@ def test_a_string_that_looks_like_another_type_round_trips_as_a_string(text: str
 HUGE = "1" * 1_000_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a.edn", "a.json", "a.jsonl", "a.csv"])
 @pytest.mark.parametrize("value", [HUGE, "[" * 100_000, '{"a":' * 5_000, f"1e{HUGE}"])
 def test_oversized_value_is_rejected_in_one_line(
@@ -168,6 +169,7 @@ def test_oversized_value_is_rejected_in_one_line(
     assert len(stderr) < 1_000
 
 
+@pytest.mark.slow
 def test_a_line_of_100_mb_is_refused(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "a.json"
     first = '{"type": "invoke", "process": 0, "f": "read"}\n'
@@ -203,6 +205,7 @@ def test_mismatched_completion_is_detected(
 STEP = st.lists(st.sampled_from(["r", "w", "append", 1, None, []]), max_size=4)
 
 
+@pytest.mark.slow
 @given(st.sampled_from(["txn", "cas", "write", "read"]), VALUES | st.lists(STEP | VALUES),
        VALUES | st.lists(STEP | VALUES), st.booleans())  # fmt: skip
 def test_any_two_values_can_be_compared(f: str, asked: Any, value: Any, keyed: bool) -> None:
@@ -211,6 +214,7 @@ def test_any_two_values_can_be_compared(f: str, asked: Any, value: Any, keyed: b
     assert match_completion(f, asked, asked, keyed=keyed) == (asked, None, None)
 
 
+@pytest.mark.slow
 @given(VALUES | st.lists(STEP | VALUES), VALUES | st.lists(STEP | VALUES))
 def test_fast_and_general_readers_agree(asked: Any, value: Any) -> None:
     ops = [{"type": "invoke", "process": 0, "f": "txn", "value": asked},

@@ -34,6 +34,7 @@ def write(path: Path, *ops: Op) -> None:
     writer.close()
 
 
+@pytest.mark.slow
 @given(values=st.lists(json_values, max_size=5))
 def test_written_operations_are_read_back(tmp_path_factory: pytest.TempPathFactory, values) -> None:
     path = tmp_path_factory.mktemp("h") / "history.jsonl"

@@ -15,6 +15,8 @@ from harness.results import Run
 from harness.running.plan import Plan, PlannedFault
 from harness.spec import Spec
 
+pytestmark = pytest.mark.system
+
 
 def run_with_failover(folder: Path, **options) -> Results:
     """Return the results of a run whose primary is replaced while it is partitioned."""

@@ -40,6 +40,7 @@ def run_with_power_loss(folder: Path, other: str, at_s: float = 0.5):
     return pipeline.judge(Run(folder / "run")).results
 
 
+@pytest.mark.system
 def test_a_loss_is_a_violation_and_the_guarantee_is_quoted(tmp_path: Path) -> None:
     results = run_with_power_loss(tmp_path, "pause")
     assert results.valid is False
@@ -50,6 +51,7 @@ def test_a_loss_is_a_violation_and_the_guarantee_is_quoted(tmp_path: Path) -> No
     )
 
 
+@pytest.mark.system
 def test_without_a_guarantee_a_loss_is_measured_and_the_run_is_unknown(
     tmp_path, monkeypatch
 ) -> None:
@@ -64,11 +66,13 @@ def test_without_a_guarantee_a_loss_is_measured_and_the_run_is_unknown(
     assert pipeline.judge(Run(tmp_path / "run")).results.valid == "unknown", "guarantees are stored"
 
 
+@pytest.mark.system
 def test_a_violation_before_the_fault_still_counts(tmp_path: Path, monkeypatch) -> None:
     monkeypatch.setitem(guarantees.PROMISE_BY_FAULT, "pause", Promise("it says so", binds=False))
     assert run_with_power_loss(tmp_path, "pause", at_s=3.4).valid is False
 
 
+@pytest.mark.system
 def test_an_ineffective_fault_does_not_void_the_guarantee(tmp_path: Path) -> None:
     """With `appendfsync no` the server never syncs, so the `failing-sync` fault has no effect."""
     assert not guarantees.PROMISE_BY_FAULT["failing-sync"].binds
@@ -81,6 +85,7 @@ def test_each_target_declares_a_guarantee_for_each_fault(target: str) -> None:
     assert all(under(fault.name, fault.traits.disturbs).says for fault in catalogue.all_faults())
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("workload", ["ttl", "lock"])
 def test_the_effect_of_a_clock_fault_is_measured(tmp_path: Path, workload: str) -> None:
     spec = Spec(target="redis-model", environment="simulated", workload=workload, time_limit_s=5)
@@ -92,6 +97,7 @@ def test_the_effect_of_a_clock_fault_is_measured(tmp_path: Path, workload: str) 
     assert (results.claims["true-time"].valid, results.claims["true-time"].judged) == (False, False)
 
 
+@pytest.mark.system
 def test_everysec_loss_stays_within_its_bound_regardless_of_outage_length(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", workload="set", time_limit_s=14,
                 nodes=1, options={"appendonly": "yes"}, max_loss_s=1.2, seed=2)  # fmt: skip

@@ -122,6 +122,7 @@ def test_there_are_at_least_a_thousand_histories() -> None:
     assert len(MODELS) * HISTORIES_PER_CASE >= 1000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODELS)
 def test_headlines_of_a_model_are_true(name: str) -> None:
     runs = list(islice(invalid_runs(name, random_for(name)), HISTORIES_PER_CASE))
@@ -159,6 +160,7 @@ def corrupted_runs(workload: str, rng: random.Random):
                 yield recorded, violated
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_headlines_of_a_workload_are_true(workload: str) -> None:
     """Covers the checkers that use no model, and the `lease`, `expiring` and `redis` models."""

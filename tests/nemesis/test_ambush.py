@@ -36,6 +36,7 @@ def run_with_ambush(folder: Path, seed: int, **ambush: Any) -> tuple[pipeline.Ch
     return checked, ended.what
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("way", "after_ms"), [("in", 0), ("out", 0), ("both", 0), ("in", 50)])
 def test_primary_is_partitioned_during_planned_failover(
     tmp_path: Path, way: str, after_ms: int
@@ -59,6 +60,7 @@ def test_primary_is_partitioned_during_planned_failover(
     assert checked.results.valid is not False, checked.results.why
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("after_ms", [0, 650], ids=["in time", "healed as it turns"])
 def test_partition_that_reverses_direction_is_fully_healed(tmp_path: Path, after_ms: int) -> None:
     checked, ended = run_with_ambush(tmp_path, 1, way="turn", after_ms=after_ms)
@@ -66,6 +68,7 @@ def test_partition_that_reverses_direction_is_fully_healed(tmp_path: Path, after
     assert checked.results.claims["recovers"].valid is True
 
 
+@pytest.mark.system
 def test_untriggered_fault_gives_unknown_verdict(tmp_path: Path) -> None:
     checked, ended = run_with_ambush(tmp_path, 1, way="both", after_ms=5000)
     assert not ended.effective

@@ -68,6 +68,7 @@ def test_the_default_routing_follows_the_claims(features: dict, fields: dict, ro
     assert routing_of(Spec(**fields), database) == routing
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("clients", "valid"), [(None, False), ("following", True)])
 def test_default_clients_find_stale_reads_on_an_isolated_follower(
     clients: str | None, valid: bool, tmp_path: Path
@@ -78,6 +79,7 @@ def test_default_clients_find_stale_reads_on_an_isolated_follower(
     assert results.valid is valid, results.why
 
 
+@pytest.mark.system
 def test_reads_on_redis_replicas_are_checked_with_any_routing(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", workload="set", clients="any",
                 nodes=3, time_limit_s=3, rate=200)  # fmt: skip
@@ -87,6 +89,7 @@ def test_reads_on_redis_replicas_are_checked_with_any_routing(tmp_path: Path) ->
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", ["kill", "pause", "restart", "power"])
 @pytest.mark.parametrize(("victim", "count"), [("majority", 2), ("all", 3)])
 def test_a_group_stops_and_recovers(name: str, victim: str, count: int, tmp_path: Path) -> None:
@@ -99,6 +102,7 @@ def test_a_group_stops_and_recovers(name: str, victim: str, count: int, tmp_path
     assert serving_nodes(recorded, 3, 5) == {"n1", "n2", "n3"}
 
 
+@pytest.mark.system
 def test_the_leader_is_removed_and_its_clients_return(tmp_path: Path) -> None:
     results, recorded = simulate(tmp_path, fault("membership", "primary"))
     assert results.valid is True, results.why
@@ -108,6 +112,7 @@ def test_the_leader_is_removed_and_its_clients_return(tmp_path: Path) -> None:
     assert Group.latest.ids["n1"] == 3
 
 
+@pytest.mark.system
 def test_a_leader_that_refuses_its_removal_is_killed_first(tmp_path: Path) -> None:
     results, _ = simulate(
         tmp_path, fault("membership", "primary"), options={"keeps-leader": "yes"}, time_limit_s=8
@@ -116,6 +121,7 @@ def test_a_leader_that_refuses_its_removal_is_killed_first(tmp_path: Path) -> No
     assert Group.latest.ids["n1"] == 3
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("options", "new_id"), [({}, 2), ({"queues": "yes"}, 3)])
 def test_an_isolated_leader_is_asked_to_remove_the_others(
     options: dict, new_id: int, tmp_path: Path
@@ -128,6 +134,7 @@ def test_an_isolated_leader_is_asked_to_remove_the_others(
     assert Group.latest.ids == {"n1": 0, "n2": 1, "n3": new_id}
 
 
+@pytest.mark.system
 def test_removals_that_no_successor_overwrote_are_completed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -140,6 +147,7 @@ def test_removals_that_no_successor_overwrote_are_completed(
     assert Group.latest.ids == {"n1": 0, "n2": 3, "n3": 4}
 
 
+@pytest.mark.system
 def test_healing_completes_a_removal_that_had_no_quorum(tmp_path: Path) -> None:
     faults = fault("kill", "majority", 1, 3.5), fault("membership", "n3", 1.5, 3.5)
     results, recorded = simulate(tmp_path, *faults, time_limit_s=8)
@@ -148,6 +156,7 @@ def test_healing_completes_a_removal_that_had_no_quorum(tmp_path: Path) -> None:
     assert Group.latest.ids["n3"] == 3
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", ["cut-and-kill", "full-disk", "kill", "pause", "power"])
 @pytest.mark.parametrize("at_s", [0.5, 2])
 def test_no_fault_restarts_a_removed_member(name: str, at_s: float, tmp_path: Path) -> None:
@@ -156,6 +165,7 @@ def test_no_fault_restarts_a_removed_member(name: str, at_s: float, tmp_path: Pa
     assert sorted(Group.latest.ids) == ["n1", "n2", "n3"]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("change", ["add", "remove"])
 def test_an_unconfirmed_change_makes_the_run_unknown(change: str, tmp_path: Path) -> None:
     results, _ = simulate(tmp_path, fault("membership", "n2"), options={"silent": change})
@@ -164,6 +174,7 @@ def test_an_unconfirmed_change_makes_the_run_unknown(change: str, tmp_path: Path
     assert "the reply was lost" in results.why
 
 
+@pytest.mark.system
 def test_final_reads_avoid_a_node_that_stays_dead(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -183,6 +194,7 @@ def test_only_orderly_exits_of_the_departing_member_are_excused(tmp_path: Path) 
     assert [each.expected for each in system.env.exits] == [True, True, False, False, False, False]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("storm", [False, True])
 @pytest.mark.parametrize("seed", seeds(4))
 def test_overlapping_faults_leave_a_whole_cluster(seed: int, storm: bool, tmp_path: Path) -> None:

@@ -33,6 +33,7 @@ OPERATIONS = [
 ]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     "nemesis",
@@ -73,6 +74,7 @@ def test_reference_database_tolerates_effective_faults(
         assert min(added) < began.time < healed.time < max(added)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_stale_read_under_clock_freeze_gives_unknown_verdict(tmp_path: Path, seed: int) -> None:
     """Client 2 stays connected to the frozen primary, which serves its read after it resumes."""
@@ -108,6 +110,7 @@ SHARD_CHANGES = {
 }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", SHARD_CHANGES)
 def test_resharding_under_load_is_valid(tmp_path: Path, name: str, seed: int) -> None:
@@ -124,6 +127,7 @@ def test_resharding_under_load_is_valid(tmp_path: Path, name: str, seed: int) ->
         assert ended.error is None
 
 
+@pytest.mark.system
 def test_unreported_corruption_is_a_violation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -146,6 +150,7 @@ def test_unreported_corruption_is_a_violation(
     assert "did not detect" in claim.why
 
 
+@pytest.mark.system
 def test_damage_to_a_trimmed_segment_is_not_a_violation(tmp_path, monkeypatch):
     async def skip_removal(self, names):
         """Keep the log's segment files, as if the process were killed before removing them."""
@@ -166,6 +171,7 @@ def test_damage_to_a_trimmed_segment_is_not_a_violation(tmp_path, monkeypatch):
     assert not healed.what.effective
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("place", [0, BIT_POSITIONS - 1])
 def test_damage_to_the_last_records_is_detected(tmp_path: Path, place: int) -> None:
     spec = Spec(target="memorydb", environment="simulated", time_limit_s=3, rate=100, keys=0)
@@ -187,6 +193,7 @@ def test_negative_damage_position_selects_the_newest_segment_tail() -> None:
     assert damaged_bit(10, -1) == (0, 1)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_an_az_that_forgets_damaged_records_loses_a_write(tmp_path: Path, seed: int) -> None:
     """The fault hits each log replica (AZ) in turn, so it does not matter which one leads."""
@@ -226,6 +233,7 @@ def run_fault_plan(
     return pipeline.judge(Run(folder))
 
 
+@pytest.mark.system
 def test_healing_a_delay_does_not_remove_a_throttle_on_the_same_links(tmp_path: Path) -> None:
     throttle = (0.5, "throttle", {"victim": "n1", "kb_per_s": 1}, 6.0)
     slow = (1.0, "slow", {"victim": "n1", "delay_ms": 1}, 1.2)
@@ -236,6 +244,7 @@ def test_healing_a_delay_does_not_remove_a_throttle_on_the_same_links(tmp_path: 
     assert len(both.recorded.pairs) < 1.3 * len(alone.recorded.pairs) < 2000
 
 
+@pytest.mark.system
 def test_clock_freeze_is_skipped_while_the_clock_drifts(tmp_path: Path) -> None:
     drift = (0.5, "clock-drift", {"victim": "n1", "ppm": 1000}, 3.0)
     freezes = [(at, "clock-freeze", {"victim": "n1", "ms": 500}, at + 1) for at in (1.0, 4.0)]

@@ -26,6 +26,7 @@ def simulate(folder, nemesis, **fields):
     return run.read_record()
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("storm", [False, True])
 def test_every_injection_has_the_given_parameters_and_random_others(tmp_path, storm):
     record = simulate(tmp_path, "slow:delay_ms=0.02s,partition:kind=primary", storm=storm)
@@ -118,6 +119,7 @@ def test_list_names_the_parameters_that_are_random(capsys):
     assert "(action: chosen at random if omitted)" in capsys.readouterr().out
 
 
+@pytest.mark.system
 def test_list_describes_a_fault_with_an_example_that_runs(tmp_path, capsys):
     assert run_command(["list", "faults", "partition"]) == 0
     output = capsys.readouterr().out

@@ -53,6 +53,7 @@ def simulated(target: str = "redis-model", **options: Any) -> Spec:
 # --- excluded commands
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("workload", [soak(w) if w == "dialogues" else w for w in WORKLOADS])
 def test_workload_is_refused_or_valid_without_any_of_its_commands(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str
@@ -89,6 +90,7 @@ def test_workload_is_refused_or_valid_without_any_of_its_commands(
         assert checked.record.target.missing.keys() == {*without}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("options", "message"),
     [
@@ -106,6 +108,7 @@ def test_refusals(tmp_path: Path, options: dict[str, Any], message: str) -> None
         pipeline.execute(simulated(**options), Run(tmp_path / "run"))
 
 
+@pytest.mark.system
 def test_nemesis_all_leaves_out_impossible_faults(tmp_path: Path) -> None:
     run = Run(tmp_path / "run")
     spec = simulated(nemesis="all", without=("REPLICAOF",), rate=5, time_limit_s=5)

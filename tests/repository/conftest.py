@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -13,7 +14,11 @@ from tests.support.exploration import EXPLORING
 
 
 def run_python(*arguments: str | Path) -> None:
-    done = subprocess.run([sys.executable, *arguments], capture_output=True, text=True, check=False)
+    pins = (ROOT / "constraints.txt").as_uri()  # pip would split a path at its spaces
+    env = os.environ | {"PIP_CONSTRAINT": pins}
+    done = subprocess.run(
+        [sys.executable, *arguments], env=env, capture_output=True, text=True, check=False
+    )
     assert done.returncode == 0, done.stdout[-2000:] + done.stderr[-2000:]
 
 

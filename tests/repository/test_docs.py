@@ -82,6 +82,7 @@ def test_every_python_block_is_executed_by_a_test() -> None:
                 assert used, f"{block.where}: execute it here, or as a file in a shell block"
 
 
+@pytest.mark.system
 def test_the_example_listener_and_report_reader_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -159,6 +160,7 @@ def test_the_examples_of_the_checker_run() -> None:
     assert verdicts == [False, False, False]
 
 
+@pytest.mark.system
 def test_the_examples_of_the_library_run(tmp_path: Path) -> None:
     path = tmp_path / "history.jsonl"
     write_sample_history(path)
@@ -292,6 +294,7 @@ def test_the_catalogue_has_each_anomaly_as_the_checker_names_it(generator: Modul
     assert {path.name: path.read_text() for path in (DOCS / "anomalies").iterdir()} == drawings
 
 
+@pytest.mark.slow
 def test_no_file_cites_material_outside_the_repository() -> None:
     """Rejects references to numbered decisions or behaviours, and to private design notes."""
     cited = re.compile(r"D(?<!\wD)\d{1,2}\b|ehaviours? \d|memorydb\.md (\d|section)|checkers\.md")

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import grimp
 import networkx as nx
+import pytest
 
 
+@pytest.mark.slow
 def test_imports_have_no_cycles() -> None:
     """Checks for cycles between modules, which import-linter cannot do.
 

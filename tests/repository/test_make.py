@@ -44,7 +44,7 @@ def make_error_line(folder: Path, *variables: str) -> str:
     """
     copy = folder / "a copy"
     copy.mkdir()
-    for name in ("Makefile", "pyproject.toml", "CMakeLists.txt"):
+    for name in ("Makefile", "pyproject.toml", "CMakeLists.txt", "constraints.txt"):
         shutil.copy(ROOT / name, copy)
     argv = ["make", "run", f"PYTHON={sys.executable}", *variables]
     done = subprocess.run(argv, cwd=copy, capture_output=True, text=True, check=False)

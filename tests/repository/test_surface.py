@@ -27,9 +27,15 @@ LISTED = parse_surface(surface.SURFACE_FILE.read_text())
 REMOVAL_ADVICE = "keep it working (see harness/compat), or list it under [gone] in surface.txt"
 # SHA-256 prefixes of the files in released/. They detect an accidental edit or deletion, for
 # example by a repository-wide rename.
-RELEASES = {"d120ed1": "f8641cadf076", "8f14c01": "2452d4bde74f", "c9740fa9": "8338e1cabcc9"}
+RELEASES = {
+    "d120ed1": "f8641cadf076",
+    "8f14c01": "2452d4bde74f",
+    "c9740fa9": "8338e1cabcc9",
+    "f63831ef": "ba8d60ec540b",
+}
 
 
+@pytest.mark.system
 def test_no_public_interface_was_removed_or_broken() -> None:
     now = surface.current_surface()
     lists = surface.releases() | {"any commit": surface.accumulated_surface()}

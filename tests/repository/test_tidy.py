@@ -12,6 +12,7 @@ from importlib.metadata import entry_points
 from pathlib import Path
 
 import click
+import pytest
 
 from harness.cli.commands import COMMANDS, cli
 from harness.redis.client import DEFINITE_CODES
@@ -79,6 +80,7 @@ def rule_violations(name: str, text: str) -> Iterator[str]:
             yield f"{name}: use `import {node.module}`"
 
 
+@pytest.mark.slow
 def test_source_files_follow_the_rules() -> None:
     texts = {str(path.relative_to(ROOT)): path.read_text() for path in SOURCES}
     assert len(texts) > 200

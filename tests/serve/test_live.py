@@ -53,6 +53,7 @@ def fetch_update(client: TestClient, since: int) -> dict:
     return client.get(f"/live/test/run?since={since}").json()
 
 
+@pytest.mark.system
 def test_an_update_has_only_new_operations(client: TestClient, run: Run, whole: Run) -> None:
     """A live page's update also repeats all faults, which are few, and in-flight operations."""
     lines = whole.history.read_bytes().splitlines(keepends=True)
@@ -74,6 +75,7 @@ def test_an_update_has_only_new_operations(client: TestClient, run: Run, whole: 
     assert fetch_update(client, len(lines))["table"]["count"] == 0
 
 
+@pytest.mark.system
 def test_a_run_without_a_verdict_has_a_page(client: TestClient, run: Run, whole: Run) -> None:
     page = client.get("/live/test/run")
     assert str(page.url).endswith("/runs/test/run/report.html")
@@ -89,6 +91,7 @@ def test_a_run_without_a_verdict_has_a_page(client: TestClient, run: Run, whole:
     assert client.get("/runs/test/run/report.html").status_code == 404
 
 
+@pytest.mark.system
 def test_a_report_of_another_release_is_regenerated(
     client: TestClient, run: Run, whole: Run
 ) -> None:
@@ -107,6 +110,7 @@ def test_a_report_of_another_release_is_regenerated(
     assert client.get("/runs/test/run/report.html").text == foreign, "falls back to the old report"
 
 
+@pytest.mark.system
 def test_a_report_of_this_release_is_served_unchanged(
     client: TestClient, run: Run, whole: Run
 ) -> None:
@@ -115,6 +119,7 @@ def test_a_report_of_this_release_is_served_unchanged(
     assert client.get("/runs/test/run/report.html").content == whole.report.read_bytes()
 
 
+@pytest.mark.system
 def test_a_regenerated_report_has_the_same_content(whole: Run) -> None:
     # The embedded data is not compared: integers from results.json may become floats.
     data = '<template id="document"'
@@ -127,6 +132,7 @@ def test_a_regenerated_report_has_the_same_content(whole: Run) -> None:
     assert regenerated.partition(data)[0] == original.partition(data)[0]
 
 
+@pytest.mark.slow
 def test_reports_of_all_releases_are_shown_with_their_verdicts(tmp_path: Path) -> None:
     root = unpack_archive(ARCHIVE, tmp_path)
     client = TestClient(application(root, ["127.0.0.1"]), base_url="http://127.0.0.1")

@@ -178,6 +178,7 @@ def test_a_run_with_a_non_ascii_name_and_a_1970_mtime_can_be_downloaded(
     assert zipfile.ZipFile(io.BytesIO(response.content)).testzip() is None
 
 
+@pytest.mark.slow
 def test_concurrent_requests_all_succeed(client: TestClient) -> None:
     with ThreadPoolExecutor(50) as pool:
         codes = pool.map(lambda _: client.get("/").status_code, range(amount(100, 1000)))

@@ -229,6 +229,7 @@ OPERATIONS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(OPERATIONS, max_size=12), st.integers(0, 10**6))
 @settings(max_examples=amount(150))
 def test_a_power_cut_keeps_everything_that_was_synced(steps, seed: int) -> None:

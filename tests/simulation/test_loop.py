@@ -105,6 +105,7 @@ def test_a_world_without_further_events_is_a_deadlock_that_names_every_task() ->
     assert "a#1 (running): a/main at test_loop.py" in str(e.value)
 
 
+@pytest.mark.slow
 def test_time_that_stands_still_is_a_livelock() -> None:
     w = world()
 
@@ -120,6 +121,7 @@ def test_time_that_stands_still_is_a_livelock() -> None:
         w.run(main())
 
 
+@pytest.mark.slow
 def test_process_that_hangs_in_one_call_is_terminated(monkeypatch: pytest.MonkeyPatch) -> None:
     """A process that uses as much CPU time in many short steps is not terminated."""
     monkeypatch.setattr("harness.simulation.sandbox.HANG_TIMEOUT_S", 0.05)

@@ -13,7 +13,7 @@ import pytest
 from harness.spec import Spec
 from tests.stored.command_lines import resolve_command_line, write_files
 
-COMMAND_LINE_COUNTS = {"d120ed1": 20, "8f14c01": 70, "c9740fa9": 126}
+COMMAND_LINE_COUNTS = {"d120ed1": 20, "8f14c01": 70, "c9740fa9": 126, "f63831ef": 139}
 SWARM = "run --target memorydb --env simulated --workload transactions --nemesis all --seed 7"
 
 
@@ -38,6 +38,7 @@ def with_known_changes(release: str, line: str, old: dict[str, Any]) -> dict[str
     return old
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", COMMAND_LINE_COUNTS)
 def test_documented_command_lines_keep_their_meaning(
     release: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

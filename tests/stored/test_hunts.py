@@ -1,4 +1,4 @@
-"""A hunt stored by release c9740fa9 (see `make_runs.py`) can be resumed and reproduced."""
+"""A hunt stored by a release (see `make_runs.py`) can be resumed and reproduced."""
 
 from __future__ import annotations
 
@@ -14,10 +14,12 @@ from harness.cli import run_command
 from harness.results import Run
 from tests.stored import SAFE_EXTRACT_OPTIONS
 
+pytestmark = pytest.mark.system
 
-@pytest.fixture
-def hunt(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    with tarfile.open(Path(__file__).with_name("hunt-c9740fa9.tar.xz")) as archive:
+
+@pytest.fixture(params=["c9740fa9", "f63831ef"])
+def hunt(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    with tarfile.open(Path(__file__).with_name(f"hunt-{request.param}.tar.xz")) as archive:
         archive.extractall(tmp_path, **SAFE_EXTRACT_OPTIONS)
     monkeypatch.chdir(tmp_path)
     (folder,) = tmp_path.glob("results/hunt/*Z")

@@ -78,6 +78,7 @@ class PreloadedShard(Shards):
         return digests_per_node[0]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("release", "state"),
     [
@@ -120,8 +121,10 @@ def test_data_of_an_earlier_release_loads_completely(
     PreloadedShard(0, folder).run(scenario, begin=False)
 
 
-def test_functions_are_restored_from_a_released_snapshot(tmp_path: Path) -> None:
-    folder = unpack_release_data("c9740fa9", tmp_path) / "functions"
+@pytest.mark.system
+@pytest.mark.parametrize("release", RELEASES[2:])
+def test_functions_are_restored_from_a_released_snapshot(release: str, tmp_path: Path) -> None:
+    folder = unpack_release_data(release, tmp_path) / "functions"
     assert not any(b"register_function" in file.read_bytes() for file in folder.glob("az?/*"))
     for file in read_files(folder / "objects").values():
         assert Loader(file).auxiliary[b"memorydb-format"] == b"3"
@@ -228,6 +231,7 @@ async def crash_at_every_step(host: Any, files: Mapping[str, bytes], *, power: b
     raise AssertionError
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("power", [soak(False), True])
 @pytest.mark.parametrize("state", [soak("whole"), "trimmed"])
 @pytest.mark.parametrize("release", RELEASES)
@@ -255,6 +259,7 @@ def test_a_crash_after_any_step_of_opening_loses_nothing(
     Logs(0).run(scenario, begin=False)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(2, 40))
 def test_machine_failures_during_a_format_upgrade_lose_no_data(seed: int, tmp_path: Path) -> None:
     """Log replicas (AZs) are killed or lose power while they first open the old data.

@@ -32,7 +32,7 @@ from harness.running.runner import Runner
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN
 from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFE_EXTRACT_OPTIONS
-from tests.stored.make_runs import ARCHIVE, WORKLOADS
+from tests.stored.make_runs import ARCHIVE, FIRST_OF_A_FORMAT, WORKLOADS
 from tests.support.exploration import SEED, amount, soak
 from tests.support.headlines import headline_problems
 from tests.support.surface import json_key_paths
@@ -113,9 +113,11 @@ def recheck_and_compare_verdicts(
 def is_nightly_only_sample(name: str) -> bool:
     """Return whether a stored run is fault-free and its workload also has a run with faults."""
     release, test, _ = name.split("/")
-    return release != "c9740fa9" and test.endswith("-none") and not re.search("commands|set", test)
+    fault_free = test.endswith("-none") and not re.search("commands|set", test)
+    return release in FIRST_OF_A_FORMAT and fault_free
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [soak(name) if is_nightly_only_sample(name) else name for name in SAMPLES]
 )
@@ -135,6 +137,7 @@ def test_large_stored_runs_keep_their_verdicts(tmp_path: Path) -> None:
         recheck_and_compare_verdicts(Run(tmp_path / name))
 
 
+@pytest.mark.slow
 def test_run_killed_at_any_moment_can_be_checked(samples: Path, tmp_path: Path) -> None:
     """A truncated run is never valid, and shows only violations that the full run has."""
     rng = random.Random(SEED or 1)
@@ -170,6 +173,7 @@ def test_the_faults_of_a_stored_run_can_be_injected_again(samples: Path, tmp_pat
         assert read_plan(run.test) == record.plan, name
 
 
+@pytest.mark.system
 def test_replay_of_a_first_release_run_reports_the_differences(
     samples: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -251,6 +255,7 @@ def test_verdict_uses_recorded_settings_instead_of_current_classes(
     assert "log-audit" in verdicts
 
 
+@pytest.mark.system
 def test_a_run_records_what_its_verdict_depends_on(tmp_path: Path) -> None:
     spec = Spec(target="memorydb", environment="simulated", workload="set")
     parts = assemble(spec, tmp_path)
@@ -262,6 +267,7 @@ def test_a_run_records_what_its_verdict_depends_on(tmp_path: Path) -> None:
     assert record.found is None, "nothing has started yet"
 
 
+@pytest.mark.system
 def test_run_records_the_discovered_shards(tmp_path: Path) -> None:
     spec = Spec(target="memorydb", environment="simulated", options={"shards": "2"}, nodes=4,
                 time_limit_s=1.0, rate=20)  # fmt: skip

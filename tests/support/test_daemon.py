@@ -39,7 +39,7 @@ def test_unresponsive_server_is_reported_with_its_last_output_line() -> None:
 @pytest.mark.real
 def test_redis_startup_failure_names_the_unknown_option(tmp_path: Path) -> None:
     """Redis 6.2 exits on an option of 7.0, which would otherwise make each test time out."""
-    binary = require_server_binary("redis-6.2", "redis-7.0", "valkey-9.1")
+    binary = require_server_binary("redis-7.0", "valkey-9.1")
     ports = PortReservations()
     with pytest.raises(AssertionError, match=r"(?s)ended with 1: .*no-such-option"):
         redis_process(binary, tmp_path, ports.take(), "--no-such-option", "yes")

@@ -48,6 +48,7 @@ UNCOMMITTED_WRITE = (
 )
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_write_acknowledged_before_commit_is_detected_as_lost(tmp_path: Path, seed: int) -> None:
     def outcomes_of_writes(checked: CheckedRun) -> list[str]:
@@ -68,6 +69,7 @@ def test_write_acknowledged_before_commit_is_detected_as_lost(tmp_path: Path, se
     assert correct.results.bug_hits is None
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_only_sticky_clients_observe_a_stale_primary(tmp_path: Path, seed: int) -> None:
     """All clients read before the failover. After it, one writes and all read again."""
@@ -111,6 +113,7 @@ REDIS_BUG_SCENARIOS = {
 }  # fmt: skip
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("bug", REDIS_BUG_SCENARIOS)
 def test_bugs_that_break_redis_guarantees_are_detected(tmp_path: Path, bug: str, seed: int) -> None:
@@ -166,6 +169,7 @@ def scripted_hunt(
     return BugSearch("memorydb", "reads-not-held", request.param, 60.0)
 
 
+@pytest.mark.system
 def test_invalid_run_without_bug_hits_does_not_count_as_a_detection(
     scripted_hunt: BugSearch, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -177,6 +181,7 @@ def test_invalid_run_without_bug_hits_does_not_count_as_a_detection(
     assert "invalid for a reason other than the bug: harness run " in markdown_row(outcome)
 
 
+@pytest.mark.system
 def test_unrelated_violation_does_not_count_as_detecting_the_bug(
     scripted_hunt: BugSearch, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -195,6 +200,7 @@ def test_unrelated_violation_does_not_count_as_detecting_the_bug(
     assert outcome.hits > 0
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_selftest_finds_bugs_and_can_be_resumed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], seed: int

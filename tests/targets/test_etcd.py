@@ -62,6 +62,7 @@ def test_errors_after_a_proposal_are_indeterminate(error: str) -> None:
     assert not client.is_definite(RequestFailed(f"etcdserver: {error}"))
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("options", "message"),
     [

@@ -135,6 +135,7 @@ def true_headline(claims, recorded):
     return headline
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [RC, SI, SERIALIZABLE])
 @pytest.mark.parametrize("name", NAMES)
 def test_a_store_satisfies_its_level(name, level):
@@ -142,6 +143,7 @@ def test_a_store_satisfies_its_level(name, level):
         assert failures(check(name, level, record(name, level, seed))) == {}, seed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("level", "stronger"), [(RC, SI), (SI, SERIALIZABLE)])
 @pytest.mark.parametrize("name", NAMES[:2])
 def test_the_next_level_is_reported_and_decides_only_if_claimed(name, level, stronger):
@@ -202,6 +204,7 @@ def test_a_transfer_is_refused_exactly_if_funds_are_insufficient(asked, moved, v
     assert check("bank", SI, recorded)["transfers"].valid is valid
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_lost_commits_are_invalid_at_every_level(name):
     for seed in seeds(1):

@@ -131,10 +131,12 @@ def honest() -> list[Op]:
     return world().run(run_generated_operations(FixedLatencyConnection(), "redis 7.0", 2, 2500))
 
 
+@pytest.mark.slow
 def test_engine_without_bugs_matches_the_model(honest: list[Op]) -> None:
     assert not model_mismatches(honest, "redis 7.0")
 
 
+@pytest.mark.slow
 def test_a_transaction_writes_only_if_watch_guards_all_keys_of_its_operation(
     honest: list[Op],
 ) -> None:

@@ -101,6 +101,7 @@ def run_and_check(name: str, seed: int, *, wipe_at: int | None = None) -> dict[s
     return {check: checker.check(recorded) for check, checker in checkers.items()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("name", NAMES)
 def test_a_correct_store_is_valid(name: str, seed: int) -> None:
@@ -109,6 +110,7 @@ def test_a_correct_store_is_valid(name: str, seed: int) -> None:
     assert "loss" not in found or found["loss"].valid is True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_data_loss_is_found_and_measured(name: str) -> None:
     found = run_and_check(name, 0, wipe_at=OPERATIONS // 3)

@@ -63,6 +63,7 @@ BUGS = {
 }  # fmt: skip
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("bug", BUGS)
 def test_scripted_dialogue_fails_only_with_the_bug_enabled(
@@ -97,6 +98,7 @@ def test_generated_dialogues_find_a_bug(
     assert kind in verdict.evidence.get("violations", ()), verdict.why
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_generated_dialogues_are_valid_across_a_failover(tmp_path: Path, seed: int) -> None:
     results = simulate(
@@ -135,6 +137,7 @@ def test_only_a_complete_dialogue_returns_its_connections_to_the_pool(
     assert (pool.take_back.called, connection.close.called) == (is_reused, not is_reused)
 
 
+@pytest.mark.real
 def test_shifted_reply_to_role_is_a_violation_and_not_a_demotion(
     tmp_path: Path, any_server: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -189,6 +192,7 @@ def test_slow_reply_to_time_does_not_skew_the_clock_offset() -> None:
     assert world().run(measure()) == pytest.approx(5000, abs=0.01)
 
 
+@pytest.mark.system
 def test_no_long_lease_is_requested_before_the_looping_scripts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -222,6 +226,7 @@ def test_dialogues_are_valid_on_a_real_server(tmp_path: Path, any_server: Path) 
     assert results.claims["dialogues"].evidence["replies"] > 500
 
 
+@pytest.mark.system
 def test_replies_of_replicas_do_not_hide_an_outage(tmp_path: Path) -> None:
     """No primary can hold a lease while every node is partitioned from the log."""
     steps = [["r", [["GET", KEY]], AWAIT_REPLY], ["a", [["GET", KEY]], AWAIT_REPLY]]

@@ -15,6 +15,8 @@ from targets.memorydb_py.node.execution import Execution
 from tests.support.exploration import seeds
 from tests.support.scripted_runs import fault, operation, simulate
 
+pytestmark = pytest.mark.system
+
 # By name: the faults, and the number of nodes and shards.
 SCENARIOS = {
     "none": ([], 3, 1),

@@ -23,6 +23,7 @@ VARIANTS = {
 }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("concurrency", [1, soak(2), 10])
 @pytest.mark.parametrize("workload", VARIANTS)
 def test_each_variant_is_used_with_any_number_of_clients(

@@ -10,6 +10,7 @@ from targets.engine import cost_estimate
 from tests.support.scripted_runs import simulate
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("workload", ["bank", "list-append", "lock", "register", "rw-register"])
 def test_no_workload_script_triggers_a_long_lease(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str

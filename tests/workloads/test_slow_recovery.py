@@ -11,6 +11,8 @@ from harness.cli import run_command
 from harness.history.record import PlannedFault
 from tests.support.fault_plans import plan_file
 
+pytestmark = pytest.mark.system
+
 LOG: list[tuple[float, int, int]] = []  # the time, key and value of each write
 
 

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from harness import pipeline
 from harness.history.operations import Pair
 from harness.results import plan_run
 from harness.spec import Spec
 from harness.workloads.base import is_read_only
 from harness.workloads.register import FIRST_QUIET, QUIET_KEYS
+
+pytestmark = pytest.mark.system
 
 
 def run_and_get_client_pairs(

@@ -58,6 +58,7 @@ def run_scenarios(folder: Path, seed: int) -> Results:
     ).results
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_correct_server_passes_the_scenarios(tmp_path: Path, seed: int) -> None:
     claims = run_scenarios(tmp_path, seed).claims
@@ -66,6 +67,7 @@ def test_a_correct_server_passes_the_scenarios(tmp_path: Path, seed: int) -> Non
     assert claims["aborts"].evidence["aborted"] == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1))
 def test_the_workload_generates_the_operations_of_the_scenarios(seed: int) -> None:
     def shape(op: Any) -> tuple[Any, ...]:
@@ -147,6 +149,7 @@ def any_write_ends_every_watch(original: Callable[..., None]) -> Callable[..., N
     return touch
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     ("broken", "owner", "method", "claim"),

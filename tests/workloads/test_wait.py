@@ -22,6 +22,7 @@ from tests.support.exploration import seeds
 from tests.support.scripted_runs import NODES, operation, partition, simulate
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("workload", ["wait", "sessions"])
 def test_writes_acknowledged_by_all_replicas_of_a_shard_are_checked(
     tmp_path: Path, workload: str
@@ -49,6 +50,7 @@ def settle_hiding_writes_from_wait(settle: Any, is_forgotten: Callable[[Outcome]
     return settled
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
     ("workload", "write", "is_forgotten"),

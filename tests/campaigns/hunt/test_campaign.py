@@ -210,6 +210,7 @@ def run_guided_hunt(
     return {line["number"]: line["outcome"]["spec"] for line in lines}
 
 
+@pytest.mark.system
 def test_guided_runs_are_the_same_on_any_number_of_workers_and_after_resuming(tmp_path) -> None:
     alone = run_guided_hunt(tmp_path / "alone", 1, 160)
     assert run_guided_hunt(tmp_path / "many", 30, 160) == alone
@@ -218,6 +219,7 @@ def test_guided_runs_are_the_same_on_any_number_of_workers_and_after_resuming(tm
     assert run_guided_hunt(tmp_path / "blind", 1, 160, reaches=False) != alone
 
 
+@pytest.mark.system
 def test_guided_runs_are_deterministic_when_last_scenarios_are_rejected(tmp_path: Path) -> None:
     assert run_guided_hunt(tmp_path / "many", 64, 70, nodes=1) == run_guided_hunt(
         tmp_path / "one", 1, 70, nodes=1

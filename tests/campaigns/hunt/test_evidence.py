@@ -68,6 +68,7 @@ def failing(**commands: str) -> dict:
     return {"verdict": False, "violations": [("c", "c")], "failures": failures}
 
 
+@pytest.mark.system
 def test_each_group_keeps_ten_runs_across_a_resume(hunt, tmp_path: Path) -> None:
     hunt(lambda n: failing(a=""), runs=9)
     state = hunt(lambda n: failing(a="", b=""), runs=12)
@@ -77,6 +78,7 @@ def test_each_group_keeps_ten_runs_across_a_resume(hunt, tmp_path: Path) -> None
     assert state.cpu_s - state.overhead_cpu_s == pytest.approx(24, abs=0.1)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("terminal", [False, True])
 def test_equal_reproductions_are_merged_and_shown(hunt, tmp_path, capsys, monkeypatch, terminal):
     runs = {0: failing(a="SAVE", b="SAVE", d="FLUSHALL"), 1: failing(b="SAVE")}
@@ -91,6 +93,7 @@ def test_equal_reproductions_are_merged_and_shown(hunt, tmp_path, capsys, monkey
             assert part in text
 
 
+@pytest.mark.system
 def test_groups_that_shrink_to_the_same_run_stay_merged(hunt, files: bytes) -> None:
     for runs in (130, 200):
         state = hunt(lambda n: {} if n else failing(a="", b=""), files, runs=runs)
@@ -99,6 +102,7 @@ def test_groups_that_shrink_to_the_same_run_stay_merged(hunt, files: bytes) -> N
         assert state.shrinking_s == 300
 
 
+@pytest.mark.system
 def test_minimization_gets_a_fifth_of_the_time(hunt) -> None:
     for runs, minimized in ((59, 0), (61, 1), (119, 1), (121, 2)):
         state = hunt(lambda n: {} if n else failing(a="", b="", d=""), runs=runs)
@@ -106,11 +110,13 @@ def test_minimization_gets_a_fifth_of_the_time(hunt) -> None:
         assert state.shrinking_s <= (state.shrinking_s + 10 * runs) / 5
 
 
+@pytest.mark.system
 def test_minimization_ends_within_the_time_limit(hunt) -> None:
     assert not hunt(lambda n: {} if n else failing(a=""), runs=70, for_s=49).shrinking_s
     assert 0 < hunt(lambda n: {}, runs=70, for_s=120).shrinking_s <= 120
 
 
+@pytest.mark.system
 def test_gaps_and_unknown_reasons_accumulate(hunt) -> None:
     runs = [
         {"faults": ["kill"], "unused_commands": ["GET", "MOVE"], "known_bugs": ["a (redis 1)"]},
@@ -131,6 +137,7 @@ def test_gaps_and_unknown_reasons_accumulate(hunt) -> None:
     ]
 
 
+@pytest.mark.system
 def test_first_unknown_run_with_each_reason_is_stored(hunt, tmp_path: Path) -> None:
     reasons = ["n1 stalled", "n2 stalled", "1 reply does not match the model"]
     hunt(lambda n: {"verdict": "unknown", "headline": reasons[n]}, runs=3)
@@ -152,6 +159,7 @@ def test_worker_returns_the_files_of_a_checked_real_unknown_run(
     assert bool(campaign.run_job(spec)[1]) == is_returned
 
 
+@pytest.mark.system
 def test_output_labels_known_bugs_and_the_elapsed_time(hunt, tmp_path, capsys) -> None:
     state, lines = hunt(lambda _: {"known_bugs": ["a (redis 1)"]}, runs=1), []
     HuntProgress(lines.append, tmp_path).on_progress(state, 0)
@@ -175,6 +183,7 @@ def test_command_statistics_survive_restarts_and_outages() -> None:
     assert (results[0], results[-1]) == (None, ["ACL CAT", "GET"])
 
 
+@pytest.mark.system
 def test_the_summary_explains_invalid_runs_without_a_group(hunt, tmp_path, capsys) -> None:
     runs = [{"verdict": False}, {}, failing(a=""), {"verdict": False}]
     hunt(runs.__getitem__, runs=2)

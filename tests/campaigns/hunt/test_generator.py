@@ -47,6 +47,7 @@ def possible_faults(target: str) -> set[str]:
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("target", ["memorydb", "redis-model"])
 def test_generated_specs_are_valid_and_cover_all_workloads_and_faults(
     target: str, tmp_path: Path
@@ -67,6 +68,7 @@ def test_generated_specs_are_valid_and_cover_all_workloads_and_faults(
     assert len({spec.seed for spec in specs}) == SAMPLE_SIZE
 
 
+@pytest.mark.slow
 def test_every_workload_is_first_run_under_cut_and_kill() -> None:
     pairs = [
         (spec.workload, spec.nemesis) for spec in sample_specs("memorydb")[:INITIAL_SPEC_COUNT]
@@ -80,6 +82,7 @@ def test_every_workload_is_first_run_under_cut_and_kill() -> None:
     assert suited <= set(pairs)
 
 
+@pytest.mark.slow
 def test_unavailability_bound_applies_only_to_its_own_scenario() -> None:
     bounded = [spec for spec in sample_specs("memorydb") if spec.max_unavailable_s is not None]
     trials = [
@@ -97,6 +100,7 @@ def test_unavailability_bound_applies_only_to_its_own_scenario() -> None:
         )
 
 
+@pytest.mark.slow
 def test_default_length_runs_keep_time_scaled_scenarios() -> None:
     specs = generate_specs("memorydb", 50, require_ok=1)
     assert ("register", "ambush,failover") in {(spec.workload, spec.nemesis) for spec in specs}
@@ -108,6 +112,7 @@ def test_simulated_runs_are_short() -> None:
     assert sum(spec.time_limit_s for spec in specs) < 5 * len(specs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "given",
     [
@@ -132,6 +137,7 @@ def test_runs_get_overtime_unless_the_user_sets_their_length() -> None:
     assert not any(spec.overtime_s for spec in generate_specs("memorydb", 8, time_limit_s=3.0))
 
 
+@pytest.mark.slow
 def test_faults_that_cannot_have_an_effect_are_not_generated() -> None:
     for spec in generate_specs("memorydb", 60, nodes=3, options={"shards": "3"}):
         assert {"failover", "pause-and-kill", "membership"}.isdisjoint(spec.nemesis.split(","))
@@ -160,12 +166,14 @@ def test_no_two_partitions_share_a_cycle() -> None:
         assert spec.storm or spec.nemesis.count("partition") < 2
 
 
+@pytest.mark.slow
 def test_only_declared_scenarios_exceed_the_fault_tolerance() -> None:
     assert any(spec.beyond_tolerance for spec in sample_specs("memorydb")[:INITIAL_SPEC_COUNT])
     others = generate_specs("memorydb", INITIAL_SPEC_COUNT, nemesis="wipe,damage")
     assert not any(spec.beyond_tolerance for spec in others)
 
 
+@pytest.mark.slow
 def test_explicit_options_are_not_randomized() -> None:
     given = {"workload": "queue", "time_limit_s": 5.0, "options": {"snapshots": "33"}}
     for spec in generate_specs("memorydb", 40, **given):
@@ -175,6 +183,7 @@ def test_explicit_options_are_not_randomized() -> None:
         assert spec.nemesis == "kill"
 
 
+@pytest.mark.slow
 def test_a_target_that_can_not_be_run_is_refused() -> None:
     with pytest.raises(UsageError, match="cannot be simulated"):
         SpecGenerator("redis", 0)

@@ -112,6 +112,7 @@ def test_without_lag_samples_the_faults_determine_the_writes_at_risk(
     assert count_writes_at_risk(*faults) == [expected]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("kind", "arguments"),
     [("partition-one", {}), ("pause", {"victim": "n2"}), ("kill", {"victim": "n2"})],

@@ -254,6 +254,7 @@ def run_simulation(folder: Path, target: str, nemesis: str = "none") -> tuple[Sp
     return spec, pipeline.run(spec, Run(folder / "run"))
 
 
+@pytest.mark.system
 def test_crash_is_reported_despite_a_restart_and_can_be_listed_in_a_baseline(
     tmp_path: Path,
 ) -> None:
@@ -265,6 +266,7 @@ def test_crash_is_reported_despite_a_restart_and_can_be_listed_in_a_baseline(
     assert Gate(baseline=[KnownFailure(claim="crashes")]).outcome(spec, results).code == 0
 
 
+@pytest.mark.system
 def test_each_exit_quotes_the_log_of_its_own_process_start(tmp_path: Path) -> None:
     _, results = run_simulation(tmp_path, "Refusing", "slow")
     (finding,) = results.claims["crashes"].evidence["findings"]
@@ -273,6 +275,7 @@ def test_each_exit_quotes_the_log_of_its_own_process_start(tmp_path: Path) -> No
     assert results.claims["recovers"].valid is True
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("messages", "cause"),
     [
@@ -303,12 +306,14 @@ def test_a_node_that_never_restarts_after_a_kill_is_a_violation(
     assert results.valid == (False if cause else "unknown")
 
 
+@pytest.mark.system
 def test_a_crash_that_aborts_the_run_gets_a_verdict(tmp_path: Path) -> None:
     _, results = run_simulation(tmp_path, "FailingAtOnce")
     assert results.claims["crashes"].valid is False
     assert "the run was aborted" in results.claims["coverage"].why
 
 
+@pytest.mark.system
 def test_a_hunt_groups_crashes_by_cause(tmp_path: Path) -> None:
     flags = f"--target {__name__}:Failing --env simulated --workload set --nemesis slow --nodes 3"
     flags += " --time-limit 4 --rate 30 --runs 3 --at-once 1 --seed 1 --no-shrink"

@@ -41,6 +41,7 @@ def history_in_form(form: str, *steps: tuple[str, Any, Any]) -> tuple[str, list[
     return jsonl(*rows), ["--independent", "--initial-per-key", INITIAL_VALUES_JSON]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "model"),
     [

@@ -48,6 +48,7 @@ def random_history(rng: random.Random) -> str:
     return rng.choice([GOOD, STALE, DEEP, *(jsonl(*case[1]) for case in CASES.values())])
 
 
+@pytest.mark.slow
 @needs_proc
 @pytest.mark.usefixtures("no_garbage_collection")
 @pytest.mark.parametrize("model", sorted({*names("harness.models"), *WEAK_MODELS, ALL_MODELS}))
@@ -74,6 +75,7 @@ def test_the_history_of_a_result_is_readable_after_the_file_is_released(tmp_path
     assert len(recorded.pairs) == 2
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("options", [[], ["--report", "report.html"]], ids=["table", "report"])
 def test_more_files_than_descriptors_can_be_checked(tmp_path: Path, options: list[str]) -> None:
     for number in range(60):

@@ -34,6 +34,7 @@ HISTORIES = (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [exploration.seeds(300, 3000)], ids=["seeds"])
 def test_explanations_are_true_and_cycles_prove_the_violation(seeds: range) -> None:
     anomaly_counts: Counter[str] = Counter()

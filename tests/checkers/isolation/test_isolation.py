@@ -62,6 +62,7 @@ SERIAL = {"serializable", "repeatable-read", "strong-session-serializable", "str
 SNAPSHOTS = {name for name in LEVELS if name.endswith("snapshot-isolation")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sessions", "levels", "name"),
     [
@@ -205,6 +206,7 @@ def test_verdicts_agree_with_the_definitions_of_the_levels(seeds: range) -> None
     assert len(verdicts) == 2 * (len(LEVELS) - 2)  # each level was both valid and invalid
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [exploration.seeds(250, 5000)], ids=["seeds"])
 def test_verdicts_on_faulty_stores_agree_with_brute_force(seeds: range) -> None:
     """The oracle tries every execution of a multi-version store, or every commit order."""
@@ -370,6 +372,7 @@ def test_a_stronger_level_may_be_decided_first(monkeypatch: pytest.MonkeyPatch) 
             assert levels.holds("serializable") in (expected, "unknown"), seed
 
 
+@pytest.mark.slow
 def test_a_verdict_names_the_strongest_valid_and_weakest_violated_levels() -> None:
     weakest_counts = Counter[int]()
     for seed in seeds(150):

@@ -42,6 +42,7 @@ def history(events: Events) -> History:
     return History(Op(i, i, kind, who, "txn", steps) for i, (kind, who, steps) in enumerate(events))
 
 
+@pytest.mark.slow
 def test_irrelevant_steps_change_no_verdict() -> None:
     idle = [[R, -1 - i, None] for i in range(70)]
     for seed in seeds(240):
@@ -77,6 +78,7 @@ def lagging_replica_history(rng: random.Random) -> History:
     return history(sequential_events(*txns))
 
 
+@pytest.mark.slow
 def test_native_and_python_checkers_agree_on_very_stale_reads() -> None:
     verdicts: Counter[tuple[str, bool]] = Counter()
     for seed in seeds(80):
@@ -123,6 +125,7 @@ def gossip_history(rng: random.Random, sessions: int) -> History:
 
 # Depending on the number of sessions, the native checker finds the versions that a read can see by
 # binary search or by a linear scan.
+@pytest.mark.slow
 @pytest.mark.parametrize("sessions", [2, 5, 20])
 def test_native_and_python_checkers_agree_on_causality(sessions: int) -> None:
     verdicts: Counter[bool] = Counter()
@@ -178,6 +181,7 @@ def overwriting_ring_events(count: int) -> Events:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("events", "level", "name"),
     [

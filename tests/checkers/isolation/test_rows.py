@@ -126,6 +126,7 @@ def map_integers(value: Any, change: Callable[[int], Any]) -> Any:
     return change(value) if isinstance(value, int) else value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [

@@ -85,6 +85,7 @@ def test_saturation_agrees_with_brute_force() -> None:
     assert min(verdicts[True], verdicts[False]) > 10
 
 
+@pytest.mark.slow
 def test_saturation_agrees_with_the_direct_search_on_longer_histories() -> None:
     verdicts = Counter[bool | None]()
     for seed in seeds(60):
@@ -98,6 +99,7 @@ def test_saturation_agrees_with_the_direct_search_on_longer_histories() -> None:
     assert min(verdicts[True], verdicts[False]) > 10
 
 
+@pytest.mark.slow
 def test_hot_keys_without_sessions_need_a_small_part_of_the_work_limit() -> None:
     history = as_history(blind_writes(random.Random(1), 3000, sessions=10**9, keys=10))
     assert Levels(history.pairs(), timed=False).holds("serializable", MAX_WORK // 20) is True

@@ -77,6 +77,7 @@ def test_failed_operations_are_left_out_and_a_failed_cas_is_kept_on_request() ->
     assert "compared with 1 and saw another value" in verdict.why
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODEL_CASES)
 def test_columns_and_entries_get_the_same_outcome(name: str) -> None:
     model, random_request, random_reply = MODEL_CASES[name]
@@ -137,6 +138,7 @@ class MinimalModel:
         self.init, self.step = model.init, model.step
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name",
     ["register", "cas-register", "cas-register-that-keeps-to-itself", "mutex", "lock", "counter",
@@ -201,6 +203,7 @@ def register_columns(keys: int, bad: int | None = None) -> tuple[array, array, a
     return call, ret, key, requires, installs
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("bad", [None, 33])
 def test_verdicts_do_not_depend_on_the_number_of_threads(bad: int | None) -> None:
     results = [
@@ -227,6 +230,7 @@ def test_verdicts_do_not_depend_on_the_number_of_threads(bad: int | None) -> Non
     assert verdicts == [0 if k == bad else 1 for k in range(60)]
 
 
+@pytest.mark.slow
 def test_the_core_releases_the_gil() -> None:
     """Another thread keeps counting while the native search runs."""
     counted, stop = [0], threading.Event()

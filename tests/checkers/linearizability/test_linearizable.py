@@ -32,6 +32,7 @@ BUDGET = Budget()
 HISTORIES = amount(200, 3000)  # per model
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODEL_CASES)
 def test_both_algorithms_agree_with_brute_force(name: str) -> None:
     model, random_request, random_reply = MODEL_CASES[name]
@@ -49,6 +50,7 @@ def test_both_algorithms_agree_with_brute_force(name: str) -> None:
     assert min(verdicts.values()) > HISTORIES // 50, verdicts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODEL_CASES)
 def test_an_order_that_the_search_returns_is_a_linearization(name: str) -> None:
     model, random_request, random_reply = MODEL_CASES[name]
@@ -199,6 +201,7 @@ def test_the_search_stops_at_the_time_limit() -> None:
     assert meter.left > -100  # the time limit is also polled for each state of the model
 
 
+@pytest.mark.slow
 def test_the_time_budget_holds_for_many_hard_keys() -> None:
     """With enough keys, the search uses several threads, and all of them must stop."""
     budget = Budget(configurations=1 << 60, meter=Meter(0.3))
@@ -263,6 +266,7 @@ def test_many_hard_keys_are_decided_within_a_shared_memory_budget() -> None:
     assert {o.valid for o in together.values()} == {alone[0].valid}
 
 
+@pytest.mark.slow
 def test_a_change_of_order_midway_skips_no_candidate() -> None:
     """Regression test for a false positive.
 

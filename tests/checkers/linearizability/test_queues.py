@@ -64,6 +64,7 @@ def test_many_clients_need_no_search(clients: int, lengths: bool) -> None:
     assert (found.valid, found.configurations) == (True, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_queue_needs_no_search_even_if_the_first_guessed_order_fails(seed: int) -> None:
     """For some of these 30 queues, the first order that the algorithm tries is wrong."""
@@ -131,6 +132,7 @@ def test_an_impossible_length_is_a_violation(length: float) -> None:
     assert decide_by_key({0: entries}, ListQueue(), budget)[0].valid is False
 
 
+@pytest.mark.slow
 def test_a_wrong_length_is_found_in_little_memory() -> None:
     """Many orders of concurrent pushes lead to the same queue, and need not be tried one by one."""
     entries = random_queue_entries(random.Random(5), 5, 60)

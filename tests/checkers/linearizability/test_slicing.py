@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -42,6 +43,7 @@ def executed(model: CommandModel, requests) -> list[Entry]:
     return entries
 
 
+@pytest.mark.slow
 @given(st.lists(commands, min_size=1, max_size=25))
 def test_a_slice_of_a_right_history_is_right(sent) -> None:
     model = CommandModel()

@@ -70,6 +70,7 @@ def decide_set(entries: list[Entry]) -> Outcome:
     return decide_by_key({0: entries}, Set(), Budget())[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clients", [5, 10, 15, 30, 100, 500])
 def test_busy_clients_need_no_search(clients: int) -> None:
     for seed in range(amount(1)):
@@ -101,6 +102,7 @@ def test_a_missing_element_is_found_without_a_search_and_has_a_small_witness() -
     assert len(core.entries) <= 3
 
 
+@pytest.mark.slow
 def test_snapshots_that_contradict_each_other_are_found_among_many_clients() -> None:
     """The history of each element alone is linearizable, but no common order exists."""
     shown = 0

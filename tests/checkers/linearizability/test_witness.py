@@ -46,6 +46,7 @@ def with_pairs(entries: list[Entry]) -> list[Entry]:
     return paired
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODEL_CASES)
 def test_a_witness_is_a_violation_and_none_of_its_reads_can_be_removed(name: str) -> None:
     model, random_request, random_reply = MODEL_CASES[name]
@@ -77,6 +78,7 @@ def test_the_witness_of_a_counter_has_every_acknowledged_addition() -> None:
     assert [e.value[1] for e in shrink_to_core(entries, Counter(), outcome).entries] == answers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", [n for n, (m, *_) in MODEL_CASES.items() if isinstance(m, Projectable)]
 )
@@ -188,6 +190,7 @@ def test_a_witness_includes_the_writer_of_the_value() -> None:
     assert {e.value for e in core if e.f == "cas"} == {(1, 2, 1), (2, 3, 2), (2, 4, 2)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODEL_CASES)
 def test_operations_that_a_witness_omits_do_not_explain_it(name: str) -> None:
     """A counterexample stays a violation if the omitted updates are added as indeterminate."""
@@ -246,6 +249,7 @@ def test_the_witness_of_a_long_history_is_a_short_window_if_that_suffices() -> N
         assert not brute_force(core.entries, with_initial_state(Register(), state))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["register", "cas-register", "mutex", "lock",
                                   "cas-register-that-keeps-to-itself"])  # fmt: skip
 def test_a_linearizable_history_has_no_refuted_window(
@@ -296,6 +300,7 @@ def longest_prefix_length(entries: list[Entry], model: Model, state: object) -> 
     return most
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MODEL_CASES)
 def test_the_longest_prefixes_are_legal_and_can_not_be_extended(name: str) -> None:
     model, random_request, random_reply = MODEL_CASES[name]

@@ -130,6 +130,7 @@ def compare_with_oracle(workload: str, seed: int, count: int, time_s: float = 0.
     return found
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_checkers_agree_with_the_oracle_on_corrupted_histories(workload: str) -> None:
     found = compare_with_oracle(workload, 1, SAMPLE, time_s=0.3)

@@ -59,7 +59,7 @@ UNSYNCED_PROGRAMS = [
 ]
 
 
-@pytest.fixture(scope="module", params=["cc", "musl-gcc"])
+@pytest.fixture(scope="module", params=["cc", pytest.param("musl-gcc", marks=pytest.mark.build)])
 def program(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
     skip_unless_available(shutil.which(request.param) is not None, f"{request.param} is missing")
     path, source = tmp_path_factory.mktemp("calls") / "calls", Path(__file__).with_name("calls.c")
@@ -90,6 +90,7 @@ def run_then_lose_power(
     return bench.files(), bench.cut(), "; ".join(bench.bypassed)
 
 
+@pytest.mark.slow
 def test_a_change_without_a_sync_is_undone(bench: PreloadedDisk, program: str) -> None:
     for steps in UNSYNCED_PROGRAMS:
         changed, surviving, bypassed = run_then_lose_power(bench, program, f"listen {steps}")
@@ -97,6 +98,7 @@ def test_a_change_without_a_sync_is_undone(bench: PreloadedDisk, program: str) -
         assert (surviving, bypassed) == (INITIAL_FILES, ""), steps
 
 
+@pytest.mark.slow
 def test_random_call_sequences_revert_to_the_last_sync(bench: PreloadedDisk, program: str) -> None:
     for rng in map(random.Random, seeds(6)):
         steps = [rng.choice(OPENS), rng.choice(DUPS), *rng.sample(WRITES, 2), rng.choice(SYNCS)]

@@ -45,7 +45,7 @@ int main(void) {
 """
 
 
-@pytest.fixture(params=["cc", "musl-gcc"])
+@pytest.fixture(params=["cc", pytest.param("musl-gcc", marks=pytest.mark.build)])
 def program(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     skip_unless_available(shutil.which(request.param) is not None, f"{request.param} is missing")
     argv = [request.param, "-xc", "-", "-o", str(tmp_path / "program")]
@@ -119,6 +119,7 @@ def test_a_jump_moves_only_the_wall_clock_and_drift_moves_both_clocks(bench: Pre
     bench.python("import threading\ntime.sleep(0.01)\nthreading.Event().wait(0.01)")
 
 
+@pytest.mark.slow
 def test_a_monotonic_clock_never_goes_back(bench: PreloadedDisk) -> None:
     code = """
 import os, time

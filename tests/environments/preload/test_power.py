@@ -121,6 +121,7 @@ def is_valid_after_power_loss(content: bytes, file: ModelFile) -> bool:
     return all(had) and len(content) >= min(map(len, file.versions))
 
 
+@pytest.mark.slow
 @settings(max_examples=amount(25, 300))
 @given(st.lists(CALLS, min_size=3, max_size=14), st.none() | st.integers(0, 1000))
 def test_files_after_power_loss_match_the_model(calls, seed: int | None) -> None:
@@ -169,6 +170,7 @@ def test_an_append_is_torn_at_a_sector(bench: PreloadedDisk) -> None:
     assert sizes == {700, 1024, 1536, 1700}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ext4", "left"), [(True, b"new"), (False, b"")])
 def test_a_file_that_replaces_another_without_a_sync_may_be_empty_on_xfs(
     bench: PreloadedDisk, ext4: bool, left: bytes

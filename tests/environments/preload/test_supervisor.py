@@ -70,6 +70,7 @@ def running(disk: SupervisedDisk, *argv: str) -> Iterator[subprocess.Popen[bytes
 # --- power loss
 
 
+@pytest.mark.slow
 def test_a_change_without_a_sync_is_undone(disk: SupervisedDisk, static: str) -> None:
     for steps in (*calls.UNSYNCED_PROGRAMS, "raw-create", "open mmap-read-only write"):
         changed, surviving, bypassed = run_then_lose_power(disk, static, steps)
@@ -77,6 +78,7 @@ def test_a_change_without_a_sync_is_undone(disk: SupervisedDisk, static: str) ->
         assert (surviving, bypassed) == (INITIAL_FILES, ""), steps
 
 
+@pytest.mark.slow
 def test_synced_changes_survive(disk: SupervisedDisk, static: str) -> None:
     for steps in (
         *(f"open write {how}" for how in (*calls.SYNCS, "raw-fsync-in-child", "aio_fsync")),
@@ -110,6 +112,7 @@ def random_program(rng: random.Random) -> str:
     return "\n".join(lines)
 
 
+@pytest.mark.slow
 def test_random_programs_lose_the_same_data_as_with_the_library(tmp_path: Path) -> None:
     losses = 0
     for seed in seeds(12):
@@ -283,6 +286,7 @@ def test_a_failed_start_gives_the_reason(disk: SupervisedDisk) -> None:
 # --- choosing the mechanism
 
 
+@pytest.mark.real
 def test_static_and_go_binaries_are_recognized(static: str, tmp_path: Path) -> None:
     skip_unless_available(shutil.which("etcd") is not None, "etcd is missing")
     expected = {static: True, "etcd": True, sys.executable: False, "no such program": False}
@@ -295,6 +299,7 @@ def test_static_and_go_binaries_are_recognized(static: str, tmp_path: Path) -> N
         assert binaries.local_program_bypasses_libc(program) == remote == bypasses, program
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("intercept", ["auto", "preload", "seccomp"])
 @pytest.mark.parametrize("is_static", [False, True])
 def test_a_supervised_server_has_power_losses_but_no_clock_faults(

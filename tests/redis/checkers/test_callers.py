@@ -95,6 +95,7 @@ def test_startup_of_the_driver_is_not_an_outage() -> None:
     assert Availability(1, attempts=driver_attempts).check(run).valid is True
 
 
+@pytest.mark.slow
 def test_limit_applies_to_the_caller_with_the_longest_outage() -> None:
     """Each caller fails fast, waits for one slow reply, or hangs, while the others continue."""
     verdicts = set()

@@ -36,6 +36,7 @@ def run_and_check_routes(folder: Path, shards: int = 2) -> Verdict:
     return pipeline.judge(run).results.claims["routes"]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("shards", [1, 3])
 def test_the_reference_is_valid(tmp_path: Path, shards: int) -> None:
     verdict = run_and_check_routes(tmp_path, shards)
@@ -66,6 +67,7 @@ def skip_redirect_if_readonly(
     return None if session.readonly else original(self, session, *arguments)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("owner", "name", "faulty_method", "why"),
     [
@@ -91,6 +93,7 @@ def test_incorrect_topologies_are_found(
     assert any(why in each for each in verdict.evidence["wrong"]), verdict.why
 
 
+@pytest.mark.system
 def test_servers_outside_a_cluster_are_not_checked(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", seed=1, rate=100, time_limit_s=1)
     run = plan_run(tmp_path, spec.directory_name)

@@ -124,6 +124,7 @@ def concurrent_history(rng: random.Random) -> list[Row]:
     return [*in_sequence(("SET y 1", "OK"), ("GET y", "1")), *rows]
 
 
+@pytest.mark.slow
 def test_generated_histories_are_invalid_only_with_a_planted_violation() -> None:
     excused = 0
     for seed in seeds(24):

@@ -57,6 +57,7 @@ def test_a_seed_determines_the_commands():
     assert first == again != other
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(5))
 def test_documentation_cannot_introduce_a_host_a_path_or_an_administrative_command(seed):
     rng = random.Random(seed)
@@ -85,6 +86,7 @@ def test_documentation_cannot_introduce_a_host_a_path_or_an_administrative_comma
     assert {len(command) for command in commands if command[0] == b"GOOD.ADD"} == {3}
 
 
+@pytest.mark.slow
 def test_a_foreign_server_gets_only_transactions_and_commands_on_the_rounds_keys():
     grammar = grammar_with(("good.add", "module", ["write"], [KEY]))
     for round_, command in generated(grammar, FOREIGN, seeds(300)):
@@ -94,6 +96,7 @@ def test_a_foreign_server_gets_only_transactions_and_commands_on_the_rounds_keys
         assert not round_.settings
 
 
+@pytest.mark.slow
 def test_excluded_commands_and_options_are_never_generated():
     excluded = frozenset({"SADD", "DEL", "XGROUP CREATE", "BITFIELD FAIL", "MULTI", "SELECT"})
 
@@ -106,6 +109,7 @@ def test_excluded_commands_and_options_are_never_generated():
     assert not found(Scope(b"{h}", owned=True, databases=3, excluded=excluded))
 
 
+@pytest.mark.slow
 def test_steps_close_their_transactions_and_track_the_database():
     grammar = grammar_with()
     for seed in seeds(200):
@@ -224,6 +228,7 @@ def test_old_payloads_pass_validation_and_restore_their_members(tmp_path):
             assert calls(redis, restore, reads[kind]) == [b"OK", members]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(10))
 def test_a_sweep_writes_each_key_once_after_its_ttl_is_set(seed):
     round_ = Round(grammar_with(), random.Random(seed), OWNED)

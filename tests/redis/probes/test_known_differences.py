@@ -13,6 +13,7 @@ from harness.redis.client import RedisConnection
 from harness.redis.probes.known_differences import KNOWN_DIFFERENCES, Comparison, excuse, to_avoid
 from harness.redis.probes.state import StateDifference, differences
 from harness.redis.probes.state_reader import StateReader
+from tests.support.exploration import soak
 from tests.support.live_redis import redis_server
 from tests.test_replica_comparison import KEYS, SETUP_COMMANDS, FakeNode, primary, replica
 
@@ -73,7 +74,7 @@ async def check_table(port: int) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("version", ["redis-6.2", "redis-7.0", "valkey-9.1"])
+@pytest.mark.parametrize("version", [soak("redis-6.2"), "redis-7.0", "valkey-9.1"])
 def test_table_matches_the_real_server(tmp_path: Path, version: str) -> None:
     options = ["--appendonly", "yes", "--aof-use-rdb-preamble", "no"]
     options += [] if version == "redis-6.2" else ["--enable-debug-command", "yes"]

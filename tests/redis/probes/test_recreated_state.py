@@ -25,6 +25,7 @@ CALLS = [operation(n / 2, 0, "script", [0, [["w", 0, n]]], how="FCALL") for n in
 READS = [operation(n * 1.5, 0, "pop", [0, None], how="c1") for n in (0, 1)]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("is_lost", "ending"), [(False, "ok"), (True, "ok"), (True, "timeout"), (True, "error")]
 )

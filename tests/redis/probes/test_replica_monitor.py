@@ -63,6 +63,7 @@ def monitored(nodes: dict[str, Any], comparisons: int) -> ReplicasCompared:
     return monitor.add_results(SHARD, ReplicasCompared())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize("activity", [0.05, 0.25])
 def test_writes_in_flight_are_no_difference(seed: int, activity: float) -> None:

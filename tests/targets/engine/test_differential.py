@@ -169,7 +169,6 @@ def compare_command(comparison: Comparison, name: str, command: Sequence[str | b
     return reply
 
 
-@pytest.mark.smoke
 def test_every_command_matches_redis_in_a_short_run(tmp_path: Path) -> None:
     with redis_server(tmp_path, "--repl-diskless-sync", "no") as port:
         successes, errors = Counter[str](), Counter[str]()

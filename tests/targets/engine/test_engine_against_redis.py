@@ -277,7 +277,6 @@ COMMANDS_WITH_INVALID_ARGUMENTS = [
 
 
 @pytest.mark.real
-@pytest.mark.smoke
 @pytest.mark.parametrize("command", COMMANDS_WITH_INVALID_ARGUMENTS)
 def test_arguments_are_validated_in_the_same_order_as_in_redis(redis: Redis, command: str) -> None:
     state = State()
@@ -306,7 +305,6 @@ EDGE_CASES = [
 
 
 @pytest.mark.real
-@pytest.mark.smoke
 def test_edge_case_replies_match_redis(redis: Redis) -> None:
     state = State()
     for command in EDGE_CASES:
@@ -340,7 +338,6 @@ def _normalize_argument_doc(argument: Any) -> dict[str, Any]:
 
 
 @pytest.mark.real
-@pytest.mark.smoke
 def test_command_docs_match_redis(redis: Redis) -> None:
     """Compare the documented arguments of each command.
 
@@ -371,7 +368,6 @@ def test_command_docs_match_redis(redis: Redis) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.smoke
 def test_command_info_matches_redis(redis: Redis) -> None:
     """Arity, flags and key positions equal those in COMMAND INFO."""
     for name, entry in TABLE.items():

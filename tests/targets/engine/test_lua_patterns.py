@@ -57,6 +57,7 @@ def unlike(texts: tuple[str, str]) -> bool:
     return expected != got
 
 
+@pytest.mark.slow
 @settings(max_examples=amount(300, nightly=5000))
 @given(TEXTS, PATTERNS)
 def test_patterns_match_as_in_lua(lua: Any, text: str, pattern: str) -> None:

@@ -73,6 +73,7 @@ def generate_command(generator: CommandGenerator, rng: random.Random, known: Any
     ).words
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1))
 def test_the_model_agrees_with_the_engine(seed: int) -> None:
     """The model accepts the engine's reply to each command and no other."""
@@ -273,6 +274,7 @@ def test_replies_that_no_order_explains_are_invalid() -> None:
     assert "APPEND" in verdict.why
 
 
+@pytest.mark.system
 def test_server_without_command_support_causes_a_usage_error(tmp_path: Path) -> None:
     spec = Spec(target="redis-model", environment="simulated", workload="commands", seed=1)
     with pytest.raises(UsageError, match="requires the server to support COMMAND"):

@@ -124,7 +124,6 @@ def test_redis_loads_rdb_files_of_the_engine(tmp_path: Path, seed: int) -> None:
     assert digest(reloaded) == digest(state)
 
 
-@pytest.mark.smoke
 @pytest.mark.real
 @pytest.mark.parametrize("seed", seeds(1))
 def test_engine_loads_rdb_files_of_redis(tmp_path: Path, seed: int) -> None:
@@ -158,7 +157,6 @@ def test_values_are_copied_both_ways_by_dump_and_restore(tmp_path: Path) -> None
 
 
 @pytest.mark.real
-@pytest.mark.smoke
 def test_bad_payloads_are_refused_as_redis_does(tmp_path: Path) -> None:
     engine = engine_client(State())
     with redis_on_folder(tmp_path) as redis:
@@ -170,6 +168,7 @@ def test_bad_payloads_are_refused_as_redis_does(tmp_path: Path) -> None:
             assert engine("RESTORE", *arguments) == redis.call("RESTORE", *arguments), arguments
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1))
 def test_a_damaged_payload_is_refused_or_gives_a_usable_value(seed: int) -> None:
     state, rng = State(), random.Random(seed)

@@ -28,6 +28,7 @@ KEYS = [f"session:{i}" for i in range(50)]
 DELETE_EACH_SCRIPT = "for _, k in ipairs({}) do redis.call('del', k) end"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "text",
     [

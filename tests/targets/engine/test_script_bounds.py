@@ -111,6 +111,7 @@ def engine() -> PythonEngine:
     return PythonEngine(clock=time.process_time_ns)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", EXPENSIVE_SCRIPTS)
 def test_a_script_stops_within_its_limits(
     engine: PythonEngine, name: str, monkeypatch: pytest.MonkeyPatch
@@ -140,6 +141,7 @@ def test_a_script_also_has_a_time_limit() -> None:
     assert eval_script(engine, "return 1") == 1
 
 
+@pytest.mark.slow
 def test_memory_is_bounded_only_while_a_script_runs(engine: PythonEngine) -> None:
     """Outside a script, Lua cannot raise an error, so hitting the limit would abort the process."""
     big = "x" * (MAX_MEMORY_BYTES // 2 + 1)
@@ -217,6 +219,7 @@ def test_changes_to_lua_libraries_do_not_outlive_a_script(engine: PythonEngine) 
     assert "readonly" in str(eval_script(engine, "string = 5"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("body", "why"),
     [

@@ -73,7 +73,6 @@ SCRIPTS = [
 
 
 @pytest.mark.real
-@pytest.mark.smoke
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_script_reply_matches_redis(redis: Redis, script: str) -> None:
     expected = redis.call("EVAL", script, "1", "k", "a")
@@ -110,6 +109,7 @@ def test_a_script_cannot_escape_the_sandbox(script: str) -> None:
     assert after.reply == b"functionfunctionfunction2"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "script",
     [

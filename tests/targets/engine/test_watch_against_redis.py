@@ -10,7 +10,7 @@ from harness.redis.resp import decode
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.live_redis import Redis, redis_server
 
-pytestmark = [pytest.mark.real, pytest.mark.smoke]
+pytestmark = pytest.mark.real
 
 MODEL = RecordedCommands.of("redis 7.0")
 NOW = 1_800_000_000_000

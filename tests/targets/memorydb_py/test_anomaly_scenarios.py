@@ -13,6 +13,7 @@ from targets.memorydb_py.target import MemoryDB
 from tests.targets.memorydb_py.anomaly_scenarios import RECIPES, Recipe, play
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("recipe", RECIPES, ids=lambda r: r.__name__)
 def test_reference_survives_redis_anomaly_scenario(tmp_path: Path, recipe: Recipe) -> None:
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path, seed=1))

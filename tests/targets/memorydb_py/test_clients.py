@@ -19,7 +19,6 @@ from tests.targets.memorydb_py.shards import LONG
 pytestmark = pytest.mark.real
 
 
-@pytest.mark.smoke
 def test_redis_py_cluster_client_works_across_a_planned_failover(nothing_left: Path) -> None:
     """Covers topology discovery, redirects, replica reads, pipelines and a failover."""
 

@@ -26,6 +26,8 @@ from tests.targets.memorydb_py.snapshots.test_snapshots import (
 )
 from tests.targets.memorydb_py.snapshots.test_trimming import read_az_log
 
+pytestmark = pytest.mark.system
+
 ENTRIES = 12
 
 

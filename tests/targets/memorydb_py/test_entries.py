@@ -54,6 +54,7 @@ def test_malformed_entry_is_rejected(payload: bytes) -> None:
         entries.decode(payload)
 
 
+@pytest.mark.system
 def test_undecodable_entry_exits_with_one_line_error() -> None:
     """A node that skipped the entry would lose the writes in it."""
 

@@ -40,6 +40,7 @@ def test_a_mutant_fails_its_test(name: str) -> None:
     assert re.search(r"\b1 failed|Timeout", done.stdout + done.stderr)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", list(MUTANTS))
 def test_mutant_refers_to_existing_code_and_an_existing_test(name: str) -> None:
     mutant = MUTANTS[name]

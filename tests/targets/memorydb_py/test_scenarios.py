@@ -62,6 +62,7 @@ def run_with_faults(
     return pipeline.judge(run)
 
 
+@pytest.mark.system
 def test_planned_failover_in_single_node_shard_does_nothing(tmp_path: Path) -> None:
     """The nemesis may choose a node as the successor just before that node becomes the primary."""
     env = SimulatedEnvironment(EnvironmentOptions(nodes=1, run_dir=tmp_path, seed=1))
@@ -82,6 +83,7 @@ def test_planned_failover_in_single_node_shard_does_nothing(tmp_path: Path) -> N
 # --- a planned failover while a node is paused
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("nodes", "victim"), [(3, "primary"), (2, "primary"), (2, "replica 1")])
 def test_planned_failover_takes_effect_while_a_node_is_paused(
     tmp_path: Path, nodes: int, victim: str
@@ -118,6 +120,7 @@ def test_no_other_fault_targets_primary_during_planned_failover(tmp_path: Path, 
 # --- an audit right after an AZ was started
 
 
+@pytest.mark.system
 def test_settling_waits_for_an_az_that_was_just_started(tmp_path: Path) -> None:
     """A shard counts as recovered only when every log replica (AZ) is a Raft member.
 
@@ -152,6 +155,7 @@ def test_settling_waits_for_an_az_that_was_just_started(tmp_path: Path) -> None:
 # --- a status request to an AZ that is installing a log base
 
 
+@pytest.mark.system
 def test_az_responds_while_installing_log_base() -> None:
     """All trimmed entries are committed, even if a log replica's commit index is lower.
 
@@ -261,6 +265,7 @@ def test_emptied_last_segment_is_reused_and_can_be_trimmed(monkeypatch: pytest.M
 # --- a log that is trimmed while one AZ does not respond to the audit
 
 
+@pytest.mark.system
 def test_slow_az_does_not_delay_the_audit_of_other_azs(tmp_path: Path) -> None:
     """The log is trimmed several times a second.
 
@@ -298,6 +303,7 @@ def test_slow_az_does_not_delay_the_audit_of_other_azs(tmp_path: Path) -> None:
 # --- an AZ that lacks the log of a new shard
 
 
+@pytest.mark.system
 def test_an_az_is_readmitted_although_another_lacked_the_log_of_a_new_shard(tmp_path: Path) -> None:
     """The log replica az3 is paused, so it misses the creation of a new shard's log.
 

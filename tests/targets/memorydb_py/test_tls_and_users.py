@@ -60,6 +60,7 @@ def test_clients_need_both_a_certificate_and_a_login(files, tmp_path):
                 client.get("order:1")
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     ("given", "reason"),
     [

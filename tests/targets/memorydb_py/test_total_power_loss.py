@@ -16,6 +16,7 @@ ROUNDS = amount(2, 8)
 WRITERS = 6
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_acknowledged_writes_survive_a_total_power_loss(seed: int) -> None:
     rng = random.Random(f"{seed}/power")

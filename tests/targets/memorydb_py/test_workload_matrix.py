@@ -63,6 +63,7 @@ FAULTS = [
 ]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1, 1))
 @pytest.mark.parametrize("workload", WORKLOADS)
 def test_every_workload_stays_valid_across_a_failover(

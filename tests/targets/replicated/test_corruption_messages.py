@@ -12,6 +12,7 @@ from harness.environments.ports import LOOPBACK, PortReservations
 from targets.replicated.vanilla import Vanilla
 from tests.conftest import require_server_binary
 from tests.support.daemon import Daemon, redis_process
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.real
 FLIPS = 6
@@ -27,7 +28,7 @@ def server_output(binary: Path, folder: Path, port: int, *options: str) -> str:
         daemon.stop()
 
 
-@pytest.mark.parametrize("version", ["redis-6.2", "redis-7.0", "valkey-9.1"])
+@pytest.mark.parametrize("version", [soak("redis-6.2"), "redis-7.0", "valkey-9.1"])
 def test_a_damaged_snapshot_is_noticed(version: str, tmp_path: Path) -> None:
     """Redis detects a flipped bit while it loads the list, long before it verifies the checksum."""
     binary, reserved = require_server_binary(version), PortReservations()
@@ -49,7 +50,7 @@ def test_a_damaged_snapshot_is_noticed(version: str, tmp_path: Path) -> None:
     reserved.close()
 
 
-@pytest.mark.parametrize("version", ["redis-6.2", "redis-7.0", "valkey-9.1"])
+@pytest.mark.parametrize("version", [soak("redis-6.2"), "redis-7.0", "valkey-9.1"])
 def test_a_damaged_command_in_the_append_only_file_is_noticed(version: str, tmp_path: Path) -> None:
     binary, reserved = require_server_binary(version), PortReservations()
     port = reserved.take()

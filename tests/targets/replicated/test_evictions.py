@@ -46,6 +46,7 @@ def test_evictions_before_the_run_are_ignored() -> None:
     ]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("target", "valid"), [("FullCache", "unknown"), ("Forgetful", False)])
 def test_possibly_evicted_key_is_not_a_violation(
     tmp_path: Path, target: str, valid: object

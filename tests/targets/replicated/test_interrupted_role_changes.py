@@ -19,6 +19,8 @@ from harness.results import plan_run
 from harness.spec import Spec
 from tests.conftest import require_server_binary
 
+pytestmark = pytest.mark.system
+
 
 def run_with_fault(
     folder: Path, target: str, fault: str, **spec_fields

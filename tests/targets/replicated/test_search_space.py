@@ -34,6 +34,7 @@ def test_options_depend_on_the_server_and_not_on_the_target(target: str) -> None
         assert dual_channel not in options_of(target, version)
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("target", TARGETS)
 def test_every_scenario_can_be_planned(target: str, redis_server: Path, tmp_path: Path) -> None:
     for scenario in hunt_config_of(target, server=version_of(redis_server)).trials:
@@ -59,6 +60,7 @@ def test_the_server_accepts_every_directive(any_server: Path, tmp_path: Path) ->
         servers.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [1, 3])
 @pytest.mark.parametrize("unsupported", [(), ("workload=differential", "fault=restart")])
 def test_a_hunt_of_a_command_opens_with_the_supported_command_fuzzers(nodes, unsupported) -> None:
@@ -70,6 +72,7 @@ def test_a_hunt_of_a_command_opens_with_the_supported_command_fuzzers(nodes, uns
     assert not {choice for spec in specs for choice in generator.choices_in(spec)} & {*unsupported}
 
 
+@pytest.mark.real
 @pytest.mark.parametrize(
     "fixed",
     [
@@ -88,6 +91,7 @@ def test_random_options_do_not_defeat_the_users_requirements(fixed, redis_server
         assert "write_concern" not in fixed or "chained" not in options
 
 
+@pytest.mark.real
 @pytest.mark.parametrize("chained", ["yes", "no"])
 def test_a_hunt_waits_only_for_direct_replicas(chained: str, redis_server: Path) -> None:
     fixed = {"environment": "local", "binary": str(redis_server), "options": {"chained": chained}}

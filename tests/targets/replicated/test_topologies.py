@@ -218,6 +218,7 @@ def test_primary_partitioned_on_the_cluster_bus_is_replaced_without_data_loss(
     assert set(ended.what.effect["by_link"]) >= {"n1/bus>n4/bus", "n4/bus>n1/bus"}
 
 
+@pytest.mark.soak  # needs Redis 6.2
 def test_cluster_target_requires_redis_7(nothing_left: Path) -> None:
     with pytest.raises(UsageError, match=r"requires Redis 7\.0 or later"):
         run_and_check(
@@ -353,6 +354,7 @@ def test_planned_failover_loses_no_writes(nothing_left: Path, binary: str) -> No
     assert len(began.what.did["continues"]) == 40, "expected the previous replication id"
 
 
+@pytest.mark.soak  # needs Redis 6.2
 def test_servers_that_the_harness_starts_accept_debug(nothing_left: Path) -> None:
     """Redis 7.0 and later need an option to enable DEBUG, which older versions lack."""
     results, _ = run_with_fault(
@@ -362,6 +364,7 @@ def test_servers_that_the_harness_starts_accept_debug(nothing_left: Path) -> Non
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
 
 
+@pytest.mark.soak  # needs Redis 6.2
 def test_servers_are_upgraded_one_by_one(nothing_left: Path) -> None:
     old, new = str(require_server_binary("redis-6.2")), str(require_server_binary("redis-7.0"))
     results, recorded = run_with_fault(

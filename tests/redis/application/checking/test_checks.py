@@ -112,6 +112,7 @@ CLIENTS = st.fixed_dictionaries(
 )
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10**9), CLIENTS)
 @settings(max_examples=amount(20, 200), deadline=None)
 def test_a_correct_server_causes_no_false_positive(seed: int, options: dict[str, Any]) -> None:
@@ -129,6 +130,7 @@ def wrong_reply(reply: Any) -> Any:
     return "lie"
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10**9))
 @settings(max_examples=amount(12, 100), deadline=None)
 def test_an_incorrect_reply_is_detected(seed: int) -> None:
@@ -157,6 +159,7 @@ def unique(rng: random.Random, number: int) -> list[Any]:
     )  # fmt: skip
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10**9), st.integers(1, 12))
 @settings(max_examples=25, deadline=None)
 def test_exactly_the_writes_lost_in_a_failover_are_reported(seed: int, count: int) -> None:
@@ -364,6 +367,7 @@ def counted(rng: random.Random, number: int) -> list[Any]:
                        ["LPOP", "l"], ["DBSIZE"]])  # fmt: skip
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10**9), st.integers(1, 5), st.sampled_from([0.0, 0.02]))
 @settings(max_examples=40, deadline=None)
 def test_a_correct_key_count_causes_no_false_positive(

@@ -80,6 +80,7 @@ def read_replies_after(retained: list[list[str]], commands: list[list[str]]) -> 
     return repr(execute_commands(state, READS))
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10**9), st.integers(0, 12), st.integers(1, 12))
 @settings(max_examples=amount(60, 600), deadline=None)
 def test_a_write_is_lost_if_its_effect_is_gone(seed: int, retained: int, lost: int) -> None:
@@ -113,6 +114,7 @@ def test_a_write_is_lost_if_its_effect_is_gone(seed: int, retained: int, lost: i
             assert read_replies_after(before, others) != read_replies_after(before, after), after[i]
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10**9), st.integers(1, 5))
 @settings(max_examples=40, deadline=None)
 def test_a_lossless_failover_causes_no_false_positive(seed: int, clients: int) -> None:

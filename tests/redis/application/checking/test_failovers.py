@@ -63,6 +63,7 @@ def with_primaries(
     return Recorded(recorded.history)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10**9), st.lists(st.integers(0, 12), min_size=1, max_size=4))
 # an earlier, short linearizability search moves the queue's operations behind later ones
 @example(10839072, [7])
@@ -93,6 +94,7 @@ def test_only_lost_writes_are_reported_across_several_failovers(
     assert all(each in lost for each in reported)
 
 
+@pytest.mark.slow
 def test_thousands_of_lost_keys_do_not_need_one_search_each() -> None:
     served = ServerWithClients(random.Random(1), clients=3, late=2)
     lost = failed_over(served, unique, 2000)
@@ -148,6 +150,7 @@ def test_an_old_value_from_a_replaced_primary_is_a_stale_read(
     assert len(found.stale) == (not valid)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("primaries", [["n1"], ["n2", "n1"]])
 def test_a_primary_that_restarts_empty_loses_all_writes(primaries: list[str]) -> None:
     """The loss includes the writes that the node had replicated from the previous primary."""

@@ -78,6 +78,7 @@ def test_an_xclaim_with_an_unknown_result_is_not_guessed_to_be_a_no_op(tmp_path)
 SCRIPT_STATEMENTS = ["$('SPOP', 'k')", "v = v .. tostring($('SPOP', 'k'))", "$('INCR', 'j')", "T;"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(10))
 def test_a_loss_that_changes_the_size_of_a_set_is_never_valid(tmp_path, seed):
     rng = random.Random(seed)

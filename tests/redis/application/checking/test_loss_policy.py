@@ -350,6 +350,7 @@ def oracle(writes, promoted_at, options):
     return not required or promoted_at - required[0].time <= options.get("max_loss_s", 0) * 1e9
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("streamed", [False, True])
 def test_the_policy_tolerates_exactly_the_writes_that_an_oracle_tolerates(tmp_path, streamed):
     results = []
@@ -474,6 +475,7 @@ def repetitive_history(run, rng, results_after_partition):
     return replicated, lost
 
 
+@pytest.mark.slow
 def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path):
     for seed in seeds(150):
         rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin")
@@ -485,6 +487,7 @@ def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path):
         assert validity(run.check(**WAIT)) == [True, True, True], (seed, history)
 
 
+@pytest.mark.slow
 def test_a_state_that_requires_the_loss_of_a_confirmed_write_is_invalid(tmp_path):
     violations = 0
     # With seed 5441, the cut at the start of the fault fits the first key but not the others.

@@ -80,6 +80,7 @@ def test_a_reader_of_a_pipelined_write_also_sees_the_earlier_writes(
     assert (overall_validity(recorded) is not False) is is_correct
 
 
+@pytest.mark.slow
 @given(st.integers(0, 10**9), st.integers(2, 6), st.sampled_from([0.0, 0.2]))
 @settings(max_examples=15, deadline=None)
 def test_pipelines_on_a_correct_server_cause_no_false_positive(
@@ -116,6 +117,7 @@ def test_replies_reordered_across_connections_need_no_search() -> None:
     assert not replay.unexplained
 
 
+@pytest.mark.slow
 def test_search_respects_its_budget_when_one_state_has_thousands_of_variants(monkeypatch) -> None:
     """Each INCR without a reply may have run before or after its key expired."""
     keys = [f"k{n}" for n in range(14)]

@@ -31,6 +31,7 @@ def send_undelivered(tape, command):
     tape.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("writes", range(MIN_SEGMENT_OPS - 3, MIN_SEGMENT_OPS + 1))
 def test_an_ignored_watch_is_found_at_the_end_of_a_segment(tape, writes):
     for number in range(writes):

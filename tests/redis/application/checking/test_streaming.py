@@ -105,6 +105,7 @@ def loss_and_linearizability_verdicts(tape, **options):
     return [claims[name].valid for name in ("kept-writes", "linearizable")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(4))
 def test_the_monitor_order_verifies_every_operation(server_for, seed):
     server = server_for(seed)
@@ -131,6 +132,7 @@ def test_a_wrong_or_missing_monitor_order_causes_no_violation(server_for, seed):
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(8))
 def test_a_lost_key_is_detected_with_and_without_streaming(server_for, seed):
     server = server_for(seed)

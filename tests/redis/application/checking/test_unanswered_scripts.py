@@ -68,17 +68,20 @@ def check_restarts(folder, restarts, *, waiting=0, lost=False):
     return overall_validity(check_failover(folder, setup, at_risk, later, lost=lost))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waiting", [0, 2])
 @pytest.mark.parametrize("executed", [False, True])
 def test_writes_before_an_unanswered_script_are_checked(tmp_path, executed, waiting):
     assert check_restarts(tmp_path, [[executed]], waiting=waiting) is True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waiting", [0, 2])
 def test_an_unanswered_script_hides_no_loss(tmp_path, waiting):
     assert check_restarts(tmp_path, [[True]], waiting=waiting, lost=True) in (False, UNKNOWN)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(2))
 def test_each_unanswered_script_may_have_run_or_not(tmp_path, seed):
     rng = random.Random(seed)

@@ -125,6 +125,7 @@ LOSS_HIDING_CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("observed", [False, True])
 @pytest.mark.parametrize(("writes", "later"), LOSS_HIDING_CASES)
 def test_a_partial_script_cannot_hide_a_loss(tmp_path, writes, later, observed):
@@ -160,6 +161,7 @@ def test_a_write_is_checked_if_its_loss_is_visible_or_it_is_overwritten_unread(
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("writes", "later"),
     [
@@ -238,6 +240,7 @@ SCRIPT_STATEMENTS = [
 ]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(25))
 def test_a_loss_that_changes_a_reply_is_never_valid(tmp_path, seed):
     rng = random.Random(seed)
@@ -268,6 +271,7 @@ def test_a_loss_that_changes_a_reply_is_never_valid(tmp_path, seed):
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("observed", [False, True])
 @pytest.mark.parametrize("in_script", [False, True])
 @pytest.mark.parametrize("lost", [False, True])
@@ -285,6 +289,7 @@ def test_a_lost_consumer_deletion_is_reported_as_lost_or_unchecked(
         assert lost_writes + found["judged-keys"].evidence["unchecked_at_risk"] == lost
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "error",
     ["BUSY later", "READONLY no", "NOSCRIPT x", "LOADING", "MOVED 1 a", "ERR unknown command"],
@@ -322,6 +327,7 @@ def test_a_read_only_script_or_transaction_is_not_a_write_at_risk(tmp_path, in_t
 KEY_WITH_TTL = [("SET", "k", 1, "EX", 900)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setup", "write", "changes_value"),
     [
@@ -363,6 +369,7 @@ SET_WRITES = [("SADD", "k", 1, 2), ("SADD", "s", 3)], [("SADD", "k", 4)]
 MAKE_K_UNKNOWN = "EVAL", UNPREDICTABLE_SCRIPT, 1, "k"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("store", "replaces"),
     [
@@ -429,6 +436,7 @@ def unanswered_rename(server):
     server.execute_without_reply(("RENAME", "k", "j"), durable=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "later",
     [

@@ -59,6 +59,7 @@ def test_only_a_blocked_client_may_be_served_from_any_key(tmp_path, line, kind, 
     assert (False not in verdicts(tape).values()) is waited
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "kind", "reply"), BLOCKING_COMMANDS[:-1], ids=lambda each: str(each)[:9]
 )

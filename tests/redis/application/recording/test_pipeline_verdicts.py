@@ -109,6 +109,7 @@ def test_a_command_without_a_reply_may_have_been_refused(tape, refused, executed
     assert False not in verdicts(tape).values()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "reply",
     [b":7\r\n", b"*3\r\n$1\r\na\r\n*0\r\n$-1\r\n", b"*2\r\n*0\r\n:1\r\n"],

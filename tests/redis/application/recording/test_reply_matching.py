@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -73,6 +74,7 @@ STEPS = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=amount(60))
 @given(st.lists(STEPS, max_size=12), st.data())
 def test_unsolicited_messages_do_not_shift_replies(tmp_path_factory, steps, data):

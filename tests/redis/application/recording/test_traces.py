@@ -319,6 +319,7 @@ LUA_WRITES = [
 ]  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("observed", [False, True])
 @pytest.mark.parametrize("seed", range(amount(10)))
 def test_random_scripts_never_contradict_the_model(tmp_path, seed, observed):

@@ -81,6 +81,7 @@ class Database:
         )
 
 
+@pytest.mark.slow
 @settings(max_examples=amount(60))
 @given(
     st.lists(
@@ -279,6 +280,7 @@ KEY_LISTINGS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("unmodeled", UNMODELED_COMMANDS, ids=str)
 @pytest.mark.parametrize("listed", KEY_LISTINGS, ids=str)
 @pytest.mark.parametrize("how", ["answered", "in flight", "unanswered"])
@@ -316,6 +318,7 @@ def test_a_script_may_see_keys_that_no_command_named(tmp_path):
     assert False not in verdicts(tape).values()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "b", "valid"),
     [

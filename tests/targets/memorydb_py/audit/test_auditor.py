@@ -171,6 +171,7 @@ def test_node_that_refuses_key_listing_is_reported_by_digest(
     assert found.hidden == {"n2": "does not show its keys: LOADING"}
 
 
+@pytest.mark.system
 def test_audit_can_list_all_keys_of_primary_and_replicas(tmp_path: Path) -> None:
     """The keys cover every type, TTLs and binary names."""
     env = SimulatedEnvironment(EnvironmentOptions(nodes=3, run_dir=tmp_path))
@@ -203,6 +204,7 @@ def test_audit_can_list_all_keys_of_primary_and_replicas(tmp_path: Path) -> None
     env.run(scenario())
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "place", [SimulatedEnvironment, pytest.param(LocalEnvironment, marks=pytest.mark.real)]
 )

@@ -27,6 +27,8 @@ from targets.memorydb_py.log.messages import (
 from targets.memorydb_py.log.service import AzSettings, serve_az
 from tests.targets.memorydb_py.logs import AZS, Logs
 
+pytestmark = pytest.mark.system
+
 SECRET = b"shared by all"
 decoder: msgspec.msgpack.Decoder[Message] = msgspec.msgpack.Decoder(Message)
 

@@ -210,6 +210,7 @@ def test_format_number_keeps_its_position_in_the_metadata() -> None:
     assert msgspec.msgpack.decode(files["s1-meta"][4:])[:6] == [None] * 5 + [3]
 
 
+@pytest.mark.system
 def test_empty_az_logs_once_that_it_waits_for_peers() -> None:
     """All three log replicas start without data and without `--create`."""
     logs = Logs(0, users=1)
@@ -228,6 +229,7 @@ def test_empty_az_logs_once_that_it_waits_for_peers() -> None:
     assert "that have the data of s1 (reached: az1, az2, az3)" in waiting_lines[-1]
 
 
+@pytest.mark.system
 def test_disk_failure_on_open_exits_with_one_line_error() -> None:
     logs = Logs(0)
 

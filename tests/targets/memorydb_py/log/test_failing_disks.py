@@ -203,6 +203,7 @@ def check_recovery_after_disk_failure(
     return disk[0].has_failed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "count", "power"),
     [
@@ -274,6 +275,7 @@ def try_start_on_failing_disk(
     return False
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", [WRITE_OPERATIONS, ALL_OPERATIONS], ids=["changes", "all"])
 @pytest.mark.parametrize("create", [False, True])
 @pytest.mark.parametrize(
@@ -314,6 +316,7 @@ class LogsWithFailingDisks(Logs):
         self.azs[az] = self.world.start(az, self.world.machines[f"m{az[2:]}"], main)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("kinds", "most"),
     [
@@ -372,6 +375,7 @@ def test_azs_resume_when_disks_recover(seed: int, kinds: Sequence[str], most: in
     assert len(logs.exits) == sum("log: fsync of" in line for line in logs.lines)
 
 
+@pytest.mark.system
 def test_failure_to_create_a_log_does_not_affect_other_logs() -> None:
     """Creating a new shard's log fails on a full disk, and succeeds on retry once there is
     space."""

@@ -16,6 +16,8 @@ from tests.targets.memorydb_py.log.test_interface import become_log_writer
 from tests.targets.memorydb_py.log.test_protocol import append_one_entry
 from tests.targets.memorydb_py.logs import AZS, Logs
 
+pytestmark = pytest.mark.system
+
 STEADY_DELAYS = Delays(low_ns=100_000, high_ns=200_000, slow_per_1024=0)
 LARGE_PAYLOAD = b"x" * HEAVY_LOAD_RECORD_BYTES
 

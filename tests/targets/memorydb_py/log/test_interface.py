@@ -18,6 +18,8 @@ from tests.targets.memorydb_py.logs import (
     leadership_entry,
 )
 
+pytestmark = pytest.mark.system
+
 
 async def become_log_writer(log, payload: bytes = b"me") -> Id:
     """Become the log's only writer by appending a leadership entry; return that entry's id.

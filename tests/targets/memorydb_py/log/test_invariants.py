@@ -203,6 +203,7 @@ async def scripted_faults(monkeypatch: pytest.MonkeyPatch, logs: Logs) -> None:
         logs.start(az)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize("name", CASES)
 def test_invariant_violation_is_reported(
@@ -215,6 +216,7 @@ def test_invariant_violation_is_reported(
     assert all(CASES[name].sentence in line for line in found), found
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_the_scripted_faults_break_no_invariant(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     with collect_marks() as reached:
@@ -237,6 +239,7 @@ def test_trim_beyond_commit_index_violates_invariant(monkeypatch: pytest.MonkeyP
     run_with_store(0, scenario, monkeypatch)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1, 10))
 def test_no_invariant_is_broken_by_faults(seed: int) -> None:
     rng, ways = random.Random(seed), ["kill", "cut", "half", "power"]

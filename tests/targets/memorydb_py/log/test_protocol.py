@@ -18,6 +18,8 @@ from tests.support.exploration import amount, seeds
 from tests.targets.memorydb_py.log.test_interface import become_log_writer
 from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries, fail_if_trimmed
 
+pytestmark = pytest.mark.system
+
 RESUME_MS = 300
 
 

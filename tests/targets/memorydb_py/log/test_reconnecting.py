@@ -12,6 +12,8 @@ from targets.memorydb_py.log.messages import Heartbeat
 from targets.memorydb_py.log.wire import RECONNECT_DELAY_S, Connection, keep_connected, new_nonce
 from tests.support.exploration import seeds
 
+pytestmark = pytest.mark.system
+
 SILENCE_S = 0.4
 HEARTBEAT_S = 0.05
 LATENCY_S = 0.02  # exceeds the simulated time to connect and authenticate

@@ -82,6 +82,7 @@ async def seven_record_files_factory(host: Any) -> Callable[[bytes], Files]:
     return lambda more: {"meta": saved, FIRST_SEGMENT: records + more}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("payload", PAYLOADS, ids=["empty", "zeros", "embedded"])
 def test_any_flipped_bit_of_the_last_record_is_detected_as_damage(payload: bytes) -> None:
     """The damage must be detected even if a torn record follows.
@@ -101,6 +102,7 @@ def test_any_flipped_bit_of_the_last_record_is_detected_as_damage(payload: bytes
     run_on_simulated_host(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("payload", PAYLOADS, ids=["empty", "zeros", "embedded"])
 def test_a_torn_write_is_never_treated_as_damage(payload: bytes) -> None:
     """The write may stop at any byte, with or without zero padding, in an old or new segment."""
@@ -164,6 +166,7 @@ def test_flipped_bits_in_several_records_and_segments_are_detected() -> None:
     run_on_simulated_host(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("power", [False, True])
 @pytest.mark.parametrize("byte", [3, HEADER_BYTES, OVERHEAD_BYTES - 3])
 def test_a_crash_during_recovery_does_not_hide_damage(byte: int, power: bool) -> None:
@@ -197,6 +200,7 @@ def test_a_crash_during_recovery_does_not_hide_damage(byte: int, power: bool) ->
     run_on_simulated_host(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("payload", PAYLOADS[:2], ids=["empty", "zeros"])
 def test_the_migration_distinguishes_a_flipped_bit_from_a_torn_write(payload: bytes) -> None:
     async def scenario(host: Any) -> None:
@@ -268,6 +272,7 @@ async def check_recovered(logs: Logs, last: Id, *payloads: bytes) -> None:
     assert not any("wiped" in line for line in logs.lines)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("segment_bytes", [1, 1 << 20])
 @pytest.mark.parametrize(("damaged", "intact"), list(itertools.permutations(AZS, 2)))
 def test_the_log_waits_for_the_intact_copy_of_a_damaged_record(
@@ -297,6 +302,7 @@ def test_the_log_waits_for_the_intact_copy_of_a_damaged_record(
     Logs(0).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("intact", AZS)
 @pytest.mark.parametrize("where", ["last", "first"])
 def test_one_intact_az_repairs_two_damaged_ones(intact: str, where: str) -> None:
@@ -317,6 +323,7 @@ def test_one_intact_az_repairs_two_damaged_ones(intact: str, where: str) -> None
     Logs(1).run(scenario)
 
 
+@pytest.mark.system
 def test_the_log_waits_if_every_copy_of_a_record_is_damaged() -> None:
     async def scenario(logs: Logs) -> None:
         await commit_without_az_and_power_off(logs, "az3")
@@ -346,6 +353,7 @@ async def add_unreplicated_record(logs: Logs, az: str, written_bytes: int | None
     await write_files_durably(disk, {name: data[:written_bytes].ljust(len(data), b"\0")})
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("damaged", AZS)
 def test_a_damaged_record_that_both_others_lack_is_discarded(damaged: str) -> None:
     """The damaged log replica must lead, as it has the only intact copy of the previous record."""
@@ -364,6 +372,7 @@ def test_a_damaged_record_that_both_others_lack_is_discarded(damaged: str) -> No
     Logs(3).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("away", AZS)
 def test_torn_records_on_every_az_do_not_block_the_log(away: str) -> None:
     """One AZ stays down at first, to show that any two AZs can resume the log."""
@@ -383,6 +392,7 @@ def test_torn_records_on_every_az_do_not_block_the_log(away: str) -> None:
     Logs(4).run(scenario)
 
 
+@pytest.mark.system
 def test_a_new_leader_replaces_a_damaged_tail_that_is_longer_than_its_log() -> None:
     async def scenario(logs: Logs) -> None:
         last = await append_one_entry(logs, await become_log_writer(logs.clients["u1"]), b"paid")

@@ -159,6 +159,7 @@ def test_acl_session_replies_match_redis(port):
     Shards(1, nodes=1).run(scenario)
 
 
+@pytest.mark.system
 def test_changing_a_user_affects_its_open_connections_immediately():
     async def scenario(shards):
         primary = await shards.primary()

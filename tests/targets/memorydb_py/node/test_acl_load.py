@@ -14,6 +14,8 @@ from tests.support.exploration import soak
 from tests.support.live_redis import Redis, redis_server
 from tests.targets.memorydb_py.shards import CLOSED, LONG, SHORT, Shards
 
+pytestmark = pytest.mark.system
+
 USERS = "".join(f"user {name} on >pw ~* &* +@all\n" for name in ("same", "less", "gone"))
 REDUCED_USERS = "user same on >pw ~* &* +@all\nuser less on >pw ~* +get\n"
 INVALID_ACL_FILES = [

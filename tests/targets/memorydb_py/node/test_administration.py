@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
 from targets.memorydb_py.node.context import ResourceUsage
 from tests.targets.memorydb_py.shards import CLOSED, LONG, NodeConnection, Shards
 
@@ -19,6 +21,7 @@ async def config_get(client: NodeConnection, pattern: str) -> dict[str, str]:
     return dict(zip(flat[::2], flat[1::2], strict=True))
 
 
+@pytest.mark.system
 def test_config_set_changes_mutable_options() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
@@ -44,6 +47,7 @@ def test_config_set_changes_mutable_options() -> None:
     Shards(90).run(scenario)
 
 
+@pytest.mark.system
 def test_config_set_requirepass() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
@@ -60,6 +64,7 @@ def test_config_set_requirepass() -> None:
     Shards(91).run(scenario)
 
 
+@pytest.mark.system
 def test_statistics_in_info() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
@@ -101,6 +106,7 @@ def test_resource_usage_reports_memory_and_cpu_time() -> None:
     assert ResourceUsage().memory == 0
 
 
+@pytest.mark.system
 def test_client_list_and_client_kill() -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -130,6 +136,7 @@ def test_client_list_and_client_kill() -> None:
     Shards(93, nodes=1).run(scenario)
 
 
+@pytest.mark.system
 def test_help_lists_every_subcommand() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()

@@ -18,6 +18,8 @@ from targets.engine.python import PythonEngine
 from targets.memorydb_py.processes import Parts
 from tests.targets.memorydb_py.shards import CLOSED, SHORT, TIMED_OUT, Shards
 
+pytestmark = pytest.mark.system
+
 
 class DelayedEngine:
     """An engine whose calls complete after a delay.

@@ -24,6 +24,7 @@ WORDS = st.lists(st.binary(max_size=40) | st.binary(min_size=1000, max_size=1100
                  max_size=5)  # fmt: skip
 
 
+@pytest.mark.slow
 @given(commands=st.lists(WORDS, max_size=6), cuts=st.lists(st.integers(0, 5000), max_size=8))
 def test_parsing_does_not_depend_on_how_bytes_are_split(
     commands: list[list[bytes]], cuts: list[int]
@@ -80,6 +81,7 @@ PROTOCOL_ERRORS = {
 }
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("data", list(PROTOCOL_ERRORS), ids=lambda d: repr(d[:20]))
 def test_protocol_errors_are_reported_and_close_the_connection(data: bytes) -> None:
     async def scenario(shards: Shards) -> None:
@@ -95,6 +97,7 @@ def test_protocol_errors_are_reported_and_close_the_connection(data: bytes) -> N
     Shards(1).run(scenario)
 
 
+@pytest.mark.system
 def test_invalid_commands_get_the_same_errors_as_in_redis() -> None:
     expected_errors = {
         "NOSUCH a b": "ERR unknown command 'NOSUCH', with args beginning with: 'a' 'b' ",
@@ -121,6 +124,7 @@ def test_invalid_commands_get_the_same_errors_as_in_redis() -> None:
     Shards(2).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(2))
 def test_a_node_survives_arbitrary_input(seed: int) -> None:
     """One client sends random bytes and incomplete frames, and disconnects abruptly.
@@ -154,6 +158,7 @@ def test_a_node_survives_arbitrary_input(seed: int) -> None:
     Shards(f"any/{seed}").run(scenario)
 
 
+@pytest.mark.system
 def test_blocked_clients_that_wake_each_other_are_all_served() -> None:
     async def scenario(shards: Shards) -> None:
         count = 300
@@ -172,6 +177,7 @@ def test_blocked_clients_that_wake_each_other_are_all_served() -> None:
     Shards("chain").run(scenario)
 
 
+@pytest.mark.system
 def test_commands_pipelined_after_a_blocking_one_are_executed() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
@@ -187,6 +193,7 @@ def test_commands_pipelined_after_a_blocking_one_are_executed() -> None:
     Shards("behind").run(scenario)
 
 
+@pytest.mark.system
 def test_a_blocked_client_that_disconnects_pops_no_element() -> None:
     """The node must notice the disconnect even behind more input than it parses at once."""
 
@@ -206,6 +213,7 @@ def test_a_blocked_client_that_disconnects_pops_no_element() -> None:
     Shards("gone").run(scenario)
 
 
+@pytest.mark.system
 def test_invalid_client_ids_and_authentication_after_reset() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.connect(await shards.primary(), "AUTH secret")
@@ -218,6 +226,7 @@ def test_invalid_client_ids_and_authentication_after_reset() -> None:
     Shards("reset", options=LONG | {"requirepass": "secret"}).run(scenario)
 
 
+@pytest.mark.system
 def test_commands_are_paused_while_a_client_reads_no_replies() -> None:
     """Backpressure bounds the memory for replies. All replies arrive once the client reads."""
 
@@ -238,6 +247,7 @@ def test_commands_are_paused_while_a_client_reads_no_replies() -> None:
     Shards(3).run(scenario)
 
 
+@pytest.mark.system
 def test_a_client_with_too_many_unread_replies_is_disconnected() -> None:
     async def scenario(shards: Shards) -> None:
         client, over_hard_limit = await shards.to_primary(), await shards.to_primary()
@@ -268,6 +278,7 @@ def test_a_client_with_too_many_unread_replies_is_disconnected() -> None:
     Shards(4).run(scenario)
 
 
+@pytest.mark.system
 def test_setting_output_limits_of_one_client_class_preserves_the_other_classes() -> None:
     """The node starts with limits for only one class, and CONFIG SET changes another class."""
 
@@ -282,6 +293,7 @@ def test_setting_output_limits_of_one_client_class_preserves_the_other_classes()
     Shards("limits", options=options).run(scenario)
 
 
+@pytest.mark.system
 def test_a_log_whose_disk_is_full_waits_and_loses_nothing() -> None:
     """With one AZ's disk full, writes continue; with two full, they wait until there is space."""
 
@@ -310,6 +322,7 @@ def test_a_log_whose_disk_is_full_waits_and_loses_nothing() -> None:
     Shards(4, options=LONG).run(scenario)
 
 
+@pytest.mark.system
 def test_a_bulk_load_that_is_faster_than_the_log_is_slowed_down(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -11,6 +11,8 @@ from tests.support.exploration import seeds
 from tests.targets.memorydb_py.clusters import Cluster, keys_in_slots
 from tests.targets.memorydb_py.shards import SHORT, TIMED_OUT, Shards
 
+pytestmark = pytest.mark.system
+
 INVALIDATE_ALL = [b"invalidate", None]
 
 

@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 
 import hiredis
+import pytest
 
 from tests.targets.memorydb_py.shards import CLOSED, SHORT, TIMED_OUT, NodeConnection, Shards
+
+pytestmark = pytest.mark.system
 
 
 async def connect_subscriber(shards: Shards, name: str, *commands: str) -> NodeConnection:

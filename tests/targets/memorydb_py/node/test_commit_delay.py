@@ -12,6 +12,8 @@ from targets.memorydb_py.node.appends import COMMIT_DELAY_MIN_CLIENTS, MAX_COMMI
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.shards import NodeConnection, Shards
 
+pytestmark = pytest.mark.system
+
 STEADY_DELAYS = Delays(low_ns=100_000, high_ns=200_000, slow_per_1024=0)
 MAX_UNDELAYED_WRITE_MS = 4  # six network hops and an fsync of up to 2 ms
 

@@ -25,6 +25,7 @@ def commit_leaving_key_dirty(tracker: Tracker) -> Any:
     return late
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("part", "method", "broken", "sentence"),
     [

@@ -40,6 +40,7 @@ async def assert_single_primary_forever(shards: Shards) -> None:
         await asyncio.sleep(0.001)
 
 
+@pytest.mark.system
 def test_uncommitted_write_is_never_visible_on_any_node() -> None:
     """The write must stay invisible both before and after the failover."""
 
@@ -69,6 +70,7 @@ def test_uncommitted_write_is_never_visible_on_any_node() -> None:
     Shards(21, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_primary_whose_append_is_refused_steps_down_and_rebuilds() -> None:
     """The primary steps down at once and disconnects clients that are waiting for a reply.
 
@@ -110,6 +112,7 @@ def test_primary_whose_append_is_refused_steps_down_and_rebuilds() -> None:
     Shards(22).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_write_that_gets_an_error_reply_is_never_committed(seed: int) -> None:
     """Over repeated demotions every write is acknowledged and committed, refused and not executed,
@@ -158,6 +161,7 @@ def test_write_that_gets_an_error_reply_is_never_committed(seed: int) -> None:
     Shards(f"24/{seed}", options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_requests_queued_during_primary_pause_get_no_stale_reply() -> None:
     """The lease is checked after a request was received and before it is executed, so requests
     queued during a pause get no stale reply."""
@@ -190,6 +194,7 @@ def test_requests_queued_during_primary_pause_get_no_stale_reply() -> None:
     Shards(25, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("nodes", [1, 2])
 def test_failover_without_a_replica_is_refused_and_the_primary_keeps_its_lease(nodes: int) -> None:
     """Regression test: FAILOVER replied OK and left the shard without a primary.
@@ -208,6 +213,7 @@ def test_failover_without_a_replica_is_refused_and_the_primary_keeps_its_lease(n
     Shards("alone", nodes=nodes, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("renewed", [True, False])
 def test_a_command_waits_for_a_late_lease_renewal(renewed: bool) -> None:
     """Regression test: on a busy machine, a late renewal caused needless CLUSTERDOWN errors.
@@ -237,6 +243,7 @@ def test_a_command_waits_for_a_late_lease_renewal(renewed: bool) -> None:
     Shards("late", options={"lease-ms": "300", "backoff-ms": "1500"}).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(("renewed", "role"), [(True, b"master"), (False, b"slave")])
 def test_role_command_waits_for_the_outcome_of_a_late_renewal(renewed, role):
     async def scenario(shards):
@@ -253,6 +260,7 @@ def test_role_command_waits_for_the_outcome_of_a_late_renewal(renewed, role):
     Shards("late", options={"lease-ms": "300", "backoff-ms": "1500"}).run(scenario)
 
 
+@pytest.mark.system
 def test_pauses_that_end_near_lease_expiry_cause_no_stale_reads() -> None:
     """After pauses of random length, no reply is older than the last write acknowledged before its
     request."""
@@ -291,6 +299,7 @@ def test_pauses_that_end_near_lease_expiry_cause_no_stale_reads() -> None:
     Shards(26, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_primary_partitioned_from_log_serves_committed_keys_until_its_lease_ends() -> None:
     """Reads of committed keys succeed until the lease ends, while writes wait.
 
@@ -337,6 +346,7 @@ def test_backoff_must_exceed_the_lease_under_maximum_clock_drift() -> None:
         Settings.parse({"backoff-ms": "619", "drift-percent": "0"})
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("fresh", [False, True])
 def test_replica_waits_full_backoff_before_campaigning(fresh: bool) -> None:
     """The wait before an election (backoff) counts from the last observed lease renewal.
@@ -375,6 +385,7 @@ def test_replica_waits_full_backoff_before_campaigning(fresh: bool) -> None:
     Shards(28, options=SHORT | {"backoff-ms": "520"}).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(4))
 def test_the_first_primary_of_a_shard_waits_for_no_lease(seed: int) -> None:
     """While the log is empty, no node can hold a lease, so the nodes campaign at once.
@@ -399,6 +410,7 @@ def test_the_first_primary_of_a_shard_waits_for_no_lease(seed: int) -> None:
     Shards(seed, options=SHORT).run(scenario, begin=False)
 
 
+@pytest.mark.system
 def test_restarted_replica_waits_a_full_backoff_without_observing_a_renewal() -> None:
     """The lease may have been renewed just before the replica started."""
 
@@ -420,6 +432,7 @@ def test_restarted_replica_waits_a_full_backoff_without_observing_a_renewal() ->
     Shards(29, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_only_caught_up_replica_campaigns() -> None:
     """A replica that has received the last entries but not applied them does not campaign."""
 
@@ -450,6 +463,7 @@ def test_only_caught_up_replica_campaigns() -> None:
     Shards(30, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_exactly_one_of_five_concurrent_candidates_becomes_primary(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -481,6 +495,7 @@ def test_exactly_one_of_five_concurrent_candidates_becomes_primary(
     Shards(31, nodes=5, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_wall_clock_jumps_do_not_affect_leases() -> None:
     """Wall clock jumps of an hour, on the primary or a replica, change nothing."""
 
@@ -500,6 +515,7 @@ def test_wall_clock_jumps_do_not_affect_leases() -> None:
     Shards(32, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("nodes", [1, 2, 3])
 def test_one_fresh_node_recovers_all_data_from_the_log(nodes: int) -> None:
     """After all nodes were killed, one fresh node recovers every acknowledged write."""
@@ -524,6 +540,7 @@ def test_one_fresh_node_recovers_all_data_from_the_log(nodes: int) -> None:
     Shards(33, nodes=nodes, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_planned_failover_loses_no_writes_and_skips_backoff() -> None:
     """The old primary stops serving before it appends the entry that releases its lease.
 
@@ -570,6 +587,7 @@ def test_planned_failover_loses_no_writes_and_skips_backoff() -> None:
     Shards(34, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_clean_shutdown_sends_pending_replies_and_transfers_leadership() -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -588,6 +606,7 @@ def test_clean_shutdown_sends_pending_replies_and_transfers_leadership() -> None
     Shards(35, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_shutdown_waits_a_bounded_time_for_the_log() -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -603,6 +622,7 @@ def test_shutdown_waits_a_bounded_time_for_the_log() -> None:
     Shards(36, options=LONG | {"lease-ms": "9000", "backoff-ms": "9100"}).run(scenario)
 
 
+@pytest.mark.system
 def test_candidate_that_missed_a_renewal_is_refused() -> None:
     """Lease renewals are log entries, so a candidate that missed one appends at a stale position.
 
@@ -630,6 +650,7 @@ def test_candidate_that_missed_a_renewal_is_refused() -> None:
     Shards(36, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_shard_recovers_without_loss_after_log_outage() -> None:
     """While no node reaches the log the shard is unavailable; it recovers by itself and has lost
     nothing."""
@@ -654,6 +675,7 @@ def test_shard_recovers_without_loss_after_log_outage() -> None:
     Shards(37, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("how", ["kill", "cut", "pause", "power"])
 def test_writes_resume_within_backoff_and_election(how: str) -> None:
     """Writes resume soon after the loss of the primary, alone or with its nearest log replica.
@@ -693,6 +715,7 @@ def test_writes_resume_within_backoff_and_election(how: str) -> None:
     Shards(38, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_corrupted_log_entry_is_detected_by_the_next_checksum() -> None:
     """The test changes a byte of a record in every log replica, and recomputes its CRC.
 
@@ -735,6 +758,7 @@ def test_corrupted_log_entry_is_detected_by_the_next_checksum() -> None:
     Shards(39, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_simulated_shard_uses_the_production_node_class() -> None:
     async def scenario(shards: Shards) -> None:
         assert isinstance(shards.nodes[await shards.primary()], Node)

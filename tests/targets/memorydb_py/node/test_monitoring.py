@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+import pytest
+
 from tests.targets.memorydb_py.shards import CLOSED, LONG, SHORT, TIMED_OUT, Shards
+
+pytestmark = pytest.mark.system
 
 
 def test_commands_are_counted_by_name_also_in_transactions_and_scripts():

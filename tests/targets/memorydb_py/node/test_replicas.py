@@ -14,6 +14,8 @@ from harness.simulation.link import Delays
 from tests.support.exploration import amount
 from tests.targets.memorydb_py.shards import CLOSED, LONG, ROUNDS, SHORT, TIMED_OUT, Shards
 
+pytestmark = pytest.mark.system
+
 CONSTANT_DELAYS = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
 HOUR_NS = 3600 * 10**9
 

@@ -22,6 +22,7 @@ WRITE_THEN_LOOP_SCRIPT = ("EVAL", "redis.call('SET', KEYS[1], 'half') while true
 LOW_BUSY_THRESHOLD = {"busy-reply-threshold": "20"}
 
 
+@pytest.mark.system
 def test_functions_are_replicated_and_restored_from_snapshots():
     async def scenario(shards):
         shards.start_snapshotter(every=20)
@@ -49,6 +50,7 @@ def test_a_snapshot_without_functions_has_the_format_that_earlier_releases_read(
     )
 
 
+@pytest.mark.system
 def test_function_library_is_hidden_until_commit_and_may_be_lost_in_failover():
     async def scenario(shards):
         primary = await shards.primary()
@@ -66,6 +68,7 @@ def test_function_library_is_hidden_until_commit_and_may_be_lost_in_failover():
     Shards(2, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_function_load_requires_engine_version_4():
     async def scenario(shards):
         assert "engine-version 4" in str(await (await shards.to_primary()).ask(LOAD))
@@ -73,6 +76,7 @@ def test_function_load_requires_engine_version_4():
     Shards(3, options={**LONG, "engine-version": "3"}).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("script", "kill", "other"),
     [(ENDLESS_SCRIPT, "SCRIPT", "FUNCTION"), ("FCALL endless 0", "FUNCTION", "SCRIPT")],
@@ -102,6 +106,7 @@ def test_clients_wait_for_a_script_then_get_busy_and_can_kill_it(script, kill, o
     Shards(4, options=SHORT | LOW_BUSY_THRESHOLD).run(scenario)
 
 
+@pytest.mark.system
 def test_writes_of_a_script_that_exceeds_its_time_limit_are_discarded():
     async def scenario(shards):
         caller, client = await shards.to_primary(), await shards.to_primary()
@@ -118,6 +123,7 @@ def test_writes_of_a_script_that_exceeds_its_time_limit_are_discarded():
     Shards(5, options=SHORT | LOW_BUSY_THRESHOLD | {"script-limit-ms": "150"}).run(scenario)
 
 
+@pytest.mark.system
 def test_transaction_with_a_long_script_is_a_single_log_entry():
     long = "redis.call('INCR', 'a') for i = 1, 1e6 do end return redis.call('INCR', 'a')"
 
@@ -133,6 +139,7 @@ def test_transaction_with_a_long_script_is_a_single_log_entry():
     Shards(6).run(scenario)
 
 
+@pytest.mark.system
 def test_slot_migration_never_copies_partial_effects_of_a_script():
     keys = keys_in_slots(0, 99, 300)
     script = "for _, k in ipairs(ARGV) do redis.call('INCR', k) for i = 1, 2000 do end end"
@@ -149,6 +156,7 @@ def test_slot_migration_never_copies_partial_effects_of_a_script():
     Cluster(7).run(scenario)
 
 
+@pytest.mark.system
 def test_script_whose_only_write_is_a_lazy_expiry_can_be_killed():
     async def scenario(shards):
         caller, client = await shards.to_primary(), await shards.to_primary()
@@ -164,6 +172,7 @@ def test_script_whose_only_write_is_a_lazy_expiry_can_be_killed():
     Shards(8, options=LONG | LOW_BUSY_THRESHOLD).run(scenario)
 
 
+@pytest.mark.system
 def test_disconnect_during_transaction_leaves_no_client_state():
     async def scenario(shards):
         caller, client = await shards.to_primary(), await shards.to_primary()

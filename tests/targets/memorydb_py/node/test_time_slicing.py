@@ -24,6 +24,8 @@ from tests.targets.memorydb_py.logs import AZS
 from tests.targets.memorydb_py.node.test_leases import assert_single_primary_forever
 from tests.targets.memorydb_py.shards import ROUNDS, SHORT, NodeConnection, Shards
 
+pytestmark = pytest.mark.system
+
 CONSTANT_DELAYS = Delays(low_ns=100_000, high_ns=100_001, slow_per_1024=0)
 # The loop makes this script potentially long-running, so the primary first extends its lease.
 LONG_LEASE_SCRIPT = ("EVAL", "for i = 1, 10 do end return 1", 0)

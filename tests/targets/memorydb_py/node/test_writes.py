@@ -42,6 +42,7 @@ async def connect_with_acks_withheld(shards: Shards) -> tuple[NodeConnection, No
     return writer, reader
 
 
+@pytest.mark.system
 def test_write_reply_waits_for_the_log_acknowledgement() -> None:
     """No byte of a write's reply is sent before the log has acknowledged its entry."""
 
@@ -59,6 +60,7 @@ def test_write_reply_waits_for_the_log_acknowledgement() -> None:
     Shards(1, delays=CONSTANT_DELAYS).run(scenario)
 
 
+@pytest.mark.system
 def test_log_contains_the_effects_that_redis_would_replicate() -> None:
     """The log contains the engine's replicated writes unchanged, and all nodes converge.
 
@@ -103,6 +105,7 @@ def _with_hash_tag(argument: str) -> str:
     return f"{{t}}{argument}" if is_key else argument
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(3))
 def test_transactions_and_scripts_are_atomic_across_failover(seed: int) -> None:
     """A transaction or script is one log entry, so a failover preserves all its writes or none."""
@@ -130,6 +133,7 @@ def test_transactions_and_scripts_are_atomic_across_failover(seed: int) -> None:
     Shards(seed, options=SHORT).run(scenario)
 
 
+@pytest.mark.system
 def test_replies_keep_their_order_and_are_sent_as_early_as_possible() -> None:
     """A reply waits for earlier replies on its connection, but never for a later write."""
 
@@ -144,6 +148,7 @@ def test_replies_keep_their_order_and_are_sent_as_early_as_possible() -> None:
     Shards(3).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("write", "then", "reply"),
     [
@@ -252,6 +257,7 @@ def _successful_command(name: str, seed: int) -> list[str] | None:
     return None
 
 
+@pytest.mark.system
 def test_a_command_waits_for_each_of_its_keys_and_for_no_other_key() -> None:
     """Every command in the command table waits while one of its keys has an uncommitted write.
 
@@ -301,6 +307,7 @@ def test_a_command_waits_for_each_of_its_keys_and_for_no_other_key() -> None:
     assert with_keys - set(seen) == {"EVALSHA", "EVALSHA_RO", "RESTORE", "SPUBLISH"}
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     "read",
     ["DBSIZE", "KEYS *", "RANDOMKEY", "DEBUG DIGEST", "CLUSTER GETKEYSINSLOT 15891 10",
@@ -328,6 +335,7 @@ def test_reads_without_a_key_wait_for_all_uncommitted_writes(read: str) -> None:
     Shards(6).run(scenario)
 
 
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("write", "reply"),
     [
@@ -352,6 +360,7 @@ def test_read_of_deleted_key_waits_for_commit(write: str, reply: bytes | None) -
     Shards(7).run(scenario)
 
 
+@pytest.mark.system
 def test_read_of_expired_key_waits_until_the_deletion_is_committed() -> None:
     async def scenario(shards: Shards) -> None:
         primary = await shards.primary()
@@ -389,6 +398,7 @@ def test_key_stays_dirty_until_its_last_write_is_committed() -> None:
     assert (tracker.dirty, tracker.waiting, tracker.last_uncommitted_position) == ({}, 0, 0)
 
 
+@pytest.mark.system
 def test_exec_waits_for_every_key_that_it_read_or_wrote() -> None:
     """EXEC waits even if it only read, and even to reply nil when WATCH aborts it."""
 
@@ -412,6 +422,7 @@ def test_exec_waits_for_every_key_that_it_read_or_wrote() -> None:
     Shards(9).run(scenario)
 
 
+@pytest.mark.system
 def test_scripts_wait_for_the_keys_that_they_accessed() -> None:
     """A script's reply waits for the keys that it accessed, whether or not it declared them.
 
@@ -438,6 +449,7 @@ def test_scripts_wait_for_the_keys_that_they_accessed() -> None:
     Shards(10).run(scenario)
 
 
+@pytest.mark.system
 def test_unblocked_client_waits_for_push_and_pop_to_commit() -> None:
     """A blocked client's reply waits for the push that woke it and for its own pop to commit.
 
@@ -461,6 +473,7 @@ def test_unblocked_client_waits_for_push_and_pop_to_commit() -> None:
     Shards(11).run(scenario)
 
 
+@pytest.mark.system
 def test_reads_of_committed_keys_are_not_delayed_by_pending_writes() -> None:
     """The latency of reads must stay low while a hundred writes wait for the log."""
 
@@ -480,6 +493,7 @@ def test_reads_of_committed_keys_are_not_delayed_by_pending_writes() -> None:
     Shards(12, delays=CONSTANT_DELAYS).run(scenario)
 
 
+@pytest.mark.system
 def test_writes_beyond_max_waiting_get_tryagain() -> None:
     """Once `max-waiting` replies await a commit, a write gets TRYAGAIN and is not executed."""
 
@@ -501,6 +515,7 @@ def test_writes_beyond_max_waiting_get_tryagain() -> None:
     Shards(13, options=LONG | {"max-waiting": "50"}).run(scenario)
 
 
+@pytest.mark.system
 def test_oversized_write_is_refused_before_it_takes_effect() -> None:
     """A command whose log record would exceed `max-record-bytes` is refused before it has any
     effect."""
@@ -522,6 +537,7 @@ def test_oversized_write_is_refused_before_it_takes_effect() -> None:
     Shards(14, options=LONG | {"max-record-bytes": "1000"}).run(scenario)
 
 
+@pytest.mark.system
 def test_batches_of_pipelined_writes_are_bounded_in_size() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
@@ -535,6 +551,7 @@ def test_batches_of_pipelined_writes_are_bounded_in_size() -> None:
     Shards(16).run(scenario)
 
 
+@pytest.mark.system
 def test_wait_counts_replicas_that_applied_the_last_write() -> None:
     """WAIT never replies before the client's last write is committed; its timeout starts then."""
 

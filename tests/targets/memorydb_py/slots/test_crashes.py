@@ -79,6 +79,7 @@ CASES = [
 ]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1, 1))
 @pytest.mark.parametrize(("step", "way", "whose"), CASES)
 def test_migration_completes_or_rolls_back_after_crash(

@@ -5,9 +5,13 @@ from __future__ import annotations
 import asyncio
 from typing import Any
 
+import pytest
+
 from targets.memorydb_py.slots.ownership import SLOTS
 from tests.targets.memorydb_py.clusters import Cluster, keys_in_slots
 from tests.targets.memorydb_py.shards import TIMED_OUT
+
+pytestmark = pytest.mark.system
 
 
 async def nodes_in_cluster_slots(client: Any) -> set[bytes]:

@@ -10,6 +10,8 @@ import pytest
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.clusters import Client, Cluster, keys_in_slots
 
+pytestmark = pytest.mark.system
+
 # For each kind of key: a command that creates it, one that modifies it, and one that reads it.
 COMMANDS_BY_KEY_KIND = {
     "string": ("SET {k} a", "APPEND {k} b", "GET {k}"),

@@ -19,6 +19,8 @@ from tests.targets.memorydb_py.clusters import Client, Cluster, keys_in_slots
 from tests.targets.memorydb_py.logs import AZS
 from tests.targets.memorydb_py.shards import SHORT, TIMED_OUT
 
+pytestmark = pytest.mark.system
+
 SLOTS = (0, 1000)
 
 

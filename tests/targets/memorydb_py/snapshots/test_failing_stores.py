@@ -149,6 +149,7 @@ class FailingStore(MemoryStore):
         return called
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("step", [n if n in (1, 11, 16, 31) else soak(n) for n in range(1, 40, 5)])
 def test_one_store_failure_loses_at_most_one_snapshot(step: int) -> None:
     """In the end the store holds only the two newest snapshots, and nodes recover from them."""
@@ -172,6 +173,7 @@ def test_one_store_failure_loses_at_most_one_snapshot(step: int) -> None:
     Shards(step, nodes=1, options=SHORT, objects=store).run(scenario)
 
 
+@pytest.mark.system
 def test_a_snapshot_that_could_not_be_deleted_is_deleted_later() -> None:
     """The deletion is retried without waiting for the next snapshot."""
     refused: list[int] = []

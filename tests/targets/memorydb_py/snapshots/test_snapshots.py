@@ -24,6 +24,8 @@ from tests.support.exploration import amount, soak
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
 
+pytestmark = pytest.mark.system
+
 NEWER_VERSION = ENGINE_VERSION + 1
 CONSTANT_DELAYS = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
 

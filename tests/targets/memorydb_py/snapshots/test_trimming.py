@@ -26,6 +26,8 @@ from tests.targets.memorydb_py.snapshots.test_snapshots import (
     with_bit_flipped_at,
 )
 
+pytestmark = pytest.mark.system
+
 
 async def append_and_trim(logs: Logs, last: Id, count: int, *, trim: int = 0) -> Id:
     """Append `count` entries; if `trim` is set, then trim the log up to that entry number.

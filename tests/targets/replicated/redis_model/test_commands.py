@@ -226,6 +226,7 @@ COMMANDS = st.one_of(
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(COMMANDS, st.integers(0, 200)), max_size=40), st.integers(0, 99))
 @settings(max_examples=amount(150))
 def test_replaying_effects_reproduces_the_state(steps, seed: int) -> None:

@@ -82,6 +82,7 @@ def nodes_with_aof(policy: str) -> SimulatedNodes:
     return SimulatedNodes(appendonly="yes", appendfsync=policy)
 
 
+@pytest.mark.system
 def test_replicas_receive_all_data_and_refuse_writes() -> None:
     n = SimulatedNodes()
 
@@ -108,6 +109,7 @@ def test_replicas_receive_all_data_and_refuse_writes() -> None:
     n.play(scenario)
 
 
+@pytest.mark.system
 def test_wait_counts_replicas_that_acknowledged_earlier_writes() -> None:
     n = SimulatedNodes()
 
@@ -132,6 +134,7 @@ def test_wait_counts_replicas_that_acknowledged_earlier_writes() -> None:
     n.play(scenario)
 
 
+@pytest.mark.system
 def test_min_replicas_refuses_writes_when_replicas_are_silent() -> None:
     n = SimulatedNodes(**{"min-replicas-to-write": "2", "min-replicas-max-lag": "2"})
 
@@ -147,6 +150,7 @@ def test_min_replicas_refuses_writes_when_replicas_are_silent() -> None:
     n.play(scenario)
 
 
+@pytest.mark.system
 def test_a_demoted_primary_discards_writes_that_only_it_had() -> None:
     n = SimulatedNodes()
 
@@ -172,6 +176,7 @@ def test_a_demoted_primary_discards_writes_that_only_it_had() -> None:
     n.play(scenario)
 
 
+@pytest.mark.system
 def test_a_sub_replica_follows_its_primary_to_another_history() -> None:
     """A replica's replica must not keep a replication history that its primary has discarded."""
     n = SimulatedNodes()
@@ -195,6 +200,7 @@ def test_a_sub_replica_follows_its_primary_to_another_history() -> None:
     n.play(scenario)
 
 
+@pytest.mark.system
 def test_a_reconnected_replica_resynchronizes_partially() -> None:
     n = SimulatedNodes()
 
@@ -209,6 +215,7 @@ def test_a_reconnected_replica_resynchronizes_partially() -> None:
     n.play(scenario)
 
 
+@pytest.mark.system
 def test_a_transaction_is_applied_atomically_on_a_replica() -> None:
     n = SimulatedNodes()
 
@@ -271,6 +278,7 @@ def test_exec_is_aborted_when_a_watched_key_has_changed() -> None:
     n.play(scenario)
 
 
+@pytest.mark.system
 def test_a_demotion_disconnects_a_client_in_wait_and_drops_its_pipeline() -> None:
     n = SimulatedNodes()
 
@@ -471,6 +479,7 @@ def test_a_full_disk_refuses_writes_until_there_is_space_and_keeps_the_order(pol
     n.play(scenario)
 
 
+@pytest.mark.system
 def test_a_full_resynchronization_replaces_the_append_only_file() -> None:
     n = nodes_with_aof("always")
 
@@ -498,6 +507,7 @@ def test_a_full_resynchronization_replaces_the_append_only_file() -> None:
     n.play(scenario)
 
 
+@pytest.mark.system
 def test_ping_and_getack_are_not_in_the_append_only_file() -> None:
     n = nodes_with_aof("no")
 
@@ -514,6 +524,7 @@ def test_ping_and_getack_are_not_in_the_append_only_file() -> None:
     n.play(scenario)
 
 
+@pytest.mark.system
 def test_an_invalid_replication_stream_terminates_the_replica() -> None:
     n = SimulatedNodes()
     exits: list[tuple[str, int]] = []

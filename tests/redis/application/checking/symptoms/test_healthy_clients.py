@@ -61,6 +61,7 @@ def random_times(rng):
     return [time for start in every(period, 0.1, END) for time in every(0.2, start, start + burst)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(25))
 def test_clients_that_reconnect_never_fail(tmp_path, seed):
     rng, run = random.Random(seed), Scenario(tmp_path)
