@@ -1,11 +1,13 @@
 # make run: set up and run the main job. make check: lint and types.
-# make test: unit and simulated tests, and a smoke test on real servers.
-# make test-all: also real servers, containers, SSH, browsers and packaging.
-# make nightly: explore with fresh seeds.
+# make test: the unit tests and tests/test_end_to_end.py.
+# make test-all: also simulated and real clusters, containers, SSH, browsers and packaging.
+# make nightly: explore with fresh seeds. make lock: update the pinned versions.
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
 NATIVE := $(wildcard harness/native/*.?pp harness/native/*/*.?pp harness/native/preload/*)
+# The versions to install: pinned (constraints.txt), or the lowest or newest in pyproject.toml.
+VERSIONS := pinned
 
 run: $(VENV)/installed
 	$(BIN)/harness run --target memorydb --nemesis partition
@@ -14,17 +16,21 @@ run: $(VENV)/installed
 PARALLEL := --dist=loadgroup --max-worker-restart=0
 PYTEST := $(BIN)/python -m pytest $(PARALLEL)
 CPUS := $(shell getconf _NPROCESSORS_ONLN)
+# Without bytecode files, each of the processes would compile all that it imports.
+unexport PYTHONDONTWRITEBYTECODE
 test: $(VENV)/installed-test
-	$(PYTEST) --numprocesses=$(CPUS) -m '(smoke or not (real or build)) and not soak'
+	$(PYTEST) --numprocesses=$(CPUS) -m 'not (slow or system or real or build or soak)'
 
 # Tests of real systems mostly wait, so there are more processes than CPUs.
 test-all: test
-	$(PYTEST) --numprocesses=$$((2 * $(CPUS) + 1)) -m '(real or build) and not (smoke or soak)'
+	$(PYTEST) --numprocesses=$(CPUS) -m '(slow or system) and not (real or build or soak)'
+	$(PYTEST) --numprocesses=$$((2 * $(CPUS) + 1)) -m '(real or build) and not soak'
 
 # `make nightly SEED=N` repeats a night. A part that fails does not stop the others.
 SEED := $(shell od -An -N3 -tu4 /dev/urandom | tr -d ' ')
 HUNT_FOR := 5m
-NIGHTLY_PARTS := nightly-soak nightly-properties nightly-bugs nightly-hunts nightly-coverage
+NIGHTLY_PARTS := nightly-soak nightly-properties nightly-bugs nightly-hunts nightly-coverage \
+  nightly-versions
 NIGHT := results/nightly-$(SEED)
 EXPLORE := HARNESS_SEED=$(SEED) $(PYTEST) --hypothesis-seed=$(SEED)
 nightly: $(VENV)/installed-test
@@ -54,6 +60,11 @@ nightly-coverage: $(VENV)/installed-test
 nightly-soak: $(VENV)/installed-test
 	$(EXPLORE) --numprocesses=$$(($(CPUS) + 1)) -m 'soak or (real and seeded)'
 
+nightly-versions: nightly-versions-lowest nightly-versions-newest
+nightly-versions-%:
+	rm -rf .venv-$*
+	$(MAKE) test VENV=.venv-$* VERSIONS=$*
+
 check: $(VENV)/installed-test node_modules/installed
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
@@ -63,9 +74,8 @@ check: $(VENV)/installed-test node_modules/installed
 	node_modules/.bin/tsc --project harness/report/viewer
 	node_modules/.bin/biome check --error-on-warnings
 
-# Each check says in one sentence what is missing. pip does not byte-compile an editable install, so
-# with PYTHONDONTWRITEBYTECODE set, every run would spend about 2 s compiling the sources.
-$(VENV)/installed: pyproject.toml CMakeLists.txt $(NATIVE)
+# Each check says in one sentence what is missing.
+$(VENV)/installed: pyproject.toml constraints.txt CMakeLists.txt $(NATIVE)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || { \
 	  echo "$(PYTHON) is not Python 3.11 or newer: install one, or give make PYTHON=python3.12" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { \
@@ -73,22 +83,24 @@ $(VENV)/installed: pyproject.toml CMakeLists.txt $(NATIVE)
 	@$(PYTHON) -c 'import os, sysconfig; os.stat(sysconfig.get_path("include") + "/Python.h")' 2>/dev/null || { \
 	  echo "the headers of $(PYTHON) are missing: apt install python3-dev" >&2; exit 1; }
 	@command -v $${CXX:-c++} >/dev/null || { echo "a C++ compiler is missing: apt install g++" >&2; exit 1; }
-	@echo "installing into $(VENV): about a minute, compiles a small C++ core"
-	@$(PYTHON) -m venv $(VENV)
-	$(BIN)/python -m pip install --progress-bar off --editable .
-	@$(BIN)/python -m compileall -qq harness targets
+	@$(PYTHON) tools/install.py project --venv $(VENV) --versions $(VERSIONS)
 	@touch $@
 
-# The packages alone, as `pip install '.[test]'` would compile the core again.
 $(VENV)/installed-test: $(VENV)/installed
-	@echo "installing what tests need"
-	@$(BIN)/python -c 'import tomllib; print(*tomllib.load(open("pyproject.toml", "rb"))["project"]["optional-dependencies"]["test"], sep="\n")' >$(VENV)/test.txt
-	$(BIN)/python -m pip install --progress-bar off --no-compile --requirement $(VENV)/test.txt
+	@$(PYTHON) tools/install.py test-tools --venv $(VENV) --versions $(VERSIONS)
 	@touch $@
 
-node_modules/installed: package.json
+node_modules/installed: package.json package-lock.json
 	@command -v npm >/dev/null || { echo "npm is missing: apt install npm" >&2; exit 1; }
-	npm install --silent --no-audit --no-fund --no-package-lock
+	npm ci --loglevel=error --no-audit --no-fund
 	@touch $@
 
-.PHONY: run test test-all check nightly $(NIGHTLY_PARTS)
+# The pins cover every platform and Python version. The target does not depend on the installation,
+# which fails while the pins contradict pyproject.toml.
+UV := $(BIN)/uv
+lock:
+	$(PYTHON) tools/install.py list | $(UV) pip compile - --quiet --upgrade --universal --no-annotate \
+	  --python-version 3.11 --custom-compile-command 'make lock' --output-file constraints.txt
+	npm update --package-lock-only --no-audit --no-fund
+
+.PHONY: run test test-all check lock nightly $(NIGHTLY_PARTS)

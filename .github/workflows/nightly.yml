@@ -5,14 +5,18 @@ on:
   workflow_dispatch:
     inputs:
       seed: {description: "Seed of the night to repeat", type: number, required: false}
+permissions: {contents: read}
 jobs:
   nightly:
     runs-on: ubuntu-latest
+    timeout-minutes: 350
     container: {image: "python:3.11-bookworm", options: --privileged}
     env: {CI: "1", SEED: "${{ inputs.seed }}"}
     steps:
       - uses: actions/checkout@v4
-      - run: pip install uv && uv python install 3.13  # simulated runs must be identical there
+      - run: pip install uv==0.13.15 && uv python install 3.14  # simulated runs must be identical there
+      - uses: mamba-org/setup-micromamba@v2  # for servers that Debian lacks
+        with: {micromamba-version: 2.9.0-0, init-shell: none}
       - run: .ci/run nightly
       - uses: actions/upload-artifact@v4
         if: always()

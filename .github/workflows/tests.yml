@@ -3,11 +3,22 @@ name: tests
 on:
   push: {branches: [main]}
   pull_request:
+permissions: {contents: read}
 jobs:
   tests:
     runs-on: ubuntu-latest
+    timeout-minutes: 45
     container: {image: "python:3.11-bookworm", options: --privileged}
     env: {CI: "1"}
     steps:
       - uses: actions/checkout@v4
       - run: .ci/run
+  # The README's two commands on the newest supported Python, in an image without servers.
+  newest-python:
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    container: {image: "python:3.14-bookworm"}
+    env: {CI: "1"}
+    steps:
+      - uses: actions/checkout@v4
+      - run: make run test
