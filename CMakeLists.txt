@@ -21,7 +21,9 @@ if(CMAKE_CXX_COMPILER_ID STREQUAL "GNU" AND NOT DEFINED ENV{CIBUILDWHEEL}
     -fcaller-saves -fipa-ra -foptimize-sibling-calls -fno-plt
     -fstrict-aliasing -ftree-pre -fexpensive-optimizations -fpeephole2 -foptimize-strlen
     -ftree-loop-vectorize -ftree-loop-distribute-patterns
-    -freorder-blocks-algorithm=stc -falign-functions -falign-jumps -falign-loops)
+    -freorder-blocks-algorithm=stc -falign-functions -falign-jumps -falign-loops
+    # GCC then collects its garbage less often, which does not change the generated code.
+    --param=ggc-min-heapsize=786432)
 endif()
 find_package(Python 3.11 COMPONENTS Interpreter Development.Module REQUIRED)
 find_package(nanobind CONFIG REQUIRED)

@@ -18,8 +18,9 @@ PYTEST := $(BIN)/python -m pytest $(PARALLEL)
 CPUS := $(shell getconf _NPROCESSORS_ONLN)
 # Without bytecode files, each of the processes would compile all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
+# Unit tests form no groups, and scheduling by group takes quadratic time.
 test: $(VENV)/installed-test
-	$(PYTEST) --numprocesses=$(CPUS) -m 'not (slow or system or real or build or soak)'
+	$(PYTEST) --dist=worksteal --numprocesses=$(CPUS) -m 'not (slow or system or real or build or soak)'
 
 # Tests of real systems mostly wait, so there are more processes than CPUs.
 test-all: test

@@ -82,6 +82,7 @@ def test_parsing_the_command_line_does_not_import_the_environments() -> None:
                          "harness.environments.docker.managed"}  # fmt: skip
 
 
+@pytest.mark.system
 def test_top_level_help_does_not_import_the_spec_module() -> None:
     """`Spec` needs all option declarations, and so would load every package's entry points."""
     code = "import sys, harness.cli as c; c.run_command(['--help']); print(*sys.modules)"
