@@ -57,6 +57,7 @@ if TYPE_CHECKING:
     from harness.generators import Context, Generator, Step, invocation
     from harness.history.events import Difference, ReplicasCompared
     from harness.history.files import read_history
+    from harness.history.observations import BlindSpot
     from harness.history.operations import History, Op
     from harness.history.record import (
         Plan,
@@ -138,6 +139,7 @@ _EXPORTS: dict[str, tuple[str, str]] = {
             "harness.hunting": ("HuntScenario", "Hunting", "Weakness"),
             "harness.history.events": ("Difference", "ReplicasCompared"),
             "harness.checkers.isolation.checker": ("Isolation",),
+            "harness.history.observations": ("BlindSpot",),
             "harness.topology": ("Shard", "Topology"),
             "harness.host": ("Address",),
             "harness.inputs.credentials": ("Credentials",),
@@ -149,6 +151,7 @@ _EXPORTS: dict[str, tuple[str, str]] = {
 
 __all__ = [
     "Address",
+    "BlindSpot",
     "CanExecute",
     "CanKill",
     "CanSkewClocks",

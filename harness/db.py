@@ -524,7 +524,8 @@ class Probes:
     """Queries that inspect a database outside the workload, listed in the order of their use.
 
     A probe records events with `run.note`, and the events are checked later. The default probes do
-    nothing, and the verdict lists the checks that were skipped as a result.
+    nothing. The run then compares the nodes and tests writes with the workload's own operations,
+    and the verdict lists the checks that were still skipped.
     """
 
     def __init__(self, run: ProbeContext) -> None:
@@ -598,7 +599,7 @@ class Probes:
         """
 
     async def record_doubts(self) -> None:
-        """Record evictions, and each reason for an unknown verdict as a `Doubt` event."""
+        """Record evictions, and a `BlindSpot` for each part that could not be observed."""
 
     async def audit(self) -> None:
         """Collect evidence that is complete only after the last write, such as a transaction

@@ -15,10 +15,19 @@ from typing import Any, Final
 import msgspec
 
 from harness.checkers.health.crashes import reported_as_crashes
+from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
+from harness.history.observations import (
+    FAULT_EFFECTS,
+    LOGS,
+    MONITORS,
+    OPERATIONS,
+    RECOVERY,
+    REPLICAS,
+)
 from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
 from harness.history.record import Scope
 from harness.history.recorded import Recorded
@@ -56,6 +65,8 @@ class Coverage:
         tested: A summary of what the run tested, used to name faults by their actual effect.
         untested: Descriptions of anything else that the user requested and the run did not test.
     """
+
+    relies_on = (OPERATIONS, FAULT_EFFECTS, MONITORS, REPLICAS, RECOVERY, LOGS)
 
     def __init__(
         self,
@@ -104,6 +115,8 @@ class Coverage:
         if missing:
             reported = "; ".join(missing)
             missing += [why for why in _client_exception(recorded) if why not in reported]
+            if overload := Stalls(recorded).overload():  # the likely cause precedes its symptoms
+                missing.insert(0, overload)
             return Verdict(valid=UNKNOWN, why="; ".join(missing), evidence=evidence)
         why = f"{format_count(ok, 'operation')} succeeded"
         if faults:

@@ -26,6 +26,7 @@ from harness.history.events import (
     RolesSeen,
     SlotsSeen,
 )
+from harness.history.observations import FAULT_EFFECTS, BlindSpot
 from harness.history.operations import Op, Pair
 from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, RunRecord, Scope
 from harness.history.recorded import Recorded
@@ -211,16 +212,17 @@ class _FaultEffects:
         return CLIENTS if hosts else "nodes"
 
 
-def bypassed_disks(recorded: Recorded) -> Iterator[str]:
-    """Yield why the verdict is unknown if a power loss could not undo unsynced writes."""
-    ends = [e.what for e in recorded.events.of(FaultEnded) if e.what.effect.get("bypassed")]
-    if ends:
-        faults = join_with_and(sorted({end.fault for end in ends}))
-        reasons = list(dict.fromkeys(why for end in ends for why in end.effect["bypassed"]))
-        yield (
-            f"the fault {faults} could not discard unsynced writes, because the harness could not "
-            f"track which data was synced to disk ({', '.join(reasons[:MAX_BYPASS_REASONS])})"
-        )
+def blind_spots_of_faults(recorded: Recorded) -> Iterator[BlindSpot]:
+    """Yield a blind spot for each power loss that could not undo unsynced writes."""
+    for began, end in recorded.events.faults():
+        if end is not None and (reasons := end.what.effect.get("bypassed")):
+            what = (
+                f"the fault {end.what.fault} could not discard unsynced writes, because the "
+                "harness could not track which data was synced to disk "
+                f"({', '.join(reasons[:MAX_BYPASS_REASONS])})"
+            )
+            where = began.what.did.get("node", "")
+            yield BlindSpot(observation=FAULT_EFFECTS, what=what, where=where, until=end.time)
 
 
 def unaffected_clocks(recorded: Recorded) -> Iterator[str]:

@@ -23,7 +23,7 @@ RENAMED_PARAMETERS: Final = {
     "harness.checkers.durability.wait_durability:WaitDurability.__init__": {"ending": "stopping", "moving": "migrating"},
     "harness.checkers.guarantees:apply_guarantees": {"own": "workload_checkers", "under": "guarantees"},
     "harness.checkers.health.availability:Availability.__init__": {"most_s": "max_outage_s"},
-    "harness.checkers.health.availability:Recovers.__init__": {"most_s": "limit_s"},
+    "harness.checkers.health.recovery:Recovers.__init__": {"most_s": "limit_s"},
     "harness.checkers.health.crashes:UnexplainedDamage.__init__": {"of_disks": "disk_faults"},
     "harness.checkers.history_files.check:check_subject": {"judge": "check"},
     "harness.checkers.history_files.check:first_unsupported_operation": {"most": "limit"},

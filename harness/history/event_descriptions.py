@@ -22,6 +22,7 @@ from harness.history.events import (
     SlotsRepaired,
     SlotsSeen,
 )
+from harness.history.observations import BlindSpot, ServiceExamined
 from harness.history.sentences import (
     format_count,
     format_duration_ms,
@@ -57,7 +58,9 @@ def _describe_lifecycle_event(what: RunEventPayload) -> str:
             return "the final reads began"
         case Ended():
             return "the run ended"
-        case Doubt():
+        case ServiceExamined():
+            return "; ".join(what.problems)
+        case Doubt() | BlindSpot():
             return what.what
         case BugHit():
             return f"the deliberate bug {what.bug} was triggered {format_count(what.hits, 'time')}"

@@ -8,7 +8,7 @@ and `encode_completion` encode an event, and `read` decodes all events of a hist
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Any, ClassVar, Generic, Literal, TypeVar
+from typing import Any, ClassVar, Generic, Literal, TypeVar, get_args
 
 import msgspec
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from harness.history.application_events import (
 )
 from harness.history.client_activity import ClientActivity
 from harness.history.differential_events import MismatchFound, RoundsCompared
+from harness.history.observations import BlindSpot, ServiceExamined, StallsSeen
 from harness.history.operations import NEMESIS, Op, Pair
 
 START, STOP = "start-", "stop-"
@@ -366,6 +367,8 @@ class ReplicasCompared(msgspec.Struct, frozen=True, kw_only=True):
         late_ms: The largest such delay.
         excused: The number of differences that each known bug of the server's version explains.
         early: How often a replica was also compared while clients were running.
+        leaderless: `primary` is only the node with which the others were compared.
+        since: When the wait for the nodes to converge began, in ns, if only a deadline ended it.
     """
 
     NAME: ClassVar[str] = "compared"
@@ -385,6 +388,8 @@ class ReplicasCompared(msgspec.Struct, frozen=True, kw_only=True):
     late_ms: int = 0
     excused: dict[str, int] = {}
     early: int = 0
+    leaderless: bool = False
+    since: int | None = None
 
 
 class Primaries(msgspec.Struct, frozen=True, kw_only=True):
@@ -447,7 +452,7 @@ class ClocksSeen(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Doubt(msgspec.Struct, frozen=True, kw_only=True):
-    """A reason to report the run as unknown instead of valid."""
+    """The run did not go as planned, so it cannot be valid. See also `BlindSpot`."""
 
     NAME: ClassVar[str] = "doubt"
     what: str
@@ -506,42 +511,13 @@ RunEventPayload = (
     | ClientActivity
     | MismatchFound
     | RoundsCompared
+    | BlindSpot
+    | StallsSeen
+    | ServiceExamined
 )
 EventPayload = FaultBegan | FaultEnded | RunEventPayload
 _EVENT_TYPES_BY_NAME: dict[str, type[RunEventPayload]] = {
-    kind.NAME: kind
-    for kind in (
-        Healed,
-        Settled,
-        FinalBegan,
-        Ended,
-        ProcessEnded,
-        Crashed,
-        Alarm,
-        InvariantBroken,
-        LogRead,
-        Digests,
-        ReplicasCompared,
-        SlotsSeen,
-        RoutesSeen,
-        StalePrimaryProbes,
-        SlotsRepaired,
-        Primaries,
-        RolesSeen,
-        LagSeen,
-        ClocksSeen,
-        Doubt,
-        Evicted,
-        BugHit,
-        TrafficSeen,
-        UnrecordedTrafficSeen,
-        ApplicationEnded,
-        DriverCalled,
-        Replayed,
-        ClientActivity,
-        MismatchFound,
-        RoundsCompared,
-    )
+    kind.NAME: kind for kind in get_args(RunEventPayload)
 }
 T_co = TypeVar("T_co", bound=EventPayload, covariant=True)
 T = TypeVar("T")

@@ -19,11 +19,14 @@ from harness.checkers.durability.acknowledged import (
 from harness.checkers.durability.interference import UnrecordedTraffic, excuse_interference
 from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.guarantees import apply_guarantees
-from harness.checkers.health.availability import Availability, Recovers, low_availability_warning
+from harness.checkers.health.availability import Availability, low_availability_warning
 from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.exit_code import ExitCode
+from harness.checkers.health.hangs import Responsive
 from harness.checkers.health.performance import Performance, rate_warning
+from harness.checkers.health.recovery import Recovers, examined_writes
+from harness.checkers.health.stalls import Stalls
 from harness.checkers.replication.divergence import ConsumersMatchPrimary, ReplicasMatchPrimary
 from harness.checkers.replication.replies import AnsweredByReplica, WellFormedReplies
 from harness.checkers.replication.slots import SlotOwnership
@@ -31,7 +34,6 @@ from harness.checkers.replication.split_brain import NoSplitBrain
 from harness.checkers.replication.topology import CorrectTopology
 from harness.checkers.scope import (
     barely_tested,
-    bypassed_disks,
     omitted_operations,
     scope_of,
     unaffected_clocks,
@@ -51,11 +53,13 @@ from harness.history.events import (
     StalePrimaryProbes,
 )
 from harness.history.faults import REPLIED
+from harness.history.observations import ServiceExamined
 from harness.history.operations import CRASHED
 from harness.history.record import Promise, ResolvedSpec, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_effect, format_count, join_with_and
 from harness.judging.application_result import with_application_result
+from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.spec import ALL, Spec
@@ -103,6 +107,7 @@ def judge(
     for number, (name, checker) in enumerate(checkers.items(), 1):
         say(f"checking {number} of {len(checkers)}: {title(name)}")
         checked[name] = checker.check(recorded)
+    checked, unobserved = apply_blind_spots(checked, checkers, recorded)
     # Neither evictions nor persistence settings excuse a check that tolerates data loss.
     lossy = {
         n for n, c in workload_checkers.items() if not getattr(c, "tolerates_data_loss", False)
@@ -136,7 +141,7 @@ def judge(
     bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
     caveats = _scope_caveats(checked, scope, recorded, record, workload)
     caveats += _guarantee_notes(guarantees, valid)
-    notes = [*warnings, *caveats, *_verdict_caveats(recorded, record, bug_hits)]
+    notes = [*warnings, *unobserved, *caveats, *_verdict_caveats(recorded, record, bug_hits)]
     results = Results(
         valid=valid, why=why, expect=spec.expect, claims=claims, warnings=notes, bug_hits=bug_hits,
         by_settings=by_settings, tested=scope,
@@ -210,7 +215,7 @@ def _generic_checkers(
         _faults_that_harm("memory", record), _faults_that_harm("slots", record)
     )
     recovers = Recovers(spec.max_recovery_s, getattr(workload, "wrote", None))
-    expects_recovery = record.faults or recorded.events.of(Settled)
+    expects_recovery = record.faults or any(map(recorded.events.of, (Settled, ServiceExamined)))
     resolved = record.asked or ResolvedSpec()
     broken_invariants = recorded.events.of(InvariantBroken)
     return {
@@ -227,6 +232,7 @@ def _generic_checkers(
         **({"waited": wait_checker} if waited else {}),
         "crashes": Crashes(),
         "damage": UnexplainedDamage(_faults_that_harm("disks", record)),
+        **({"responsive": Responsive()} if Responsive.applies_to(recorded) else {}),
         **({"recovers": recovers} if expects_recovery else {}),
         "coverage": Coverage(
             minimum=workload.minimum if resolved.minimum is None else resolved.minimum,
@@ -236,7 +242,7 @@ def _generic_checkers(
             min_ok=spec.require_ok,
             min_faults=spec.require_faults,
             tested=scope,
-            untested=[*untested(scope, record), *bypassed_disks(recorded)],
+            untested=untested(scope, record),
         ),
         "availability": Availability(
             spec.max_unavailable_s,
@@ -262,6 +268,10 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
         explained = {what for each in record.target.missing.values() for what in each}
         if "DEL" in record.target.missing and not record.faults:
             explained.add(PROBE_SUBJECTS["await_writes"])  # there was nothing to recover from
+        if examined_writes(recorded):
+            explained.add(PROBE_SUBJECTS["await_writes"])
+        if recorded.events.of(ReplicasCompared) or len(record.nodes) == 1:
+            explained.add(PROBE_SUBJECTS["compare_replicas"])
         if checks := [each for each in checks if each not in explained]:
             questions = ", or ".join(PROBE_QUESTIONS.get(each, each) for each in checks)
             yield f"for this database, the harness cannot check {questions}"
@@ -292,6 +302,8 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
             "half of the clients ignored failovers and kept using their primary until it returned "
             "an error or timed out (--clients stubborn)"
         )
+    if overload := Stalls(recorded).overload():
+        yield f"{overload}, so the run tested less; give it more CPU, or lower --rate"
     random_rate = spec.world is not None and "rate" in spec.world.drawn
     if spec.rate not in (0, Spec().rate) and not random_rate:  # a workload may lower the default
         slower = rate_warning(recorded, spec.rate)

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from harness.errors import EnvironmentFailed
-from harness.history.events import Alarm, BugHit, Crashed, Doubt, Ended, ProcessEnded
+from harness.history.events import Alarm, BugHit, Crashed, Ended, ProcessEnded
+from harness.history.observations import LOGS, BlindSpot
 from harness.running.context import RunContext
 from harness.running.crashes import exits_and_crashes
 from harness.running.invariants import broken_invariants
@@ -42,12 +43,14 @@ async def look_for_crashes(run: RunContext) -> None:
         run.note(ProcessEnded(process=helper, what="exited during the run"))
     for process, text in sorted(logs.items()):
         if text is None:
-            run.note(Doubt(what=f"the log file of {process} was deleted or truncated"))
+            what = f"the log file of {process} was deleted or truncated"
+            run.note(BlindSpot(observation=LOGS, what=what, where=process))
             continue
         for alarm in (*features.alarms, *features.damage):
             if alarm in text:
                 damage = alarm in features.damage
                 run.note(Alarm(process=process, what=f"logged {alarm!r}", damage=damage))
+    run.note_observations()
     run.note(Ended())
 
 
@@ -66,5 +69,5 @@ async def _read_logs(run: RunContext) -> Mapping[str, str | None]:
     try:
         return await run.env.logs()
     except EnvironmentFailed as e:
-        run.note(Doubt(what=f"cannot read the server logs: {e}"))
+        run.note(BlindSpot(observation=LOGS, what=f"cannot read the server logs: {e}"))
         return {}

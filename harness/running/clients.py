@@ -17,6 +17,7 @@ from harness.running.worker import MAX_CONNECTING, ConnectLimit, Worker, WorkerO
 from harness.workloads.register import WORKERS_PER_KEY
 
 TIMEOUTS_S = (0.25, 0.4, 0.7, 1.0, 1.5, 2.5, 5.0)
+MIN_EXAMINATION_TIMEOUT_S = 2.0  # a slow node must not count as a node that never answers
 
 
 class WorkerFactory:
@@ -72,6 +73,19 @@ class WorkerFactory:
             sticky=self._routing == "stubborn" and worker % 4 > 1,
             concern=parts.concern,
             limit=self._limit,
+        )
+        return parts.worker(parts.target, parts.workload, options)
+
+    def for_examination(self, node: str | None) -> Worker:
+        """Return a worker without a write concern that stays on a node, or follows the primary."""
+        parts = self._parts
+        options = WorkerOptions(
+            host=parts.env.client_hosts[0],
+            timeout_s=max(MIN_EXAMINATION_TIMEOUT_S, self._timeout_s(0)),
+            keys_of=self._keys_of,
+            prefix=parts.prefix,
+            leaderless=node is not None,
+            number=0 if node is None else parts.env.nodes.index(node),
         )
         return parts.worker(parts.target, parts.workload, options)
 

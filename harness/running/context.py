@@ -9,6 +9,7 @@ from typing import Any
 
 from harness.generators import Generator, Nothing
 from harness.history.events import Digests, EventPayload, LogEntry
+from harness.history.observations import BlindSpot
 from harness.history.operations import NEMESIS, Op
 from harness.history.recorder import Recorder
 from harness.nemesis.nemesis import ELECTION_WAIT_S, Nemesis
@@ -17,6 +18,7 @@ from harness.running.assembly import RunParts
 from harness.running.clients import WorkerFactory
 from harness.running.events import Event, EventBroadcaster, Listener, Message, PhaseBegan
 from harness.running.primaries import PrimaryTracker
+from harness.running.stall_meter import StallMeter
 from harness.running.versions import versions
 from harness.workloads.values import Values
 
@@ -29,6 +31,9 @@ class RunContext:
         owns_keys: Whether no other program uses these keys, so that they may be deleted.
         undo: The cleanup callbacks of the phases. They run in reverse order, however the run ends.
         is_healed: Whether the faults have been healed for the rest of the run.
+        recovery_failed: Whether the database has already failed to recover.
+        began_with_several_leaders: Whether a shard had two leaders before any fault.
+        stalls: Measures the harness's scheduling delay from the history's time zero on.
         tried: The number of test writes sent to each node while waiting for recovery.
         probes: The queries that inspect the database outside the workload.
         next_process: The first process number for the next set of clients.
@@ -47,7 +52,9 @@ class RunContext:
         self.nemesis = Nemesis(self.faults, parts.system, min(ELECTION_WAIT_S, storm_s))
         self.keys = parts.system.keys
         self.owns_keys = True
-        self.is_healed = False
+        self.is_healed = self.recovery_failed = self.began_with_several_leaders = False
+        self.stalls = StallMeter(self.now)
+        self._blind_spots: dict[BlindSpot, None] = {}
         self.tried: Counter[str] = Counter()
         self.clients = WorkerFactory(parts, self.keys_of)
         self.faults_left: Generator = Nothing()  # the faults not begun by the time limit
@@ -90,6 +97,9 @@ class RunContext:
     def begin_time(self) -> None:
         """Set the history's time zero to now, when the clients start."""
         self._time_origin = self.env.now()
+        if not self.env.simulated:
+            self.stalls.start()
+            self.undo.callback(self.stalls.stop)
 
     def now(self) -> int:
         """Return nanoseconds since the clients began."""
@@ -100,8 +110,22 @@ class RunContext:
         return time - self._time_origin
 
     def note(self, what: EventPayload, error: str | None = None) -> None:
-        """Record an event that is not an operation, such as a crash, in the history."""
-        self.recorder.note(what, self.now(), error)
+        """Record an event that is not an operation, such as a crash, in the history.
+
+        A `BlindSpot` can be noted at any time, even before the history is open or while clients
+        run, because `note_observations` writes it later.
+        """
+        if isinstance(what, BlindSpot):
+            self._blind_spots.setdefault(what)
+        else:
+            self.recorder.note(what, self.now(), error)
+
+    def note_observations(self) -> None:
+        """Record the blind spots and the stalls. A run that ends before this cannot be valid."""
+        for spot in self._blind_spots:
+            self.recorder.note_large(spot, self.now())
+        for stalls in self.stalls.events():
+            self.note(stalls)
 
     def note_log(self, log: list[LogEntry], digests: list[Digests]) -> None:
         """Record the database's transaction log and the digests of its data in the history."""

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 from collections import Counter
 
 import msgspec
 
-from harness.checkers.health.availability import DEFAULT_RECOVERY_LIMIT_S
-from harness.environments.protocol import CanCutClients, CanPartition, Environment
+from harness.checkers.health.recovery import recovery_limit_s
+from harness.environments.protocol import CanCutClients, CanPartition
 from harness.errors import EnvironmentFailed, StepIncomplete
 from harness.generators import Generator, TimeLimit
 from harness.history.events import FaultBegan, Healed, Settled
@@ -19,9 +17,6 @@ from harness.nemesis.schedule import FaultSchedule
 from harness.running.context import RunContext
 
 HEAL_ATTEMPTS = 3
-HEARTBEAT_S = 0.1
-# a heartbeat that is later than this counts as a stall of the harness
-MIN_STALL_NS = 50_000_000
 
 
 async def heal(run: RunContext) -> None:
@@ -52,6 +47,7 @@ async def heal_once(run: RunContext) -> None:
     if run.faults or run.spec.max_recovery_s is not None:
         settled, error = await _recover(run)
         run.note(settled, error)
+        run.recovery_failed = error is not None
     run.is_healed = True
 
 
@@ -76,7 +72,7 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
     if departing:  # the members are unknown, so waiting for them would prove nothing
         why = f"{min(departing)} did not rejoin the cluster: {run.nemesis.last_error}"
         return Settled(unfinished=True), why
-    timeout_s = run.spec.max_recovery_s or DEFAULT_RECOVERY_LIMIT_S
+    timeout_s = recovery_limit_s(run.spec.max_recovery_s, run.target.features.relinks_ms)
     settled, error = await await_recovery(run, began_at, timeout_s, run.tried)
     left = ", ".join(ended.fault for ended in run.nemesis.faults_to_heal())
     if left and error is not None:
@@ -96,8 +92,7 @@ async def await_recovery(
         since: When healing began, as returned by `env.now`.
         sent: Counts the test writes by node; see `Probes.await_writes`.
     """
-    stalls = _StallMeter(run.env)
-    heartbeat = asyncio.create_task(stalls.watch())
+    stalled_before_ns = run.stalls.total_ns
     error, unfinished = None, False
     try:
         await run.target.settle(timeout_s)
@@ -105,39 +100,15 @@ async def await_recovery(
         await run.probes.await_writes(deadline, Counter() if sent is None else sent)
     except EnvironmentFailed as e:
         error, unfinished = str(e), isinstance(e, StepIncomplete)
-    finally:
-        heartbeat.cancel()
-        with contextlib.suppress(asyncio.CancelledError):
-            await heartbeat
     ms = round((run.env.now() - since) / 1e6)
     settled = Settled(
         ms=None if error else ms,
         waited_ms=ms,
-        stalled_ms=round(stalls.total_ns / 1e6),
+        stalled_ms=round((run.stalls.total_ns - stalled_before_ns) / 1e6),
         usual_ms=run.target.features.relinks_ms,
         unfinished=unfinished,
     )
     return settled, error
-
-
-class _StallMeter:
-    """Measures how long the harness was starved of CPU, which is not the database's fault."""
-
-    def __init__(self, env: Environment) -> None:
-        self._env = env
-        self.total_ns = 0
-
-    async def watch(self) -> None:
-        """Add up the delays of a periodic timer, until cancelled.
-
-        Does nothing in a simulation, which never stalls, and in which a periodic task would hide a
-        deadlock.
-        """
-        while not self._env.simulated:
-            before = self._env.now()
-            await asyncio.sleep(HEARTBEAT_S)
-            late = self._env.now() - before - int(HEARTBEAT_S * 1e9)
-            self.total_ns += late if late > MIN_STALL_NS else 0
 
 
 def _unstarted_faults(faults: Generator) -> list[tuple[int, PlannedFault]]:

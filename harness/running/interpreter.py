@@ -37,6 +37,12 @@ NewClient = Callable[[int], Invoker]
 Stream = Callable[[str], random.Random]
 
 
+def crashed_completion(op: Op, error: Exception) -> Op:
+    """Return the completion of an operation whose client raised an unexpected exception."""
+    cause = users_code.locate_user_error(error) or users_code.describe_exception(error)
+    return op.completed("info", error=unclassified(f"{CRASHED}: {cause}")[:200])
+
+
 class GeneratorStuck(Exception):
     """A generator waits for a completion although no operation is outstanding."""
 
@@ -264,10 +270,7 @@ class Interpreter:
             with contextlib.suppress(Exception):
                 await invoker.close()
             self._invokers[worker] = self._new_client(worker)
-            error = unclassified(
-                f"{CRASHED}: {users_code.locate_user_error(e) or users_code.describe_exception(e)}"
-            )
-            return op.completed("info", error=error[:200])
+            return crashed_completion(op, e)
 
     def _complete(self, group: WorkerGroup, worker: int, op: Op) -> None:
         op.index = self.index

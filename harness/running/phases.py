@@ -15,6 +15,8 @@ from harness.running.assembly import RunParts
 from harness.running.auditing import audit, look_for_crashes, probe_nodes
 from harness.running.context import RunContext
 from harness.running.driving import drive, run_final_reads, run_script
+from harness.running.examination.reads import examine_nodes
+from harness.running.examination.writes import examine_writes
 from harness.running.healing import heal
 from harness.running.starting import connect, prepare, start
 from harness.spec import Spec
@@ -22,7 +24,8 @@ from harness.workloads.base import Scripted
 
 Phase = Callable[[RunContext], Awaitable[None]]
 PHASES: Final[Sequence[Phase]] = (
-    start, prepare, connect, drive, heal, run_final_reads, probe_nodes, audit, look_for_crashes,
+    start, prepare, connect, drive, heal, run_final_reads, examine_nodes, probe_nodes, audit,
+    examine_writes, look_for_crashes,
 )  # fmt: skip
 SCRIPTED: Final[Sequence[Phase]] = (start, prepare, run_script, look_for_crashes)
 

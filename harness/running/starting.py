@@ -102,6 +102,7 @@ def _history_closer(run: RunContext) -> Callable[..., None]:
 async def prepare(run: RunContext) -> None:
     """Check that the server has the features that the workload and --write-concern need."""
     run.undo.push_async_callback(_close_clients_and_clean_up, run)
+    run.began_with_several_leaders = any(each.rival for each in run.target.topology().shards)
     workload = run.workload
     shard = run.target.topology().shards[0]  # the nodes of all shards run the same version
     if isinstance(workload, PreparesOnServer):

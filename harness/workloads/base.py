@@ -167,6 +167,10 @@ class Workload:
         """Return the operations to run after all faults are healed, if any."""
         return None
 
+    def state_in(self, read: Op, /) -> Any:
+        """Return the part of a completed final read that is equal on nodes with the same data."""
+        return read.value[1] if self.independent_keys and is_list(read.value, 2) else read.value
+
     def keys_of(self, op: Op, /) -> Sequence[str]:
         """Return the server keys of an operation, which select its shard."""
         return ()

@@ -41,6 +41,9 @@ class KeyedWorkload(Workload):
     def final(self) -> Generator | None:
         return final_reads(sorted(self.used))
 
+    def state_in(self, read: Op) -> Any:
+        return read.value[1]
+
     def malformed(self, op: Op, value: Any) -> str | None:
         kind, description = self.results.get(op.f, (Any, "..."))
         expected = f"[{op.value[0]}, {description}]"

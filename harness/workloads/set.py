@@ -92,6 +92,9 @@ class Set(KeyedWorkload):
             }
         return {"set": SetAccounting(), "linearizable": Linearizable(GrowSet()), **loss}
 
+    def state_in(self, read: Op) -> list[int]:
+        return sorted(read.value[1])
+
     def keys_of(self, op: Op) -> list[str]:
         return [f"{self.options.prefix}s{op.value[0]}"]
 

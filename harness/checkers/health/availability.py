@@ -1,4 +1,4 @@
-"""Checks outages during a run, and the recovery of the database after all faults are healed."""
+"""Checks outages during a run."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import math
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import Any, Final
+from typing import Any
 
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.outages import (
@@ -20,7 +20,7 @@ from harness.checkers.health.outages import (
 )
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.attempts import Attempt
-from harness.history.events import FaultEnded, Settled, SlotsSeen
+from harness.history.events import FaultEnded, SlotsSeen
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -32,10 +32,6 @@ LOW_AVAILABILITY_SHARE = (
 )
 MAX_STORED_OUTAGES = 1000  # outage windows in a verdict's evidence
 TRUNCATION_MARK = "…"  # ends a truncated list of slot owners, possibly in the middle of an entry
-DEFAULT_RECOVERY_LIMIT_S: Final = 60.0
-# If the harness itself stalls for more than this share of the recovery time limit, a late recovery
-# gives an unknown verdict.
-MAX_STALLED_SHARE: Final = 0.1
 
 
 class Availability:
@@ -391,80 +387,3 @@ def low_availability_warning(
         f"{worst or 'the database'} had no available primary for {1 - share:.0%} of the time, so "
         f"this run tested little: {advice}"
     )
-
-
-class Recovers:
-    """Checks that the database recovers within `limit_s` after all faults are healed.
-
-    Every shard must accept writes, and every replica must follow its primary. The default limit is
-    a minute, or longer if the servers' settings require it.
-
-    Args:
-        wrote: Returns whether a successful operation certainly wrote. If the target cannot probe
-            writes, only such an operation can prove that an explicit limit was met.
-    """
-
-    def __init__(self, limit_s: float | None, wrote: Callable[[Op], bool] | None = None) -> None:
-        self._limit_s = limit_s
-        self._wrote = wrote or (lambda op: op.f in ("write", "txn"))
-
-    def _has_timely_write(self, recorded: Recorded, limit_s: float) -> bool:
-        """Return whether a write began after the last fault and succeeded within the limit."""
-        last = [end or began for began, end in recorded.events.faults() if not began.what.skipped]
-        if not last or _final_slot_owners(recorded):  # a write proves nothing about other shards
-            return False
-        healed = max(event.ended or event.time for event in last)
-        return any(
-            healed < p.invoke.time and p.done.time <= healed + limit_s * 1e9 and self._wrote(p.done)
-            for p in recorded.primary_pairs
-            if p.type == "ok" and p.done is not None
-        )
-
-    def check(self, recorded: Recorded, /) -> Verdict:
-        found = recorded.events.of(Settled)
-        if not found:
-            return Verdict(valid=UNKNOWN, why="the run ended before recovery could be checked")
-        event, seen = found[-1], found[-1].what
-        limit_s = self._limit_s or max(DEFAULT_RECOVERY_LIMIT_S, seen.usual_ms / 1000)
-        evidence = {"ms": seen.ms, "waited_ms": seen.waited_ms, "stalled_ms": seen.stalled_ms}
-        if event.error is None and seen.ms is not None and seen.ms <= limit_s * 1000:
-            asked = recorded.record and recorded.record.asked
-            state = "every shard accepted writes and every replica followed its primary"
-            if asked and "await_writes" in asked.unchecked:
-                state = "every node was ready"
-                if self._limit_s and not self._has_timely_write(recorded, limit_s):
-                    why = (
-                        f"the history shows no write within {limit_s:g} s after the last fault, "
-                        "and this target cannot probe writes for --max-recovery; if the clients "
-                        "had already stopped, use a --plan whose faults end before the time limit"
-                    )
-                    return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-            why = f"{state} {seen.ms / 1000:.3f} s after the faults were healed"
-            return Verdict(valid=True, why=why, evidence=evidence)
-        if seen.stalled_ms > limit_s * 1000 * MAX_STALLED_SHARE:
-            why = (
-                "the machine was too busy to measure recovery: the harness stalled for "
-                f"{seen.stalled_ms / 1000:.1f} s"
-            )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        if seen.unfinished:
-            why = (
-                "the harness could not finish a change that it had begun, so recovery was not "
-                f"checked: {event.error}"
-            )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        what = event.error or f"recovery took {(seen.ms or 0) / 1000:.1f} s"
-        if event.error is not None and seen.waited_ms < limit_s * 1000:
-            return Verdict(
-                valid=UNKNOWN,
-                why=(
-                    "it is unknown whether the database would have recovered in time, because the "
-                    f"harness stopped waiting for recovery before the time limit: {what}"
-                ),
-                evidence=evidence,
-            )
-        why = (
-            f"the database did not recover within {limit_s:g} s after the faults were healed: "
-            f"{what}"
-        )
-        return Verdict(valid=False, why=why, evidence=evidence)

@@ -28,6 +28,7 @@ from harness.history.events import (
     InvariantBroken,
     ProcessEnded,
 )
+from harness.history.observations import LOGS
 from harness.history.record import ResolvedSpec
 from harness.history.recorded import Recorded
 from harness.history.sentences import join_with_and
@@ -60,7 +61,7 @@ _CRASH_PATTERNS: Final[Mapping[str, CrashKind]] = {
 _DISK_ERROR: Final = re.compile(r"(?i)\bto disk\b|no space left|input/output error")
 _OUT_OF_MEMORY: Final = "Out Of Memory allocating"
 ENVIRONMENTS_WITHOUT_LOGS: Final = ("external", "ssh-service")
-# The reasons for an unknown verdict that `running/auditing.py` records for a missing log.
+# The reasons for an unknown verdict that releases up to 0.4 recorded for a missing log.
 _LOST_LOG: Final = re.compile(r"cannot read the server logs|the log file of \S+ was deleted")
 UNEXPLAINED_CORRUPTION = TYPES["unexplained-corruption"]
 UNDETECTED_CORRUPTION = TYPES["undetected-corruption"]
@@ -69,6 +70,8 @@ INVARIANT_BROKEN = TYPES["invariant-broken"]
 
 class Crashes:
     """Checks that no process crashes, unless an injected fault permits it."""
+
+    relies_on = (LOGS,)
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings, unproven = Findings(recorded), list(_unspecified_exits(recorded))
@@ -276,6 +279,8 @@ class UnexplainedDamage:
         disk_faults: The fault kinds that act on disks.
     """
 
+    relies_on = (LOGS,)
+
     def __init__(self, disk_faults: Container[str]) -> None:
         self._disk_faults = disk_faults
 
@@ -317,6 +322,8 @@ class UnexplainedDamage:
 
 class Invariants:
     """Checks that no process reported a broken internal invariant, whatever the faults."""
+
+    relies_on = (LOGS,)
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from harness.checkers.health.driver_errors import count_driver_errors
+from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Healed
@@ -72,6 +73,10 @@ class Performance:
                 f"the p99 latency of {f} operations was at least {slowest[f]:g} ms, but --max-p99 "
                 f"allows {limit_ms:g} ms"
             )
+            unstalled = _wait_times_ms(recorded, Stalls(recorded))
+            if all(quantiles(each)["p99"] <= limit_ms for each in unstalled.values()):
+                why = f"the machine was overloaded, and stalls of the harness explain this: {why}"
+                return Verdict(valid=UNKNOWN, evidence=evidence, why=why)
         return Verdict(valid=slowest[f] <= limit_ms, evidence=evidence, why=why)
 
 
@@ -99,15 +104,17 @@ def rate_warning(recorded: Recorded, rate: float) -> str | None:
     )
 
 
-def _wait_times_ms(recorded: Recorded) -> dict[str, list[float]]:
+def _wait_times_ms(recorded: Recorded, without: Stalls | None = None) -> dict[str, list[float]]:
     """Return the time that clients waited, in ms, by kind of operation.
 
-    An indeterminate operation counts until its timeout, or until the end of the run.
+    An indeterminate operation counts until its timeout, or until the end of the run. The stalls in
+    `without` are subtracted.
     """
     found: dict[str, list[float]] = {}
     for p in recorded.pairs:
         if p.type != "fail":
             until = recorded.ended_at if p.done is None else p.done.time
+            until -= without.within(p.invoke.time, until) if without else 0
             found.setdefault(p.invoke.f, []).append((until - p.invoke.time) / 1e6)
     return found
 

@@ -8,9 +8,11 @@ from typing import Any
 
 from harness.checkers.datatypes.expiry import RELATIVE_TTL_NOTE
 from harness.checkers.findings import Findings
+from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
 from harness.history.events import Difference, ReplicasCompared
+from harness.history.observations import REPLICAS
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, replicas_match
 from harness.violations import TYPES
@@ -21,8 +23,11 @@ REPLICA_DIVERGED = TYPES["replica-diverged"]
 class ReplicasMatchPrimary:
     """Checks that every replica has the same data as its primary for the run's keys.
 
-    A replica is compared only when it has reached the primary's offset.
+    A replica is compared only when it has reached the primary's offset or, if the database has no
+    offsets, when the time for recovery has passed.
     """
+
+    relies_on = (REPLICAS,)
 
     def check(self, recorded: Recorded, /) -> Verdict:
         shards = recorded.events.of(ReplicasCompared)
@@ -43,6 +48,7 @@ class ReplicasMatchPrimary:
                 findings.report(
                     REPLICA_DIVERGED, key=each.key, nodes=[each.node, each.primary], time=time,
                     cause=_cause(recorded, each, time), difference=each,
+                    leaderless=found.leaderless,
                 )  # fmt: skip
             findings.count(REPLICA_DIVERGED, found.count - len(found.differences))
         keys_on_primary = sum(event.what.held for event in shards)
@@ -58,7 +64,11 @@ class ReplicasMatchPrimary:
         if excused := sum((Counter(event.what.excused) for event in shards), Counter[str]()):
             evidence["known_bugs"] = dict(excused)
         if findings:
-            return findings.verdict(evidence)
+            verdict = findings.verdict(evidence)
+            first = next(e for e in shards if e.what.count or e.what.differences)
+            if first.what.since is None:
+                return verdict
+            return Stalls(recorded).excuse(verdict, first.what.since, first.time)
         errors = [event.what.error for event in shards if event.what.error is not None]
         if errors:
             return Verdict(valid=UNKNOWN, why="; ".join(errors), evidence=evidence)
@@ -74,7 +84,8 @@ class ReplicasMatchPrimary:
             # unknown.
             is_application = bool(recorded.events.of(TrafficSeen))
             return Verdict(valid=UNKNOWN, judged=not is_application, why=why, evidence=evidence)
-        why = f"{replicas_match(replicas)} the primary on {format_count(keys_on_primary, 'key')}"
+        reference = shards[0].what.primary if shards[0].what.leaderless else "the primary"
+        why = f"{replicas_match(replicas)} {reference} on {format_count(keys_on_primary, 'key')}"
         if early:
             why += f", and in {format_count(early, 'comparison')} during the run"
         if excused:

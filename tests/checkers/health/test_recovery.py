@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.checkers.health.availability import Recovers
+from harness.checkers.health.recovery import Recovers
 from harness.checkers.verdict import UNKNOWN
 from harness.history.events import Settled, operations
 from harness.history.operations import History

@@ -1,0 +1,138 @@
+"""Checks that no server stops answering while no fault is active."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from harness.checkers.health.stalls import Stalls
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.events import ProcessEnded, RolesSeen
+from harness.history.observations import StallsSeen
+from harness.history.operations import DRIVER_TIMED_OUT
+from harness.history.recorded import Recorded
+
+MIN_HANG_NS: Final = 5 * 10**9
+# A node may have served during a longer gap between two requests.
+MAX_GAP_NS: Final = 10**9
+# A single request can be slow, or wait for a lock, on a server that is alive.
+MIN_TIMEOUTS: Final = 3
+_TIMEOUT: Final = re.compile(r"timed?.?out|deadline", re.IGNORECASE)
+
+
+class Silence(NamedTuple):
+    """An interval in which a node was queried continually and never answered. Times are in ns.
+
+    Attributes:
+        alive_at: When the node was last known to serve.
+        is_proven: False if the driver program did not reply either, and so may be what hung.
+    """
+
+    node: str
+    alive_at: int
+    since: int
+    until: int
+    timeouts: int = MIN_TIMEOUTS
+    is_proven: bool = True
+
+
+class Responsive:
+    """Finds a running node that served, and then answered nothing for `MIN_HANG_NS`.
+
+    No fault may be active from the node's last reply on. A node that has not served since a fault
+    is still recovering, which the check `recovers` covers.
+    """
+
+    @staticmethod
+    def applies_to(recorded: Recorded) -> bool:
+        """Return whether the run can exclude other causes of a silence.
+
+        It must have measured its own stalls. An application can block its server with its own
+        commands, and users of existing servers may inject faults that the history lacks.
+        """
+        record = recorded.record
+        if record is None or record.spec.is_recorded or not recorded.events.of(StallsSeen):
+            return False
+        return record.environment.environment != "external"
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        exited = {event.what.process for event in recorded.events.of(ProcessEnded)}
+        stalls, verdicts = Stalls(recorded), []
+        for each in (*_unanswered_requests(recorded), *_unanswered_role_queries(recorded)):
+            until = min(each.until, _fault_free_until(recorded, each.alive_at))
+            is_hang = until - each.since >= MIN_HANG_NS and each.timeouts >= MIN_TIMEOUTS
+            if is_hang and each.node not in exited:
+                verdict = _verdict_on(each._replace(until=until))
+                verdicts.append(stalls.excuse(verdict, each.since, until))
+        why = f"no node was silent for {MIN_HANG_NS / 1e9:g} s while no fault was active"
+        passed = Verdict(valid=True, why=why)
+        return min(verdicts, key=lambda each: each.valid is not False, default=passed)
+
+
+def _verdict_on(hang: Silence) -> Verdict:
+    why = (
+        f"{hang.node} answered no request in time from {hang.since / 1e9:.1f} s to "
+        f"{hang.until / 1e9:.1f} s, although no fault was active"
+    )
+    evidence = {"node": hang.node, "from": hang.since, "to": hang.until}
+    verdict = Verdict(valid=False, why=why, evidence=evidence)
+    if hang.is_proven:
+        return verdict
+    why += "; the driver program may have hung instead, because it ignored timeout_ms"
+    return replace(verdict, valid=UNKNOWN, why=why)
+
+
+def _fault_free_until(recorded: Recorded, time: int) -> int:
+    """Return the start of the first fault that had not been healed by `time`."""
+    starts = (
+        began.time
+        for began, healed in recorded.events.faults()
+        if not began.what.skipped and (healed is None or (healed.ended or healed.time) > time)
+    )
+    return min(starts, default=recorded.ended_at)
+
+
+def _unanswered_requests(recorded: Recorded) -> Iterator[Silence]:
+    """Yield each node's series of timeouts that follow a success."""
+    workers = recorded.record.spec.concurrency if recorded.record else 1
+    node_of: dict[int, str | None] = {}  # by worker, because a failure to connect names no node
+    alive_at: dict[str, int] = {}
+    replied_at: dict[str, int] = {}
+    silences: dict[str, Silence] = {}
+    completed = [(p.invoke, p.done) for p in recorded.pairs if p.done is not None]
+    for invoke, done in sorted(completed, key=lambda each: each[1].index):
+        worker, error = int(invoke.process) % workers, done.error or ""
+        node = node_of[worker] = done.node or invoke.node or node_of.get(worker)
+        if node is None:
+            continue
+        timed_out = done.type != "ok" and _TIMEOUT.search(error)
+        if node in silences and (not timed_out or invoke.time > silences[node].until + MAX_GAP_NS):
+            yield silences.pop(node)
+        if not timed_out:
+            replied_at[node] = done.time
+            if done.type == "ok":
+                alive_at[node] = invoke.time
+        elif node in alive_at:
+            since = max(invoke.time, replied_at[node])
+            known = silences.get(node) or Silence(node, alive_at[node], since, since, 0, False)
+            silences[node] = known._replace(
+                until=done.time,
+                timeouts=known.timeouts + 1,
+                is_proven=known.is_proven or DRIVER_TIMED_OUT not in error,
+            )
+    yield from silences.values()
+
+
+def _unanswered_role_queries(recorded: Recorded) -> Iterator[Silence]:
+    """Yield the intervals in which a replica, which may have no clients, reported no role."""
+    changes = [each for event in recorded.events.of(RolesSeen) for each in event.what.changes]
+    for node in dict.fromkeys(each.node for each in changes):
+        own = [each for each in changes if each.node == node]
+        ends = [*(each.since for each in own[2:]), recorded.healed_at or 0]
+        for before, change, until in zip(own, own[1:], ends, strict=False):
+            if before.role == "replica" and change.role is None:
+                # Roles are polled, so the last reply came somewhat before the change.
+                yield Silence(node, change.since - MAX_GAP_NS, change.since, until)

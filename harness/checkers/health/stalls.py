@@ -1,0 +1,77 @@
+"""Decides whether an overloaded machine, and not the database, may have caused a missed deadline.
+
+The harness's own scheduling delay is the evidence. While the harness is stalled, it neither sends
+requests nor receives replies, and local servers compete for the same CPUs.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.observations import TIMING, BlindSpot, StallsSeen
+from harness.history.recorded import Recorded
+
+# If the harness stalls for more than this share of a wait, the wait's timeout proves nothing.
+MAX_STALLED_SHARE: Final = 0.1
+# A run counts as overloaded if the harness stalled for this share of it, and at least this long.
+OVERLOADED_SHARE: Final = 0.25
+MIN_OVERLOAD_NS: Final = 2 * 10**9
+
+
+class Stalls:
+    """The scheduling delays of a run. Simulated runs and those of earlier releases have none."""
+
+    def __init__(self, recorded: Recorded) -> None:
+        self._stalls = [each for e in recorded.events.of(StallsSeen) for each in e.what.stalls]
+        self._clients_until = recorded.healed_at or recorded.ended_at
+
+    def within(self, since: int, until: int) -> int:
+        """Return how long the harness was stalled during an interval, in ns."""
+        first = bisect_right(self._stalls, since, key=lambda each: each.until)
+        end = bisect_left(self._stalls, until, key=lambda each: each.since)
+        return sum(min(s.until, until) - max(s.since, since) for s in self._stalls[first:end])
+
+    def excuse(
+        self, verdict: Verdict, since: int, until: int, late_ns: float | None = None
+    ) -> Verdict:
+        """Return the verdict on a missed deadline, made unknown if stalls can explain the miss.
+
+        Args:
+            since, until: The interval that took too long.
+            late_ns: By how much the deadline was missed; None if the harness stopped waiting.
+        """
+        margin_ns = (until - since) * MAX_STALLED_SHARE if late_ns is None else late_ns
+        stalled_ns = self.within(since, until)
+        if verdict.valid is not False or not stalled_ns or stalled_ns < margin_ns:
+            return verdict
+        why = f"{self._describe(since, until)}, which may explain this: {verdict.why}"
+        return replace(verdict, valid=UNKNOWN, why=why)
+
+    def overload(self) -> str | None:
+        """Describe the overload while the clients ran, or return None if there was none."""
+        until = self._clients_until
+        if self.within(0, until) < max(MIN_OVERLOAD_NS, until * OVERLOADED_SHARE):
+            return None
+        return self._describe(0, until)
+
+    def blind_spots(self) -> list[BlindSpot]:
+        """Return the longest stall while the clients ran, which could hide the longest outage."""
+        stalls = [each for each in self._stalls if 0 <= each.since < self._clients_until]
+        if not stalls:
+            return []
+        longest = max(stalls, key=lambda each: each.until - each.since)
+        what = (
+            "the machine was overloaded: the harness observed nothing from "
+            f"{longest.since / 1e9:.2f} s to {longest.until / 1e9:.2f} s"
+        )
+        return [BlindSpot(observation=TIMING, what=what, since=longest.since, until=longest.until)]
+
+    def _describe(self, since: int, until: int) -> str:
+        return (
+            "the machine was overloaded (the harness was stalled for "
+            f"{self.within(since, until) / 1e9:.1f} of {(until - since) / 1e9:.1f} s)"
+        )

@@ -1,0 +1,81 @@
+"""Events that state what a run could and could not observe."""
+
+from __future__ import annotations
+
+from typing import ClassVar, Final, Literal
+
+import msgspec
+
+# The kinds of observation. They are stored, and checks list them in `relies_on`.
+OPERATIONS: Final = "operations"  # the clients' requests and their replies
+CONNECTION_ATTEMPTS: Final = "connection-attempts"  # including the refused ones
+CLIENT_ACTIVITY: Final = "client-activity"  # an application's errors, retries and subscriptions
+REPLICAS: Final = "replicas"  # the existence and the data of every replica
+MONITORS: Final = "monitors"  # the processes that decide failovers
+RECOVERY: Final = "recovery"  # whether the database serves again after healing
+FAULT_EFFECTS: Final = "fault-effects"  # whether a fault reached all that it was aimed at
+LOGS: Final = "logs"
+TIMING: Final = "timing"  # when things happened
+OBSERVATIONS: Final = frozenset(
+    {
+        OPERATIONS,
+        CONNECTION_ATTEMPTS,
+        CLIENT_ACTIVITY,
+        REPLICAS,
+        MONITORS,
+        RECOVERY,
+        FAULT_EFFECTS,
+        LOGS,
+        TIMING,
+    }
+)
+
+
+class BlindSpot(msgspec.Struct, frozen=True, kw_only=True):
+    """Something that the run dropped, skipped or could not see.
+
+    Attributes:
+        observation: The kind of observation that is incomplete, such as `logs`.
+        what: A clause for the user that says what was missed and, if possible, what to do.
+        where: The node, process, link or file; empty for the whole system.
+        since: The start of the interval, in ns; None for the start of the run.
+        until: The end of the interval, in ns; None for the end of the run.
+    """
+
+    NAME: ClassVar[str] = "blind-spot"
+    observation: str
+    what: str
+    where: str = ""
+    since: int | None = None
+    until: int | None = None
+
+
+class Stall(msgspec.Struct, frozen=True, array_like=True):
+    """An interval, in ns, in which the harness was due to run but did not."""
+
+    since: int
+    until: int
+
+
+class StallsSeen(msgspec.Struct, frozen=True, kw_only=True):
+    """The harness's own scheduling delays. Every run in real time has at least one such event."""
+
+    NAME: ClassVar[str] = "stalls"
+    stalls: list[Stall] = []
+
+
+Service = Literal["leader", "reads", "writes"]
+
+
+class ServiceExamined(msgspec.Struct, frozen=True, kw_only=True):
+    """After healing, the run waited for a single leader, for reads or for writes.
+
+    Attributes:
+        since: When the first attempt began, in ns. The event has the time of the last attempt.
+        problems: What still failed after the recovery deadline, such as a node's last error.
+    """
+
+    NAME: ClassVar[str] = "examined"
+    service: Service
+    since: int
+    problems: list[str] = []

@@ -1,0 +1,71 @@
+"""Makes a passed check unknown if something that the run could not see may have hidden a violation.
+
+This is the only place that applies that rule, so a check cannot forget it. A checker declares:
+
+    relies_on                     the kinds of observation that it needs; by default, the operations
+    could_hide(spot, recorded)    optionally, whether a particular blind spot of such a kind matters
+
+A failed check stays failed, because its proof consists of what the run did observe.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Final
+
+from msgspec import structs, to_builtins
+
+from harness.checkers.health.stalls import Stalls
+from harness.checkers.scope import blind_spots_of_faults
+from harness.checkers.verdict import UNKNOWN, Checker, Verdict
+from harness.history.observations import OBSERVATIONS, OPERATIONS, TIMING, BlindSpot
+from harness.history.recorded import Recorded
+from harness.history.sentences import format_count
+
+MAX_LISTED: Final = 3
+
+
+def blind_spots_of(recorded: Recorded) -> list[BlindSpot]:
+    """Return the run's blind spots, including those that faults and stalls imply."""
+    return [
+        *(event.what for event in recorded.events.of(BlindSpot)),
+        *blind_spots_of_faults(recorded),
+        *Stalls(recorded).blind_spots(),
+    ]
+
+
+def apply_blind_spots(
+    verdicts: Mapping[str, Verdict], checkers: Mapping[str, Checker], recorded: Recorded
+) -> tuple[dict[str, Verdict], list[str]]:
+    """Return the adjusted verdicts, and warnings about the blind spots that changed no result."""
+    spots, adjusted = blind_spots_of(recorded), dict(verdicts)
+    reported: set[BlindSpot] = set()
+    for name, verdict in verdicts.items():
+        if verdict.valid is not True or not (verdict.judged or verdict.of_application):
+            continue
+        if relevant := [spot for spot in spots if _could_change(checkers[name], spot, recorded)]:
+            reported.update(relevant)
+            adjusted[name] = structs.replace(
+                verdict,
+                valid=UNKNOWN,
+                why="; ".join(_describe(relevant)),
+                evidence={**verdict.evidence, "blind_spots": to_builtins(relevant)},
+            )
+    # Short stalls are normal, and an overloaded run has its own warning.
+    others = [spot for spot in spots if spot not in reported and spot.observation != TIMING]
+    return adjusted, _describe(others)
+
+
+def _could_change(checker: Checker, spot: BlindSpot, recorded: Recorded) -> bool:
+    if spot.observation not in OBSERVATIONS:  # a plug-in or a later release recorded it
+        return True
+    if spot.observation not in getattr(checker, "relies_on", (OPERATIONS,)):
+        return False
+    return not hasattr(checker, "could_hide") or checker.could_hide(spot, recorded)
+
+
+def _describe(spots: Sequence[BlindSpot]) -> list[str]:
+    texts = list(dict.fromkeys(spot.what for spot in spots))
+    if omitted := len(texts[MAX_LISTED:]):
+        texts[MAX_LISTED:] = [f"the history lists {format_count(omitted, 'more blind spot')}"]
+    return texts

@@ -1,0 +1,108 @@
+"""Sends single operations to chosen nodes, and repeats attempts until the recovery deadline."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Mapping
+from typing import Final
+
+from harness.checkers.health.recovery import recovery_limit_s
+from harness.generators import seconds
+from harness.history.files import read_history
+from harness.history.observations import RECOVERY, BlindSpot, Service, ServiceExamined
+from harness.history.operations import CRASHED, DRIVER_FAILED, Op
+from harness.history.recorded import Recorded
+from harness.running.context import RunContext
+from harness.running.interpreter import crashed_completion
+from harness.running.worker import Worker
+from harness.workloads.base import is_list
+from harness.workloads.keyed import KeyedWorkload
+
+# The final reads can outlast the recovery deadline. A failure must still persist for this long.
+MIN_WAIT_S: Final = 5.0
+FIRST_PAUSE_S, MAX_PAUSE_S = 0.05, 2.0
+MAX_PROBLEMS, MAX_PROBLEM_CHARS = 3, 250  # a line of the history has a size limit
+
+
+async def can_examine(run: RunContext) -> bool:
+    """Return False for an application's run, and for a run that already cannot be valid."""
+    if run.spec.is_recorded or run.recovery_failed or not run.recorder.any_succeeded:
+        return False
+    return "dead" not in [await run.env.state(node) for node in run.target.current_members]
+
+
+def all_nodes_serve(run: RunContext) -> bool:
+    """Return whether every node promises the same consistency as a primary."""
+    return run.target.leaderless or run.target.features.any_node
+
+
+class Examiner:
+    """The clients of one examination.
+
+    Attributes:
+        recorded: The history before the examination.
+        has_numbered_keys: Whether the workload's values are [key, …], where any integer is a valid
+            key. The harness does not understand other values, so they cannot prove a violation.
+    """
+
+    def __init__(self, run: RunContext) -> None:
+        self._run = run
+        self._workers: dict[str | None, Worker] = {}
+        run.recorder.flush()
+        self.recorded = Recorded(read_history(run.folder.history)[0])
+        is_keyed = isinstance(run.workload, KeyedWorkload) or run.workload.independent_keys
+        values = (pair.invoke.value for pair in self.recorded.pairs)
+        self.has_numbered_keys = is_keyed and all(
+            is_list(value, 2) and type(value[0]) is int for value in values
+        )
+        limit_s = recovery_limit_s(run.spec.max_recovery_s, run.target.features.relinks_ms)
+        self._deadline = (self.recorded.healed_at or 0) + seconds(limit_s)
+        self._since = run.now()
+
+    async def rounds(self, *, brief: bool = False) -> AsyncIterator[None]:
+        """Yield once for each round of attempts. The last round begins after the deadline.
+
+        Args:
+            brief: Wait only for `MIN_WAIT_S`, because a failure would prove nothing.
+        """
+        now, pause_s = self._run.now, FIRST_PAUSE_S
+        self._since = now()
+        deadline = max(0 if brief else self._deadline, self._since + seconds(MIN_WAIT_S))
+        while now() < deadline:
+            yield
+            await asyncio.sleep(max(0.001, min(pause_s, (deadline - now()) / 1e9)))
+            pause_s = min(2 * pause_s, MAX_PAUSE_S)
+        yield
+
+    async def invoke(self, op: Op, node: str | None) -> Op:
+        """Perform an operation at a node or, for None, at the primary. Nothing is recorded."""
+        if node not in self._workers:
+            self._workers[node] = self._run.clients.for_examination(node)
+        try:
+            return await self._workers[node].invoke(op)
+        except Exception as e:  # a user's client may raise anything
+            with contextlib.suppress(Exception):
+                await self._workers.pop(node).close()
+            return crashed_completion(op, e)
+
+    def conclude(self, service: Service, problems: Mapping[str, str]) -> None:
+        """Record the result of the last rounds, given the remaining problems by node or shard."""
+        proven = []
+        for where, what in problems.items():
+            if CRASHED in what or DRIVER_FAILED in what:  # the node may have replied correctly
+                self.note_blind_spot(where, what)
+            else:
+                proven.append(what[:MAX_PROBLEM_CHARS])
+        examined = ServiceExamined(
+            service=service, since=self._since, problems=proven[:MAX_PROBLEMS]
+        )
+        self._run.note(examined)
+        self._run.recovery_failed |= bool(proven)
+
+    def note_blind_spot(self, where: str, what: str) -> None:
+        self._run.note(BlindSpot(observation=RECOVERY, what=what, where=where, since=self._since))
+
+    async def aclose(self) -> None:
+        for worker in self._workers.values():
+            await worker.close()

@@ -1,0 +1,211 @@
+"""Repeats the workload's final reads at every node, until all nodes answer and agree.
+
+Each node is held to what it promises. If every node serves clients, the reads enter the history,
+where the workload's checks apply the claimed consistency model. A follower only has to converge,
+so its reads stay out of the history. It may also refuse reads, unless it served some in the run.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.history.events import Difference, ReplicasCompared
+from harness.history.operations import Op
+from harness.history.sentences import join_with_and
+from harness.running.context import RunContext
+from harness.running.examination.examiner import (
+    Examiner,
+    all_nodes_serve,
+    can_examine,
+)
+from harness.topology import Shard
+
+MAX_DIFFERENCES: Final = 5  # a line of the history has a size limit
+EXCERPT_CHARS: Final = 60
+# A follower that has served no read is taken not to serve reads after this many attempts.
+FOLLOWER_ATTEMPTS: Final = 3
+
+
+async def examine_nodes(run: RunContext) -> None:
+    """Require a single leader, and compare the nodes, unless the target's own probes do that."""
+    compares = "compare_replicas" in run.probes.unchecked()
+    if not (compares or all_nodes_serve(run)) or not await can_examine(run):
+        return
+    run.begin("examine", "reading at every node")
+    async with contextlib.aclosing(Examiner(run)) as examiner:
+        await _await_single_leader(run, examiner)
+        reads, topology = _final_reads(run, examiner), run.target.topology()
+        for shard in topology.shards:
+            own = [op for op in reads if topology.of_keys(run.workload.keys_of(op)) is shard]
+            if own and not run.recovery_failed:
+                await _ShardReader(run, examiner, shard, own).examine(compares=compares)
+
+
+async def _await_single_leader(run: RunContext, examiner: Examiner) -> None:
+    """Wait until no shard has two nodes that claim to be its leader."""
+    always_several = run.began_with_several_leaders
+    if run.target.leaderless or (always_several and all_nodes_serve(run)):
+        return
+    problems: dict[str, str] = {}
+    async for _ in examiner.rounds(brief=always_several):
+        problems = {
+            shard.name: f"both {shard.primary} and {shard.rival} claimed to be the leader"
+            for shard in run.target.topology().shards
+            if shard.rival
+        }
+        if not problems:
+            return
+    if not always_several:
+        examiner.conclude("leader", problems)
+        return
+    for shard, problem in problems.items():
+        advice = "check that the query for the leader matches only the leader"
+        examiner.note_blind_spot(shard, f"{problem} from the start; {advice}")
+
+
+def _final_reads(run: RunContext, examiner: Examiner) -> list[Op]:
+    """Return the distinct final operations that only read, so that a drain is never repeated."""
+    first = examiner.recorded.final_index
+    final = [] if first is None else examiner.recorded.history[first:]
+    distinct = {
+        (op.f, repr(op.value)): op
+        for op in final
+        if op.type == "invoke" and op.f in run.workload.reads and op.node is None
+    }
+    return list(distinct.values())
+
+
+@dataclass
+class _Read:
+    """A final read, with the state that each node last returned for it."""
+
+    op: Op
+    states: dict[str, Any] = field(default_factory=dict)
+
+    def agrees_at(self, nodes: Sequence[str]) -> bool:
+        states = [self.states[node] for node in nodes if node in self.states]
+        return len(states) == len(nodes) and all(each == states[0] for each in states)
+
+
+class _ShardReader:
+    """Reads the keys of one shard at each of its nodes."""
+
+    def __init__(
+        self, run: RunContext, examiner: Examiner, shard: Shard, reads: Sequence[Op]
+    ) -> None:
+        self._run, self._examiner, self._primary = run, examiner, shard.primary
+        self._reads = [_Read(op) for op in reads]
+        # The leader comes last, because checks take a key's last read as its final value.
+        self._nodes = sorted(shard.nodes, key=lambda node: node == shard.primary)
+        self._is_recorded = all_nodes_serve(run)
+        by_name = (p for p in examiner.recorded.pairs if p.invoke.node and p.type == "ok")
+        self._serving = {shard.primary, *(p.outcome.node for p in by_name)}
+        self._serving.update(shard.nodes if self._is_recorded else ())
+        self._errors: dict[str, str] = {}  # by node, in the last round
+        self._rounds = 0
+
+    async def examine(self, *, compares: bool) -> None:
+        # With one node, the workload's own final reads are the first round.
+        pending, since = self._reads if self._nodes[1:] else self._unanswered(), self._run.now()
+        async for _ in self._examiner.rounds(brief=not self._examiner.has_numbered_keys):
+            self._rounds += 1
+            self._errors.clear()
+            for node in self._nodes:
+                await self._read_at(node, pending)
+            if self._rounds == FOLLOWER_ATTEMPTS:
+                self._nodes = [node for node in self._nodes if node in self._serving]
+            if not (pending := [each for each in pending if not each.agrees_at(self._nodes)]):
+                break
+        problems = {
+            node: f"{node} still did not answer reads: {error}"
+            for node, error in self._errors.items()
+            if node in self._serving
+        }
+        self._examiner.conclude("reads", problems)
+        self._nodes = [node for node in self._nodes if node in self._serving]
+        if compares and self._nodes[1:]:
+            self._run.note(replace(self._comparison(pending), since=since))
+
+    def _unanswered(self) -> list[_Read]:
+        by_index = self._examiner.recorded.by_index
+        return [each for each in self._reads if by_index[each.op.index].type != "ok"]
+
+    async def _read_at(self, node: str, reads: Sequence[_Read]) -> None:
+        """Read at one node as a new process, and stop at its first error."""
+        run, process = self._run, self._run.next_process
+        run.next_process += run.spec.concurrency
+        for read in reads:
+            op = replace(read.op, index=run.recorder.index, time=run.now(), process=process)
+            if self._is_recorded:
+                run.recorder(op)
+            elif node != self._primary:
+                op.node = node  # the client then connects read-only
+            done = await self._examiner.invoke(op, node)
+            if self._is_recorded:
+                run.recorder(replace(done, index=run.recorder.index, time=run.now()))
+            if done.type != "ok":
+                self._errors[node] = done.error or f"the outcome was {done.type}"
+                return
+            self._serving.add(node)
+            read.states[node] = run.workload.state_in(done)
+
+    def _comparison(self, pending: Sequence[_Read]) -> ReplicasCompared:
+        """Compare the nodes that answered the whole last round."""
+        answered = [node for node in self._nodes if node not in self._errors]
+        differences = [each for read in pending for each in self._differences(read, answered)]
+        error = None
+        if silent := [node for node in self._nodes if node in self._errors]:
+            error = f"{join_with_and(silent)} did not answer the final reads"
+        if differences and not self._examiner.has_numbered_keys:
+            first, differences = differences[0], []
+            error = (
+                f"a final read returned {first.at_node} at {first.node}, but {first.at_primary} at "
+                f"{first.primary}; if both mean the same data, define state_in() in the workload"
+            )
+        *replicas, reference = self._nodes
+        return ReplicasCompared(
+            keys=len(self._reads),
+            held=len(self._reads),
+            primary=reference,
+            replicas=replicas,
+            looks=self._rounds,
+            differences=differences[:MAX_DIFFERENCES],
+            count=len(differences),
+            error=error,
+            leaderless=self._primary not in answered,
+        )
+
+    def _differences(self, read: _Read, nodes: Sequence[str]) -> list[Difference]:
+        """Compare each node with the leader or, without one, with the most common state."""
+        states = read.states
+        votes = {a: sum(states[a] == states[b] for b in nodes) for a in nodes}
+        reference = max(nodes, key=lambda node: (node == self._primary, votes[node]), default="")
+        key = read.op.value[0] if self._examiner.has_numbered_keys else read.op.f
+        return [
+            Difference(
+                key=str(key),
+                primary=reference,
+                node=node,
+                at_primary=_excerpt(states[reference], states[node]),
+                at_node=_excerpt(states[node], states[reference]),
+            )
+            for node in nodes
+            if states[node] != states[reference]
+        ]
+
+
+def _excerpt(state: Any, other: Any) -> str:
+    """Return the part of a state's JSON in which it begins to differ from another state."""
+    text, other_text = (
+        msgspec.json.encode(each, enc_hook=repr).decode() for each in (state, other)
+    )
+    differing = (i for i, (a, b) in enumerate(zip(text, other_text, strict=False)) if a != b)
+    start = max(0, next(differing, 0) - EXCERPT_CHARS // 2)
+    end = start + EXCERPT_CHARS
+    return f"{'…' if start else ''}{text[start:end]}{'…' if text[end:] else ''}"

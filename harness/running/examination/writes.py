@@ -1,0 +1,115 @@
+"""Proves that the healed database accepts writes, by repeating a write that succeeded in the run.
+
+The write goes to an unused key, where it can be neither a duplicate nor a no-op. It follows every
+comparison and audit, and stays out of the history, so no other check has to know about it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.history.operations import Op
+from harness.running.context import RunContext
+from harness.running.examination.examiner import (
+    Examiner,
+    all_nodes_serve,
+    can_examine,
+)
+from harness.topology import SLOTS, Shard
+
+MAX_KEYS_TRIED: Final = 4 * SLOTS  # in the search for a key that a given shard serves
+
+
+async def examine_writes(run: RunContext) -> None:
+    """Write to each shard, through every node that accepts the clients' writes."""
+    # The target's own probe, such as a DEL, may succeed where the workload's writes do not. It
+    # suffices in a simulation, where further messages would change the trace of every seed.
+    has_probe = "await_writes" not in run.probes.unchecked()
+    if (has_probe and run.env.simulated) or not await can_examine(run):
+        return
+    run.begin("examine-writes", "checking that writes succeed")
+    async with contextlib.aclosing(Examiner(run)) as examiner:
+        is_proof = examiner.has_numbered_keys
+        if has_probe and not is_proof:
+            return
+        writes = [p for p in examiner.recorded.pairs if p.invoke.f not in run.workload.reads]
+        succeeded = [p.invoke for p in writes if p.type == "ok" and _wrote(run, p.outcome)]
+        if not succeeded:
+            return
+        last_key = max(p.invoke.value[0] for p in writes) if is_proof else 0
+        writer = _Writer(run, examiner, succeeded, itertools.count(last_key + 1))
+        problems = await writer.write_everywhere()
+        if is_proof or not problems:
+            examiner.conclude("writes", problems)
+        # A repeated write may be refused as a duplicate. That is no concern if writes still worked.
+        elif writes[-1].type != "ok":
+            for where, problem in problems.items():
+                examiner.note_blind_spot(where, problem)
+
+
+def _wrote(run: RunContext, done: Op) -> bool:
+    """Return False for a successful operation that may have changed nothing, such as a cas."""
+    if hasattr(run.workload, "wrote"):
+        return run.workload.wrote(done) is not False
+    return not done.f.startswith("cas")
+
+
+class _Writer:
+    """Repeats the first successful write of each kind, until one of them succeeds again."""
+
+    def __init__(
+        self, run: RunContext, examiner: Examiner, succeeded: list[Op], keys: Iterator[int]
+    ) -> None:
+        self._run, self._examiner, self._keys = run, examiner, keys
+        self._examples: dict[str, Op] = {}
+        for op in succeeded:
+            self._examples.setdefault(op.f, op)
+
+    async def write_everywhere(self) -> dict[str, str]:
+        """Return the problems that remain at the deadline, by node or shard."""
+        run, done, problems = self._run, set[str](), dict[str, str]()
+        async for _ in self._examiner.rounds(brief=not self._examiner.has_numbered_keys):
+            problems = {}
+            for shard in run.target.topology().shards:
+                for node in shard.nodes if all_nodes_serve(run) else (None,):
+                    where = node or shard.name
+                    if where in done or not shard.slots:
+                        continue
+                    if error := await self._write(shard, node):
+                        name = node or shard.primary or "the database"
+                        problems[where] = f"{name} still did not accept writes: {error}"
+                    else:
+                        done.add(where)
+            if not problems:
+                break
+        return problems
+
+    async def _write(self, shard: Shard, node: str | None) -> str | None:
+        """Try each kind of write. Return the first error, or None if one kind succeeded."""
+        error = None
+        for example in self._examples.values():
+            if (op := self._on_unused_key(example, shard)) is None:
+                continue  # the workload has no keys in this shard
+            done = await self._examiner.invoke(op, node)
+            if done.type == "ok" and _wrote(self._run, done):
+                return None
+            error = error or done.error or f"{op.f} had no confirmed effect"
+        return error
+
+    def _on_unused_key(self, example: Op, shard: Shard) -> Op | None:
+        workload, topology = self._run.workload, self._run.target.topology()
+        value = workload.asked_now(example.f, example.value)
+        values: Iterator[object] = iter([value])
+        if self._examiner.has_numbered_keys:
+            values = ([key, value[1]] for key in itertools.islice(self._keys, MAX_KEYS_TRIED))
+        for each in values:
+            op = replace(example, value=each, time=self._run.now())
+            owner = topology.of_keys(workload.keys_of(op))
+            if owner is not None and owner.name == shard.name:
+                return op
+        return None
