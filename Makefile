@@ -1,5 +1,5 @@
 # make run: set up and run the main job. make check: lint and types.
-# make test: the unit tests and tests/test_end_to_end.py.
+# make test: the fast unit tests and tests/test_end_to_end.py.
 # make test-all: also simulated and real clusters, containers, SSH, browsers and packaging.
 # make nightly: explore with fresh seeds. make lock: update the pinned versions.
 PYTHON ?= python3
@@ -88,7 +88,7 @@ $(VENV)/installed: pyproject.toml constraints.txt CMakeLists.txt $(NATIVE)
 	@touch $@
 
 $(VENV)/installed-test: $(VENV)/installed
-	@$(PYTHON) tools/install.py test-tools --venv $(VENV) --versions $(VERSIONS)
+	@$(BIN)/python tools/install.py test-tools --venv $(VENV) --versions $(VERSIONS)
 	@touch $@
 
 node_modules/installed: package.json package-lock.json
@@ -98,9 +98,9 @@ node_modules/installed: package.json package-lock.json
 
 # The pins cover every platform and Python version. The target does not depend on the installation,
 # which fails while the pins contradict pyproject.toml.
-UV := $(BIN)/uv
 lock:
-	$(PYTHON) tools/install.py list | $(UV) pip compile - --quiet --upgrade --universal --no-annotate \
+	$(BIN)/python tools/install.py list >$(VENV)/requirements.in
+	$(BIN)/uv pip compile $(VENV)/requirements.in --quiet --upgrade --universal --no-annotate \
 	  --python-version 3.11 --custom-compile-command 'make lock' --output-file constraints.txt
 	npm update --package-lock-only --no-audit --no-fund
 

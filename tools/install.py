@@ -42,6 +42,8 @@ UV_VARIABLES = {
     "trusted-host": "UV_INSECURE_HOST",
     "proxy": "ALL_PROXY",
     "cert": "SSL_CERT_FILE",
+    "client-cert": "SSL_CLIENT_CERT",
+    "no-index": "UV_OFFLINE",
 }
 LUPA_BUILD = re.compile(r"Building lupa==")
 LUPA_WARNING = (
@@ -61,7 +63,7 @@ def run_step(purpose: str, *command: str | Path, env: Mapping[str, str] | None =
     with subprocess.Popen(
         command,
         cwd=ROOT,
-        env={**(env or {}), **os.environ},
+        env={**os.environ, **(env or {})},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,
@@ -78,7 +80,8 @@ def run_step(purpose: str, *command: str | Path, env: Mapping[str, str] | None =
 
 def uv_variables(pip_config: str) -> dict[str, str]:
     """Translate the output of `pip config list`, so that uv uses the user's package sources."""
-    variables = {"UV_INDEX_STRATEGY": "unsafe-best-match"}  # search all indexes, as pip does
+    # Like pip, search all indexes, and trust the system's certificate authorities.
+    variables = {"UV_INDEX_STRATEGY": "unsafe-best-match", "UV_SYSTEM_CERTS": "1"}
     for section in ("global", "install", ":env:"):  # in order of precedence
         for name, quoted in re.findall(rf"^{section}\.([\w-]+)=(.*)", pip_config, re.MULTILINE):
             if name in UV_VARIABLES:
@@ -147,7 +150,8 @@ class Installer:
 
     def _pip(self, purpose: str, *arguments: str) -> str:
         options = ("--disable-pip-version-check", "--no-input")
-        return run_step(purpose, self._python, bundled_pip(), *options, *arguments)
+        env = {"PIP_QUIET": "0"}  # a quiet pip would list no configuration
+        return run_step(purpose, self._python, bundled_pip(), *options, *arguments, env=env)
 
     @cached_property
     def _uv_variables(self) -> dict[str, str]:

@@ -11,7 +11,7 @@ from datetime import datetime
 from typing import Final
 
 from harness.errors import UsageError
-from harness.redis.binaries import WHEELS, find_server, version_of, wheel_binaries
+from harness.redis.binaries import WHEELS, find_server, stand_in_notice, version_of, wheel_binaries
 
 LIBRARIES: Final = ("redis", "hiredis")
 
@@ -36,7 +36,8 @@ def installed() -> Iterator[tuple[str, bool, str]]:
     for kind in ("redis", "valkey"):
         try:
             binary = find_server(kind)
-            yield f"{kind}-server", True, f"{version_of(binary)}, {binary}"
+            notice = stand_in_notice(kind, None, version := version_of(binary))
+            yield f"{kind}-server", not notice, notice or f"{version}, {binary}"
         except UsageError as e:
             yield f"{kind}-server", False, str(e)
     for package in WHEELS.values():
