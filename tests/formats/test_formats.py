@@ -211,7 +211,8 @@ def test_key_value_text_format_is_checked(
          "a.edn:1: expected an operation with :type invoke, ok, fail or info"),
         ("a.edn", "\n[1 2", "a.edn:2: invalid EDN"),
         ("a.json", '{"type":"invoke","process":0}\n{"type"', "a.json:2: invalid JSON"),
-        ("a.json", "[" * 20_000, "a.json: values are nested too deeply"),
+        # Python 3.14 limits nesting only by the size of the stack.
+        ("a.json", "[" * 500_000, "a.json: values are nested too deeply"),
         ("a.edn", "[" * 20_000, "a.edn:1: invalid EDN: values are nested more than 200 levels"),
         ("a.edn", "{:type :invoke :process [1]}", r"a.edn:1: \[1\] is not a valid :process"),
         ("a.txt", '{:process 0, :type :okay, :f :put, :key "k", :value "x"}', "a.txt:1: expected"),

@@ -21,7 +21,10 @@ from tests.targets.memorydb_py.logs import AZS
 
 
 class Az:
-    """The replica az1, with methods that deliver the messages of its peers."""
+    """The replica az1, with methods that deliver the messages of its peers.
+
+    Its log begins with record 1, of term 0, which lists the members.
+    """
 
     def __init__(self, store):
         self.store, self.incarnation = store, store.meta.incarnation
@@ -32,11 +35,11 @@ class Az:
         await asyncio.sleep(0.5)
         self.raft.on_fsync()
 
-    async def append(self, term, records, previous=(0, 0), commit=0):
+    async def append(self, term, records, previous=(1, 0), commit=0):
         """Return the list that receives the replies. `previous` is an index and its term."""
         replies = []
         message = Append(term, "az2", *previous, records, commit, 0, 0)
-        await self.raft.follower.append(message, replies.append)
+        await self.raft._follower.append(message, replies.append)
         return replies
 
     async def grants(self, name, term, last_term, last_index):
@@ -55,7 +58,6 @@ class Az:
             terms.on_vote_reply("az2", VoteReply(pre, term, 0, True, self.incarnation))
             await asyncio.sleep(0.05)
         self.raft.leader.become_leader()
-        self.acknowledge(0)  # a follower's first reply only introduces it
 
     def acknowledge(self, match, round=0):
         reply = AppendReply(self.raft.terms.current_term, True, match, round, self.incarnation)
@@ -73,21 +75,21 @@ def test_a_record_commits_only_when_two_replicas_have_synced_it(run, order):
         await az.elect()
         for replica in order:
             assert az.raft.commit.index == 0
-            await az.sync() if replica == "leader" else az.acknowledge(1)
-        assert az.raft.commit.index == 1
+            await az.sync() if replica == "leader" else az.acknowledge(2)
+        assert az.raft.commit.index == 2
 
     run(scenario)
 
 
 def test_a_record_of_an_earlier_term_commits_only_with_one_of_the_current_term(run):
     async def scenario(az):
-        await az.append(1, [record(1, 1)])
+        await az.append(1, [record(2, 1)])
         await az.elect()
         await az.sync()
-        az.acknowledge(1)
-        assert (az.raft.commit.index, az.raft.leader.commit_is_complete) == (0, False)
         az.acknowledge(2)
-        assert (az.raft.commit.index, az.raft.leader.commit_is_complete) == (2, True)
+        assert (az.raft.commit.index, az.raft.leader.commit_is_complete) == (0, False)
+        az.acknowledge(3)
+        assert (az.raft.commit.index, az.raft.leader.commit_is_complete) == (3, True)
 
     run(scenario)
 
@@ -105,11 +107,11 @@ def test_leadership_is_confirmed_only_by_a_reply_to_the_new_round(run):
 
 def test_a_replica_votes_once_per_term_and_only_for_an_up_to_date_log(run):
     async def scenario(az):
-        await az.append(2, [record(1, 1), record(2, 2)])
-        assert not await az.grants("az2", term=1, last_term=2, last_index=2)
-        assert not await az.grants("az2", term=3, last_term=2, last_index=1)
+        await az.append(2, [record(2, 1), record(3, 2)])
+        assert not await az.grants("az2", term=1, last_term=2, last_index=3)
+        assert not await az.grants("az2", term=3, last_term=2, last_index=2)
         assert not await az.grants("az2", term=3, last_term=1, last_index=9)
-        assert await az.grants("az2", term=3, last_term=2, last_index=2)
+        assert await az.grants("az2", term=3, last_term=2, last_index=3)
         assert not await az.grants("az3", term=3, last_term=2, last_index=9)
 
     run(scenario)
@@ -117,17 +119,17 @@ def test_a_replica_votes_once_per_term_and_only_for_an_up_to_date_log(run):
 
 def test_a_follower_acknowledges_only_synced_records_that_continue_its_log(run):
     async def scenario(az):
-        replies = await az.append(2, [record(1, 1), record(2, 1)])
+        replies = await az.append(2, [record(2, 1), record(3, 1)])
         assert replies == []
         await az.sync()
-        assert [(each.ok, each.match) for each in replies] == [(True, 2)]
-        for term, previous in ((1, (2, 1)), (2, (2, 2)), (2, (3, 1))):
+        assert [(each.ok, each.match) for each in replies] == [(True, 3)]
+        for term, previous in ((1, (3, 1)), (2, (3, 2)), (2, (4, 1))):
             (reply,) = await az.append(term, [record(previous[0] + 1, term)], previous)
             assert not reply.ok
-        await az.append(3, [], previous=(1, 1), commit=2)
-        assert az.raft.commit.index == 1, "record 2 may differ from the new leader's"
-        await az.append(3, [record(2, 3)], previous=(1, 1))
-        assert az.store.read_record(2) == record(2, 3)
+        await az.append(3, [], previous=(2, 1), commit=3)
+        assert az.raft.commit.index == 2, "record 3 may differ from the new leader's"
+        await az.append(3, [record(3, 3)], previous=(2, 1))
+        assert az.store.read_record(3) == record(3, 3)
 
     run(scenario)
 
