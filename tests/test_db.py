@@ -33,10 +33,6 @@ from harness.cli import run_command
 for line in sys.argv[1:]:
     assert run_command(shlex.split(line)) in (0, 1, 2), "no verdict"
 """
-NOT_CHECKED = (
-    "for this database, the harness cannot check whether all nodes end with the same data, or "
-    "whether writes succeed again after the last fault"
-)
 
 
 def run_without_redis(folder: Path, **runs: str) -> dict[str, harness.Run]:
@@ -71,11 +67,11 @@ def assert_valid_under_faults(run: harness.Run) -> None:
     effective = {kind for kind, faults in results.tested.faults.items() if faults.effective}
     assert effective == {"partition", "kill"}
     assert results.tested.nodes.answered == ["n1", "n2", "n3"]
-    assert NOT_CHECKED in results.warnings
-    assert not results.claims["copies"].judged
+    assert not any("cannot check" in warning for warning in results.warnings)
+    assert results.claims["copies"].valid is True
     assert results.claims["demoted"].why.startswith("this check does not apply: it needs the role")
     assert results.claims["recovers"].why.startswith("every node was ready")
-    assert NOT_CHECKED in (run.path / "report.html").read_text()
+    assert "writes succeeded afterwards" in (run.path / "report.html").read_text()
 
 
 @pytest.mark.system

@@ -11,6 +11,7 @@ OPERATIONS: Final = "operations"  # the clients' requests and their replies
 CONNECTION_ATTEMPTS: Final = "connection-attempts"  # including the refused ones
 CLIENT_ACTIVITY: Final = "client-activity"  # an application's errors, retries and subscriptions
 REPLICAS: Final = "replicas"  # the existence and the data of every replica
+FOLLOWER_READS: Final = "follower-reads"  # reads at a node that does not promise to serve them
 MONITORS: Final = "monitors"  # the processes that decide failovers
 RECOVERY: Final = "recovery"  # whether the database serves again after healing
 FAULT_EFFECTS: Final = "fault-effects"  # whether a fault reached all that it was aimed at
@@ -22,6 +23,7 @@ OBSERVATIONS: Final = frozenset(
         CONNECTION_ATTEMPTS,
         CLIENT_ACTIVITY,
         REPLICAS,
+        FOLLOWER_READS,
         MONITORS,
         RECOVERY,
         FAULT_EFFECTS,

@@ -77,7 +77,7 @@ def test_lag_is_loss_only_after_the_convergence_time(tmp_path, flags, behavior, 
     assert claims["durable"].valid == valid, claims["durable"].why
 
 
-@pytest.mark.parametrize(("write_until", "valid"), [(99, True), (1.5, "unknown")])
+@pytest.mark.parametrize(("write_until", "valid"), [(99, True), (1.5, False)])
 def test_a_recovery_limit_needs_a_write_after_the_last_fault(tmp_path, write_until, valid):
     kill = PlannedFault(at_s=1, fault="kill", until_s=2, arguments={"victim": "n2"})
     flags = f"--plan {plan_file(tmp_path, kill)} --max-recovery 2s"

@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.history.events import Difference, ReplicasCompared
+from harness.history.observations import FOLLOWER_READS, BlindSpot
 from harness.history.operations import Op
 from harness.history.sentences import join_with_and
 from harness.running.context import RunContext
@@ -119,18 +120,23 @@ class _ShardReader:
             for node in self._nodes:
                 await self._read_at(node, pending)
             if self._rounds == FOLLOWER_ATTEMPTS:
-                self._nodes = [node for node in self._nodes if node in self._serving]
+                self._drop_refusing_followers()
             if not (pending := [each for each in pending if not each.agrees_at(self._nodes)]):
                 break
+        self._drop_refusing_followers()
         problems = {
             node: f"{node} still did not answer reads: {error}"
             for node, error in self._errors.items()
-            if node in self._serving
         }
         self._examiner.conclude("reads", problems)
-        self._nodes = [node for node in self._nodes if node in self._serving]
         if compares and self._nodes[1:]:
             self._run.note(replace(self._comparison(pending), since=since))
+
+    def _drop_refusing_followers(self) -> None:
+        for node in [node for node in self._errors if node not in self._serving]:
+            what = f"{node} was not compared, because it serves no reads: {self._errors.pop(node)}"
+            self._run.note(BlindSpot(observation=FOLLOWER_READS, what=what, where=node))
+            self._nodes.remove(node)
 
     def _unanswered(self) -> list[_Read]:
         by_index = self._examiner.recorded.by_index

@@ -1,0 +1,54 @@
+"""A silent node is a finding only if neither a fault nor the harness explains the silence."""
+
+import pytest
+
+from harness.checkers.health.hangs import Responsive
+from harness.checkers.verdict import UNKNOWN
+from harness.generators import seconds
+from harness.history.events import FaultBegan, FaultEnded, Healed, NodeRole, RolesSeen
+from harness.history.operations import DRIVER_TIMED_OUT
+from tests.support.timelines import stalls, timeline
+
+
+def failures(times, error="timeout", node="n1"):
+    return [(time, time + 1, node, error) for time in times]
+
+
+def pause(start, end):
+    return [(start, FaultBegan(fault="pause")), (end, FaultEnded(fault="pause"))]
+
+
+HANG = failures(range(3, 10))
+CASES = {
+    "a hang": (HANG, [], False),
+    "while another node serves": ([*HANG, (6, 6.1, "n2", None)], [], False),
+    "reconnections time out": (
+        [HANG[0], *failures(range(4, 10), "connect: timeout", None)],
+        [],
+        False,
+    ),
+    "a short pause": (failures(range(3, 7)), [], True),
+    "a reply in between": ([*HANG, (6, 6.1, "n1", None)], [], True),
+    "errors are replies": (failures(range(3, 10), "no quorum"), [], True),
+    "rare requests": (failures(range(3, 15, 3)), [], True),
+    "during a fault": (HANG, pause(4, 10), True),
+    "still recovering": (HANG, pause(2.5, 2.9), True),
+    "recovered before": (HANG, pause(1, 1.5), False),
+    "before a fault": (HANG, pause(9, 10), False),
+    "a stalled harness": (HANG, [(20, stalls((4, 9)))], UNKNOWN),
+    "a stall at another time": (HANG, [(20, stalls((11, 19)))], False),
+    "a silent driver": (failures(range(3, 10), DRIVER_TIMED_OUT), [], UNKNOWN),
+}
+
+
+@pytest.mark.parametrize(("requests", "events", "valid"), CASES.values(), ids=CASES)
+def test_timeouts(requests, events, valid):
+    recorded = timeline(*events, (20, Healed()), requests=[(2, 2.1, "n1", None), *requests])
+    assert Responsive().check(recorded).valid == valid
+
+
+@pytest.mark.parametrize(("back_at", "valid"), [([7], True), ([9], False), ([], False)])
+def test_a_replica_without_clients_is_judged_by_its_role_queries(back_at, valid):
+    roles = [(0, "replica"), (3, None), *((time, "replica") for time in back_at)]
+    seen = RolesSeen(changes=[NodeRole(since=seconds(t), node="n2", role=r) for t, r in roles])
+    assert Responsive().check(timeline((20, Healed()), (21, seen))).valid == valid

@@ -1,0 +1,40 @@
+"""A blind spot makes exactly those passed checks unknown that rely on its kind of observation."""
+
+from types import SimpleNamespace
+
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.observations import LOGS, OBSERVATIONS, OPERATIONS, TIMING, BlindSpot
+from harness.judging.blind_spots import apply_blind_spots
+from tests.support.exploration import amount, random_for
+from tests.support.timelines import timeline
+
+
+def apply(checker, valid, *spots):
+    recorded = timeline(*((0, spot) for spot in spots))
+    verdicts, warnings = apply_blind_spots(
+        {"c": Verdict(valid=valid, why="")}, {"c": checker}, recorded
+    )
+    return verdicts["c"], warnings
+
+
+def test_only_a_pass_changes_and_every_blind_spot_is_reported():
+    rng, kinds = random_for("blind spots"), sorted(OBSERVATIONS - {TIMING})
+    for _ in range(amount(200)):
+        needed, missing = (rng.sample(kinds, rng.randrange(4)) for _ in range(2))
+        valid = rng.choice([True, False, UNKNOWN])
+        spots = [BlindSpot(observation=kind, what=f"no {kind}") for kind in missing]
+        verdict, warnings = apply(SimpleNamespace(relies_on=needed), valid, *spots)
+        assert verdict.valid == (UNKNOWN if valid and {*needed} & {*missing} else valid)
+        assert all(spot.what in verdict.why or spot.what in warnings for spot in spots)
+
+
+def test_a_checker_without_a_declaration_fails_closed():
+    for kind, expected in ((OPERATIONS, UNKNOWN), ("of a later release", UNKNOWN), (LOGS, True)):
+        assert apply(object(), True, BlindSpot(observation=kind, what=""))[0].valid == expected
+
+
+def test_a_checker_can_ignore_an_interval():
+    checker = SimpleNamespace(could_hide=lambda spot, recorded: spot.until > 5)
+    for until, expected in ((5, True), (6, UNKNOWN)):
+        spot = BlindSpot(observation=OPERATIONS, what="", until=until)
+        assert apply(checker, True, spot)[0].valid == expected
