@@ -29,6 +29,11 @@ from harness.environments.protocol import (
 )
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.crash_reports import find_crashes
+from harness.history.elections import (
+    FailoverPolicy,
+    FailoverStatus,
+    FailoverTiming,
+)
 from harness.history.events import Digests, EventPayload, LogEntry, NodeRole
 from harness.history.record import Promise, TargetInfo
 from harness.host import Address
@@ -235,6 +240,7 @@ class Database:
 
     _leaders: Sequence[str] = ()
     _polled_at: int | None = None  # None before the first poll and after `close`
+    _leaders_as_of: int | None = None  # when the poll that returned `_leaders` began
     _polling: asyncio.Task[str] | None = None
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
@@ -417,7 +423,7 @@ class Database:
 
         Return "", or why the query failed, as text to append to an error message.
         """
-        self._polled_at = self.env.now()
+        began = self._polled_at = self.env.now()
         leaders: Sequence[str] = ()
         try:
             async with asyncio.timeout(self.query_timeout_s):
@@ -427,8 +433,28 @@ class Database:
         if any(node not in self.env.nodes for node in leaders):
             leaders, cause = (), f" (leaders() must return node names, not {leaders!r:.60})"
         self._leaders = list(dict.fromkeys(leaders))  # several nodes may report the same leader
-        self.leaders_error = cause
+        self.leaders_error, self._leaders_as_of = cause, began
         return cause
+
+    def topology_age_ns(self) -> int:
+        """Return how old `topology` may be. A poll waits for a paused node until its timeout."""
+        return 0 if self._leaders_as_of is None else self.env.now() - self._leaders_as_of
+
+    def failover_policy(self, shard: Shard) -> FailoverPolicy | None:
+        """Return how a shard replaces its primary, or None if it does not do so automatically.
+
+        By default, `Features.failover_ms` applies, and the nodes are their own monitors.
+        """
+        features = self.features
+        if not features.failover_ms:
+            return None
+        timing = FailoverTiming(expected_ms=features.failover_ms, retry_ms=2 * features.failover_ms)
+        return FailoverPolicy(timing=timing, monitors=tuple(features.sentinels or shard.nodes))
+
+    async def failover_status(self, shard: Shard, monitors: Collection[str]) -> FailoverStatus:
+        """Return the report of the connected `monitors` on a shard's primary. It is polled, so it
+        should send no queries while the primary is healthy."""
+        return FailoverStatus()
 
     def links(self, topology: Topology) -> set[tuple[str, str]]:
         """Return the directed links that carry traffic, and that a partition should therefore

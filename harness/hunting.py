@@ -99,6 +99,10 @@ class RunFacts(msgspec.Struct, frozen=True, kw_only=True):
         return any(fault in faults for fault, _ in self.injections)
 
 
+# A weakness concerns the data, so it excuses no failure of these checks.
+_NEVER_BY_DESIGN = frozenset({"crashes", "responsive", "fails-over"})
+
+
 class Weakness(msgspec.Struct, frozen=True, kw_only=True):
     """Faults under which a target fails checks by design.
 
@@ -192,7 +196,7 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
             return False
         if claim == "kept-writes" and run.spec.must_keep:
             return False
-        return claim != "crashes" and any(
+        return claim not in _NEVER_BY_DESIGN and any(
             claim not in weak.keeps
             and (run.injected(weak.faults) or (run.failovers and "failover" in weak.faults))
             and not (weak.unless and weak.unless.items() <= run.spec.options.items())

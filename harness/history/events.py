@@ -23,6 +23,9 @@ from harness.history.application_events import (
 )
 from harness.history.client_activity import ClientActivity
 from harness.history.differential_events import MismatchFound, RoundsCompared
+from harness.history.elections import (
+    FailoverAwaited,
+)
 from harness.history.observations import BlindSpot, ServiceExamined, StallsSeen
 from harness.history.operations import NEMESIS, Op, Pair
 
@@ -514,6 +517,7 @@ RunEventPayload = (
     | BlindSpot
     | StallsSeen
     | ServiceExamined
+    | FailoverAwaited
 )
 EventPayload = FaultBegan | FaultEnded | RunEventPayload
 _EVENT_TYPES_BY_NAME: dict[str, type[RunEventPayload]] = {

@@ -144,6 +144,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
         under: The target's declared guarantee under each kind of fault.
         protocol: The protocol plug-in, such as `redis`, that turned the workload's operations into
             commands; empty if the target's own `Client` did.
+        fails_over: Whether the run watches for the automatic failovers that the target promises.
     """
 
     classes: dict[str, str] = {}
@@ -157,6 +158,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     # The optional inspections, such as comparing replicas, that the database's class does not
     # implement; see `Probes.unchecked`.
     unchecked: list[str] = []
+    fails_over: bool = False
 
 
 class DiscoveredServers(msgspec.Struct, frozen=True, kw_only=True):

@@ -23,6 +23,7 @@ from harness.checkers.health.availability import Availability, low_availability_
 from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.exit_code import ExitCode
+from harness.checkers.health.failover import FailsOver
 from harness.checkers.health.hangs import Responsive
 from harness.checkers.health.performance import Performance, rate_warning
 from harness.checkers.health.recovery import Recovers, examined_writes
@@ -165,9 +166,11 @@ def _scope_caveats(
         *barely_tested(scope, record),
         *unaffected_clocks(recorded),
     ]
+    # Other faults are no remedy for a database that does not fail over.
+    is_stuck = "fails-over" in checked and checked["fails-over"].valid is not True
     low_availability = low_availability_warning(
         checked["availability"],
-        faults=bool(record.faults),
+        faults=bool(record.faults) and not is_stuck,
         by_driver=driver_errors.may_explain_outages,
     )
     # A workload that is a fixed script blocks its few clients on purpose, so low availability does
@@ -233,6 +236,7 @@ def _generic_checkers(
         "crashes": Crashes(),
         "damage": UnexplainedDamage(_faults_that_harm("disks", record)),
         **({"responsive": Responsive()} if Responsive.applies_to(recorded) else {}),
+        **({"fails-over": FailsOver()} if resolved.fails_over else {}),
         **({"recovers": recovers} if expects_recovery else {}),
         "coverage": Coverage(
             minimum=workload.minimum if resolved.minimum is None else resolved.minimum,

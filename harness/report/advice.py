@@ -14,6 +14,8 @@ from harness.inputs.suggestions import options_of
 from harness.verdicts import UNKNOWN
 from harness.violations import type_of
 
+OUTAGE_LOGS = "To read the server logs from the outage, select it on the report's timeline."
+
 
 class Advice(msgspec.Struct, kw_only=True):
     """A suggestion, with an optional command. FOLDER in a command is the run's folder."""
@@ -106,9 +108,7 @@ def _outage_advice(record: RunRecord) -> Iterator[Advice]:
     """Yield suggestions for shortening an outage."""
     if record.sooner:
         yield Advice(text=record.sooner, command=_command_with_options(record, record.sooner))
-    yield Advice(
-        text="To read the server logs from the outage, select it on the report's timeline."
-    )
+    yield Advice(text=OUTAGE_LOGS)
 
 
 def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
@@ -121,6 +121,11 @@ def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
         type_of(each.kind, each.id).rank == "crash" for each in results.violations
     ):
         return  # durability settings do not prevent a crash
+    if results.violations and all(
+        v.kind in ("fails-over", "responsive") for v in results.violations
+    ):
+        yield Advice(text=OUTAGE_LOGS)
+        return
     for text in sorted(record.remedies, key=lambda each: bool(_suggested_options(record, each))):
         yield Advice(text=text, command=_command_with_options(record, text))
 

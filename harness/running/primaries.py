@@ -11,6 +11,7 @@ from harness.db import Database, Probes
 from harness.environments.protocol import Environment
 from harness.history.events import EventPayload, LagSeen, NodeRole, RolesSeen
 from harness.history.events import Primaries as PrimariesSeen
+from harness.running.failover_watch import FailoverWatch
 
 # Events are split into chunks, because a line of the history has a size limit.
 CHANGES_PER_LINE, LAGS_PER_LINE = 20, 100
@@ -28,6 +29,7 @@ class PrimaryTracker:
     Attributes:
         changes: (time, shard, primary) for each change of the primary that clients are routed to.
         roles: Each change of the role that a node reports.
+        failovers: Runs while the roles are polled; None in a simulation.
     """
 
     def __init__(
@@ -39,7 +41,8 @@ class PrimaryTracker:
         self._lags: list[tuple[int, Mapping[str, int]]] = []
         self._primary_of: dict[str, str | None] = {}  # by shard
         self._role_of: dict[str, NodeRole] = {}  # by node
-        self._polling: asyncio.Task[None] | None = None
+        self.failovers: FailoverWatch | None = None
+        self._polling: list[asyncio.Task[None]] = []
         self._updated_at = 0
 
     def update(self) -> None:
@@ -52,13 +55,16 @@ class PrimaryTracker:
 
     def start_polling(self) -> None:
         """Poll roles and lag until `stop_polling`."""
-        self._polling = asyncio.create_task(self._poll())
+        self._polling = [asyncio.create_task(self._poll())]
+        if self.failovers is not None:
+            self._polling.append(asyncio.create_task(self.failovers.run()))
 
     async def stop_polling(self) -> None:
-        if self._polling is not None:
-            self._polling.cancel()
-            await asyncio.gather(self._polling, return_exceptions=True)
-            self._polling = None
+        if self._polling:
+            for task in self._polling:
+                task.cancel()
+            await asyncio.gather(*self._polling, return_exceptions=True)
+            self._polling = []
             self._record_lag(self._now(), {})
 
     async def _poll(self) -> None:
@@ -83,6 +89,8 @@ class PrimaryTracker:
         """Yield everything that was recorded, one event for each line of the history."""
         if not self._env.simulated:
             self.update()
+        if self.failovers is not None:
+            yield from self.failovers.events()
         for start in range(0, len(self.changes), CHANGES_PER_LINE):
             yield PrimariesSeen(changes=self.changes[start : start + CHANGES_PER_LINE])
         for start in range(0, len(self.roles), CHANGES_PER_LINE):

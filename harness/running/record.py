@@ -75,7 +75,16 @@ def _resolved_spec(run: RunContext) -> ResolvedSpec:
         under=_guarantees_by_fault(run),
         protocol=run.parts.protocol,
         unchecked=run.probes.unchecked(),
+        fails_over=watches_failovers(run),
     )
+
+
+def watches_failovers(run: RunContext) -> bool:
+    """Return whether the check `fails-over` applies. Its polling would change a simulated trace."""
+    target = run.target
+    if run.env.simulated or target.leaderless:
+        return False
+    return any(target.failover_policy(s) for s in target.topology().shards if len(s.nodes) > 1)
 
 
 def _guarantees_by_fault(run: RunContext) -> dict[str, Promise]:

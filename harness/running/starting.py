@@ -16,7 +16,8 @@ from harness.history.sentences import format_count
 from harness.running.assembly import key_prefix
 from harness.running.compatibility import check_compatibility_options, fit_to_servers
 from harness.running.context import RunContext
-from harness.running.record import build_run_record, data_loss_warning
+from harness.running.failover_watch import FailoverWatch
+from harness.running.record import build_run_record, data_loss_warning, watches_failovers
 from harness.workloads.base import PreparesOnServer
 
 PREPARE_TIMEOUT_S = 10.0
@@ -87,6 +88,8 @@ def begin_recording(run: RunContext) -> None:
         run.folder.link_latest()
         run.open_history()
         run.undo.push(_history_closer(run))
+        if watches_failovers(run):
+            run.primaries.failovers = FailoverWatch(run.parts.system, run.now)
 
 
 def _history_closer(run: RunContext) -> Callable[..., None]:

@@ -21,11 +21,15 @@ from pathlib import Path
 from harness.db import Disturbance, TargetOptions
 from harness.environments.protocol import CanAdopt, CanStart, Environment, ProcessSpec, Remote
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.elections import (
+    FailoverPolicy,
+    FailoverTiming,
+)
 from harness.history.events import Digests, LogEntry
 from harness.history.record import Promise, TargetInfo
 from harness.host import RealHost
 from harness.redis.client import RedisConnection
-from harness.topology import Topology, split_slots
+from harness.topology import Shard, Topology, split_slots
 from targets.bugs import ActiveBug
 from targets.control import ControlPath
 from targets.engine.protocol import Engine
@@ -57,6 +61,7 @@ from targets.memorydb_py.topology import ShardRoles, TopologyMonitor
 
 AZS: Sequence[str] = ("az1", "az2", "az3")
 START_TIMEOUT_S = 20.0
+CAMPAIGN_MS = 1000  # allows for an election in the log, and for the replica to catch up
 
 
 class MemoryDB(OperatorCommands):
@@ -259,6 +264,14 @@ class MemoryDB(OperatorCommands):
             for node in shard.replicas
             if node in known
         }
+
+    def failover_policy(self, shard: Shard) -> FailoverPolicy | None:
+        """A replica takes over by appending to the log, so the AZs are the monitors."""
+        if self.starter is None:  # the lease of running nodes is unknown
+            return None
+        expected_ms = self.takeover_ms + CAMPAIGN_MS
+        timing = FailoverTiming(expected_ms=expected_ms, retry_ms=expected_ms)
+        return FailoverPolicy(timing=timing, monitors=tuple(self.azs))
 
     def tolerates(self, out: set[str], cut: set[tuple[str, str]]) -> bool:
         """Return whether the log keeps a quorum: at least two AZs run and can reach each other."""

@@ -25,6 +25,11 @@ START_TIMEOUT_S = 20.0
 FIRST_ACK_NS = 2 * 10**9  # Redis replicas acknowledge once a second
 
 
+def _has_never_synced(info: Mapping[str, str]) -> bool:
+    """Return whether a replica has not reached its primary since it started."""
+    return info.get("master_link_down_since_seconds") == "-1"
+
+
 class ReplicatedDatabase(RedisDatabase):
     """Starts and observes shards of one primary and its replicas, or attaches to running ones."""
 
@@ -57,6 +62,7 @@ class ReplicatedDatabase(RedisDatabase):
                 env, self.control, options.credentials, self._known, self.topology
             )
         self._replication: Mapping[str, Mapping[str, str]] = {}  # each node's last INFO REPLICATION
+        self._in_sync: dict[str, bool] = {}  # by replica, when its primary last replied
         self._empty_since: dict[str, int] = {}  # when a primary first listed replicas at offset 0
 
     def spec(self, node: str) -> ProcessSpec:
@@ -231,6 +237,11 @@ class ReplicatedDatabase(RedisDatabase):
             *(query_replication_info(self.control, node) for node in nodes)
         )
         self._replication = dict(zip(nodes, replies, strict=True))
+        for node, info in self._replication.items():
+            if info.get("master_link_status") == "up":
+                self._in_sync[node] = True
+            elif _has_never_synced(info) or not self._is_silent(self.primary_of(node)):
+                self._in_sync[node] = False
         names = {"master": "primary", "slave": "replica"}
         return [
             NodeRole(
@@ -241,6 +252,14 @@ class ReplicatedDatabase(RedisDatabase):
             )
             for node, info in zip(nodes, replies, strict=True)
         ]
+
+    def _is_silent(self, node: str | None) -> bool:
+        """Return whether a node did not reply to the last poll of the roles."""
+        return self._replication.get(node or "") == {}
+
+    def _failover_candidates(self, shard: Shard) -> tuple[str, ...]:
+        """Return the replicas that were in sync. By design, Redis promotes no other replica."""
+        return tuple(node for node in shard.replicas if self._in_sync.get(node))
 
     async def lag(self) -> dict[str, int]:
         lag_by_node = {}

@@ -32,12 +32,17 @@ from harness.environments.protocol import (
     ProxiesOtherServers,
 )
 from harness.errors import EnvironmentFailed, NotExecuted, UsageError
+from harness.history.elections import (
+    FailoverPolicy,
+    FailoverStatus,
+    FailoverTiming,
+)
 from harness.history.events import NodeRole
 from harness.host import Address
 from harness.inputs.quantities import parse_duration_s
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
-from harness.topology import Topology
+from harness.topology import Shard, Topology
 from targets.control import PolledValue, suppress_unless_refused
 from targets.replicated import search_space
 from targets.replicated.attached import AttachedServers
@@ -50,6 +55,7 @@ from targets.replicated.discovery import (
 )
 from targets.replicated.replication_state import PrimaryClaim
 from targets.replicated.sentinel_rejoin import Rejoin
+from targets.replicated.sentinel_status import TILT_MS, is_down, query_failover_status
 from targets.replicated.vanilla import Vanilla, quote_argument
 
 PRIMARY_NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
@@ -58,6 +64,7 @@ POLL_INTERVAL_NS = 200_000_000
 READY_TIMEOUT_S = 30.0
 FAILOVER_TIMEOUT_S = 15.0
 QUERY_TIMEOUT_S = 0.5
+ELECTION_MS = 2000
 SENTINEL_TARGET_OPTIONS: Mapping[str, str] = {
     "sentinels": "number of Sentinels; they are assigned to the nodes' hosts round-robin [3]",
     "quorum": "number of Sentinels that must agree that the primary is down [2]",
@@ -222,7 +229,7 @@ class Sentinel(Vanilla):
     @property
     def failover_ms(self) -> int:
         """The expected failover time: failure detection, plus about 2 s to vote and promote."""
-        return self._sentinel_options["down-after-milliseconds"] + 2000
+        return self._sentinel_options["down-after-milliseconds"] + ELECTION_MS
 
     @property
     def sooner(self) -> str:
@@ -496,6 +503,24 @@ class Sentinel(Vanilla):
         return {"of_primary": not readonly}
 
     # --- failovers
+
+    def failover_policy(self, shard: Shard) -> FailoverPolicy:
+        # Running Sentinels may differ in their settings, and the slowest may have to lead.
+        down_after_ms, timeout_ms = (
+            max((int(each[name]) for each in self._reports.values()), default=0)
+            for name in TIMEOUT_OPTIONS
+        )
+        timing = FailoverTiming(
+            expected_ms=down_after_ms + ELECTION_MS, retry_ms=2 * timeout_ms, cooldown_ms=TILT_MS
+        )
+        candidates = self._failover_candidates(shard)
+        return FailoverPolicy(timing=timing, monitors=tuple(self.sentinels), candidates=candidates)
+
+    async def failover_status(self, shard: Shard, monitors: Collection[str]) -> FailoverStatus:
+        is_suspect = self._is_silent(shard.primary) or any(map(is_down, self._reports.values()))
+        if not (is_suspect and self._failover_candidates(shard)):
+            return FailoverStatus()
+        return await query_failover_status(self._send_to_sentinel, self._primary_name, monitors)
 
     async def promote(self, node: str) -> dict[str, Any]:
         """Run SENTINEL FAILOVER. The Sentinel chooses the replica itself."""

@@ -22,6 +22,11 @@ from harness.db import TargetOptions
 from harness.environments.nodes import link_end_names
 from harness.environments.protocol import CanAnnounce, CanStart, CanWipe, Environment, HasNamedPorts
 from harness.errors import EnvironmentFailed, UsageError
+from harness.history.elections import (
+    FailoverPolicy,
+    FailoverStatus,
+    FailoverTiming,
+)
 from harness.history.events import NodeRole, SlotsRepaired
 from harness.host import Address
 from harness.inputs.addresses import format_server_address
@@ -54,6 +59,7 @@ CLUSTER_TARGET_OPTIONS: Mapping[str, str] = {
 }
 BUS_PORT_NAME = "bus"  # the named port of the cluster bus
 NODE_TIMEOUT_OPTION = "cluster-node-timeout"
+REDIS_NODE_TIMEOUT_MS = 15_000  # assumed for running nodes that refuse CONFIG GET
 CLUSTER_DEFAULT_SETTINGS = {
     NODE_TIMEOUT_OPTION: "1500",
     "cluster-allow-replica-migration": "no",  # nodes stay with their shard, also without slots
@@ -121,6 +127,7 @@ class Cluster(Vanilla):
             self._view.reports,
         )
         self._repair_task: asyncio.Task[None] | None = None
+        self._found_timeout_ms = REDIS_NODE_TIMEOUT_MS  # of running nodes
 
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:
@@ -139,14 +146,8 @@ class Cluster(Vanilla):
 
     @property
     def failover_ms(self) -> int:
-        """The time that a failover may take: failure detection, then the replica's election.
-
-        A majority of primaries detects the failure within 1.5 node timeouts, and a replica requests
-        votes up to a second later.
-        """
-        if self.starter is None:
-            return 0
-        return self._node_timeout_ms * 3 // 2 + 1500
+        """The failover time for the fault plan, which is made before running nodes are queried."""
+        return 0 if self.starter is None else _failover_timing(self._node_timeout_ms).expected_ms
 
     @property
     def sooner(self) -> str:
@@ -221,6 +222,9 @@ class Cluster(Vanilla):
                 self._view.ids[member.id] = node
                 members_by_node[node] = member
         self._known.current = initial_topology(members_by_node)
+        with contextlib.suppress(EnvironmentFailed, ValueError):
+            _, value = await self.ask(self.env.nodes[0], "CONFIG", "GET", NODE_TIMEOUT_OPTION)
+            self._found_timeout_ms = int(value)
 
     async def restart(self, node: str) -> None:
         assert self.starter is not None
@@ -351,6 +355,29 @@ class Cluster(Vanilla):
 
     # --- failovers and slot migration
 
+    def failover_policy(self, shard: Shard) -> FailoverPolicy | None:
+        """Only the primaries that own slots vote, and only they are replaced."""
+        if not shard.slots:
+            return None
+        timeout_ms = self._found_timeout_ms if self.starter is None else self._node_timeout_ms
+        return FailoverPolicy(
+            timing=_failover_timing(timeout_ms),
+            monitors=tuple(s.primary for s in self._known.current.shards if s.primary and s.slots),
+            candidates=self._failover_candidates(shard),
+        )
+
+    async def failover_status(self, shard: Shard, monitors: Collection[str]) -> FailoverStatus:
+        is_due, reports = False, self._view.reports
+        for replica in self._failover_candidates(shard) if self._is_silent(shard.primary) else ():
+            owners = [each for each in await self._view.members_seen_by(replica) if each.slots]
+            failed = [self._view.ids.get(each.id) for each in owners if "fail" in each.flags]
+            reached = sum(each.is_reachable_primary for each in owners)
+            is_due |= shard.primary in failed and 2 * reached > len(owners)
+        if not all(n in reports and "nofailover" in reports[n].flags for n in shard.replicas):
+            return FailoverStatus(is_due=is_due)
+        reason = 'every replica reports the flag "nofailover" (cluster-replica-no-failover)'
+        return FailoverStatus(is_due=is_due, reason=reason, is_permanent=True)
+
     async def promote(self, node: str) -> dict[str, Any]:
         """Run CLUSTER FAILOVER on a replica, with FORCE if its primary does not reply."""
         old = self.primary_of(node)
@@ -418,6 +445,17 @@ class Cluster(Vanilla):
     async def keys_in(self, node: str, slots: Sequence[int]) -> int:
         counts = [await self.control.ask(node, "CLUSTER", "COUNTKEYSINSLOT", n) for n in slots]
         return sum(map(int, counts))
+
+
+def _failover_timing(node_timeout_ms: int) -> FailoverTiming:
+    """Return the times of a failover: failure detection, then the replica's election.
+
+    A majority of primaries detects the failure within 1.5 node timeouts, and a replica requests
+    votes up to a second later. It repeats a failed election after four node timeouts.
+    """
+    return FailoverTiming(
+        expected_ms=node_timeout_ms * 3 // 2 + 1500, retry_ms=max(4 * node_timeout_ms, 4000)
+    )
 
 
 def _require_cluster_bus_support(target: str, env: Environment) -> HasNamedPorts:

@@ -1,0 +1,119 @@
+"""Checks that a database with automatic failover replaces a primary that is down."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.checkers.durability.write_risk import primary_terms
+from harness.checkers.health.stalls import Stalls
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.elections import FailoverAwaited
+from harness.history.events import Primaries
+from harness.history.faults import definition, has_tag
+from harness.history.observations import MONITORS
+from harness.history.recorded import Recorded
+
+OVERDUE_FACTOR: Final = 3  # times the expected failover time
+RETRIES: Final = 2
+# A process that has just restarted may need seconds before it votes, whatever the timeouts are.
+MIN_LIMIT_MS: Final = 10_000
+_MANUAL_FAILOVERS: Final = frozenset({"failover", "server-failover", "takeover"})
+_OTHER_SAMPLED_FAULTS: Final = frozenset({"disconnect", "cut-and-kill", "pause-and-kill"})
+
+
+class FailsOver:
+    """Checks each interval in which a primary was down, and no fault could prevent a failover.
+
+    An overdue failover is unknown, unless the database failed over at another time. It is a
+    violation once the retries have passed too, or if the monitors report a permanent reason.
+    """
+
+    relies_on = (MONITORS,)
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        if not recorded.events.of(Primaries):
+            return Verdict(valid=UNKNOWN, why="the run ended before its failovers were recorded")
+        waits = [_undisturbed_part(e.what, recorded) for e in recorded.events.of(FailoverAwaited)]
+        waits.sort(key=lambda each: each.since - each.until)
+        stalls, failed_over = Stalls(recorded), _failed_over(recorded)
+        problems = [v for each in waits if (v := _problem(each, stalls, failed_over=failed_over))]
+        why = "no primary was down for long enough to require a failover"
+        if failed_over:
+            why = "the database replaced a primary automatically"
+        passed = Verdict(valid=True, why=why)
+        return min(problems, key=lambda each: each.valid is not False, default=passed)
+
+
+def _problem(wait: FailoverAwaited, stalls: Stalls, *, failed_over: bool) -> Verdict | None:
+    timing, status, waited_ms = wait.timing, wait.status, (wait.until - wait.since) / 1e6
+    overdue_ms = OVERDUE_FACTOR * timing.expected_ms
+    limit_ms = max(MIN_LIMIT_MS, overdue_ms + RETRIES * timing.retry_ms)
+    why = (
+        f"the primary {wait.primary} was down from {wait.since / 1e9:.1f} s to "
+        f"{wait.until / 1e9:.1f} s and was not replaced, although a majority of the monitors and a "
+        f"replica were connected, and a failover should take about {timing.expected_ms / 1000:g} s"
+        f"{status.reason and '; '}{status.reason}"
+    )
+    evidence = {"node": wait.primary, "from": wait.since, "to": wait.until, "limit_ms": limit_ms}
+    verdict = Verdict(valid=False, why=why, evidence=evidence)
+    if status.is_permanent and waited_ms >= timing.expected_ms:
+        return verdict
+    verdict = stalls.excuse(verdict, wait.since, wait.until)
+    if waited_ms >= limit_ms:
+        return verdict
+    if waited_ms < overdue_ms or failed_over:
+        return None
+    advice = f"to rule out a successful retry, keep the primary down for over {limit_ms / 1000:g} s"
+    return replace(verdict, valid=UNKNOWN, why=f"{verdict.why}; {advice}")
+
+
+def _undisturbed_part(wait: FailoverAwaited, recorded: Recorded) -> FailoverAwaited:
+    """Return the longest part of a wait in which no further fault may have delayed the failover."""
+    parts, since = [replace(wait, until=wait.since)], wait.since
+    for start, end in sorted([*_disturbances(wait, recorded), (wait.until, wait.until)]):
+        parts.append(replace(wait, since=since, until=min(start, wait.until)))
+        since = max(since, end)
+    return max(parts, key=lambda each: each.until - each.since)
+
+
+def _disturbances(wait: FailoverAwaited, recorded: Recorded) -> Iterator[tuple[int, int]]:
+    """Yield the intervals in which the sampled processes and links do not describe the faults."""
+    for began, healed in recorded.events.faults():
+        fault, did = began.what.fault, began.what.did
+        if began.what.skipped or (wait.status.is_due and definition(fault) is None):
+            continue
+        end = (healed.ended or healed.time) if healed else recorded.ended_at
+        injected = end if began.ended is None else began.ended
+        is_on_primary = wait.primary in (did.get("nodes") or [did.get("node")])
+        if began.error is not None:  # a failed injection is rolled back
+            yield began.time, injected
+        elif has_tag(fault, "clock"):
+            yield began.time, end + wait.timing.cooldown_ms * 10**6
+        elif not _is_sampled(fault) or (healed and not healed.what.effective):
+            yield began.time, end
+        elif is_on_primary:  # it may be running while it is being stopped or restarted
+            yield began.time, injected
+            yield healed.time if healed else end, end
+
+
+def _is_sampled(fault: str) -> bool:
+    """Return whether a fault only stops processes or blocks links."""
+    stops = has_tag(fault, "down") or has_tag(fault, "paused")
+    return stops or fault.startswith("partition") or fault in _OTHER_SAMPLED_FAULTS
+
+
+def _failed_over(recorded: Recorded) -> bool:
+    """Return whether a primary was replaced during a fault, without a request from the harness.
+
+    An election after healing proves nothing, because it may have needed the old primary.
+    """
+    faults = [(began, end) for began, end in recorded.events.faults() if began.happened]
+    for terms in primary_terms(recorded).values():
+        for time, _ in terms[1:]:
+            active = {b.what.fault for b, e in faults if b.time <= time <= (e.time if e else time)}
+            if (active or not faults) and not active & _MANUAL_FAILOVERS:
+                return True
+    return False

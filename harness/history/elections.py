@@ -1,0 +1,65 @@
+"""What an automatic failover needs, and the event that records a wait for a failover."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+import msgspec
+
+
+class FailoverTiming(msgspec.Struct, frozen=True, kw_only=True):
+    """The times that a database's settings allow for an automatic failover.
+
+    Attributes:
+        expected_ms: The usual time from the primary's failure to its replacement.
+        retry_ms: The time from a failed attempt to the next attempt.
+        cooldown_ms: How long a monitor stays passive after a pause or a change of its clock.
+    """
+
+    expected_ms: int
+    retry_ms: int
+    cooldown_ms: int = 0
+
+
+class FailoverPolicy(msgspec.Struct, frozen=True, kw_only=True):
+    """How a shard replaces its primary.
+
+    Attributes:
+        monitors: The processes of which a majority must agree.
+        candidates: The replicas that are in sync, if a replica can get data only from the primary.
+            None if any running replica can take over.
+    """
+
+    timing: FailoverTiming
+    monitors: tuple[str, ...]
+    candidates: tuple[str, ...] | None = None
+
+
+class FailoverStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """The monitors' own report on a primary that may be down.
+
+    Attributes:
+        is_due: They consider the primary down, and reach a majority of monitors and a replica.
+        reason: A clause that quotes why they do not replace the primary.
+        is_permanent: The reason lies in the configuration, so a retry cannot succeed.
+    """
+
+    is_due: bool = False
+    reason: str = ""
+    is_permanent: bool = False
+
+
+class FailoverAwaited(msgspec.Struct, frozen=True, kw_only=True):
+    """A primary was down and not replaced, while a majority of monitors reached a replica.
+
+    Attributes:
+        since, until: The interval, in ns.
+        status: The monitors' last report in the interval.
+    """
+
+    NAME: ClassVar[str] = "failover-awaited"
+    primary: str
+    since: int
+    until: int
+    timing: FailoverTiming
+    status: FailoverStatus = FailoverStatus()

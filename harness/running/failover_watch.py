@@ -1,0 +1,167 @@
+"""Records the intervals in which a database could have replaced a primary that was down."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection, Set
+from dataclasses import dataclass
+from itertools import permutations, product
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from harness.checkers.scope import BUS_LINK_SUFFIX
+from harness.db import Database, describe_error
+from harness.errors import EnvironmentFailed
+from harness.history.elections import FailoverAwaited, FailoverPolicy, FailoverStatus
+from harness.history.observations import MONITORS, BlindSpot
+from harness.nemesis.grudges import blocked_links
+from harness.nemesis.system import System
+from harness.topology import Shard
+
+POLL_S: Final = 0.2
+
+
+@dataclass(frozen=True)
+class Connectivity:
+    """The processes that are out of service, and the directed links that are blocked."""
+
+    out: Set[str]
+    blocked: Set[tuple[str, str]]
+
+    def connects(self, processes: Collection[str]) -> bool:
+        return self.out.isdisjoint(processes) and self.blocked.isdisjoint(
+            permutations(processes, 2)
+        )
+
+    def separates(self, a: str, b: str) -> bool:
+        return a in self.out or b in self.out or {(a, b), (b, a)} <= self.blocked
+
+    def voters(self, primary: str, replica: str, monitors: Collection[str]) -> set[str]:
+        """Return the majority of monitors that must be able to promote a replica, or an empty set.
+
+        A partial partition has no such majority, because a process that reaches only some of the
+        voters can disrupt the elections of a correct database.
+        """
+        voters = {each for each in monitors if not self.separates(replica, each)} - {primary}
+        others = {primary, *monitors} - voters
+        is_separate = all(self.separates(a, b) for a, b in product(voters, others))
+        is_majority = 2 * len(voters) > len(monitors)
+        return (
+            voters if is_majority and is_separate and self.connects({replica, *voters}) else set()
+        )
+
+
+@dataclass
+class _Term:
+    """The state of a shard since its primary last changed.
+
+    Attributes:
+        in_sync: The replicas that were connected to the primary when a monitor last reached it.
+        wait: The index of the current wait in `FailoverWatch.waits`.
+        voters: The monitors that have been connected throughout that wait.
+    """
+
+    primary: str
+    in_sync: Collection[str] = ()
+    wait: int | None = None
+    voters: Set[str] = frozenset()
+
+
+class FailoverWatch:
+    """Samples the stopped processes and the partitions. The check allows for all other faults."""
+
+    def __init__(self, system: System[Any, Database], now: Callable[[], int]) -> None:
+        self._system, self._target, self._now = system, system.target, now
+        self.waits: list[FailoverAwaited] = []
+        self._terms: dict[str, _Term] = {}  # by shard
+        self._paused_at: dict[str, int] = {}
+        self._failure: BlindSpot | None = None
+
+    def events(self) -> list[FailoverAwaited | BlindSpot]:
+        return [*self.waits, *filter(None, [self._failure])]
+
+    async def run(self) -> None:
+        while self._failure is None:
+            try:
+                await self.sample()
+            except Exception as e:  # a user's database may raise anything
+                what = f"failovers could not be observed{describe_error(e)}"
+                self._failure = BlindSpot(observation=MONITORS, what=what, since=self._now())
+            await asyncio.sleep(POLL_S)
+
+    async def sample(self) -> None:
+        self._paused_at |= dict.fromkeys(self._system.paused, self._now())
+        await asyncio.gather(*map(self._sample_shard, self._target.topology().shards))
+
+    async def _sample_shard(self, shard: Shard) -> None:
+        term, policy = self._terms.get(shard.name), self._target.failover_policy(shard)
+        if shard.primary is not None and (term is None or term.primary != shard.primary):
+            term = self._terms[shard.name] = _Term(shard.primary)
+        if term is None:
+            return
+        wait, term.wait = term.wait, None
+        if policy is None or shard.rival:
+            return
+        now, age_ns = self._now(), self._target.topology_age_ns()
+        state = self._connectivity(policy)
+        voters = await self._voters(shard, term, policy, state)
+        if not voters and (state.out or state.blocked):
+            return
+        # Only the monitors can report the effect of a user's fault.
+        status = await self._target.failover_status(shard, voters or policy.monitors)
+        if not (voters or status.is_due):
+            return
+        voters = voters or set(policy.monitors)
+        term.voters &= voters
+        if wait is None or 2 * len(term.voters) <= len(policy.monitors):
+            wait, term.voters = len(self.waits), voters
+            self.waits.append(
+                FailoverAwaited(primary=term.primary, since=now, until=now, timing=policy.timing)
+            )
+        term.wait = wait
+        self._extend(wait, now - age_ns, status)
+
+    def _extend(self, index: int, until: int, status: FailoverStatus) -> None:
+        wait = self.waits[index]
+        if status == FailoverStatus():  # a blocked monitor replies only now and then
+            status = replace(wait.status, is_permanent=False)
+        self.waits[index] = replace(wait, until=max(wait.until, until), status=status)
+
+    def _connectivity(self, policy: FailoverPolicy) -> Connectivity:
+        system, recently = self._system, self._now() - policy.timing.cooldown_ms * 10**6
+        passive = {m for m in policy.monitors if self._paused_at.get(m, recently) > recently}
+        blocked = {
+            (a.removesuffix(BUS_LINK_SUFFIX), b.removesuffix(BUS_LINK_SUFFIX))
+            for a, b in blocked_links(system.grudge() if system.cuts_nodes else {})
+        }
+        return Connectivity(system.down | system.paused | system.wiped | passive, blocked)
+
+    async def _voters(
+        self, shard: Shard, term: _Term, policy: FailoverPolicy, state: Connectivity
+    ) -> set[str]:
+        """Return the monitors that must replace the primary under the current faults, if any."""
+        primary = term.primary
+        replicas = [node for node in shard.nodes if node != primary]
+        if policy.candidates is not None:
+            reached = sum(not state.separates(primary, each) for each in policy.monitors)
+            if 2 * reached > len(policy.monitors):
+                term.in_sync = [node for node in replicas if state.connects((primary, node))]
+            replicas = [node for node in policy.candidates if node in term.in_sync]
+        # A failover may need any other auxiliary process, such as a coordinator.
+        helpers = set(self._system.helpers) - set(policy.monitors)
+        for replica in replicas:
+            voters = state.voters(primary, replica, policy.monitors)
+            needed = {replica, *voters, *helpers}
+            if voters and state.connects(needed) and await self._are_running(needed):
+                return voters
+        return set()
+
+    async def _are_running(self, processes: Collection[str]) -> bool:
+        """Return False if one of the processes has crashed, or if that is unknown."""
+        env = self._system.env
+        exited = {each.process for each in env.exits if not each.expected}
+        with contextlib.suppress(EnvironmentFailed):
+            return all([await env.state(each) != "dead" for each in processes if each in exited])
+        return False

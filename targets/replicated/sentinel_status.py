@@ -1,0 +1,72 @@
+"""Queries Sentinels for the reason why they do not replace a primary."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import Any, Final
+
+import redis.exceptions as rx
+
+from harness.errors import EnvironmentFailed
+from harness.history.elections import FailoverStatus
+from targets.control import parse_info_fields
+from targets.replicated.discovery import pairs_to_dict
+
+TILT_MS: Final = 30_000  # a Sentinel whose timer was late takes no action for this long
+MAX_QUOTED_CHARS: Final = 300
+Send = Callable[..., Awaitable[Any]]  # sends a command to the Sentinel that it names first
+
+
+def is_down(instance: Mapping[str, str]) -> bool:
+    """Return whether a Sentinel considers a primary, a replica or another Sentinel down."""
+    return "s_down" in instance["flags"].split(",")
+
+
+async def query_failover_status(send: Send, name: str, voters: Collection[str]) -> FailoverStatus:
+    """Combine the Sentinels' reports. One Sentinel without an obstacle can lead a failover."""
+    queries = (_status_of(send, each, name, len(voters)) for each in sorted(voters))
+    reports = [each for each in await asyncio.gather(*queries) if each is not None]
+    is_majority = 2 * len(reports) > len(voters)
+    return FailoverStatus(
+        is_due=2 * sum(each.is_due for each in reports) > len(voters),
+        reason=next((each.reason for each in reports if each.reason), ""),
+        is_permanent=is_majority and all(each.is_permanent for each in reports),
+    )
+
+
+async def _status_of(send: Send, sentinel: str, name: str, voters: int) -> FailoverStatus | None:
+    try:
+        if parse_info_fields(await send(sentinel, "INFO", "sentinel")).get("sentinel_tilt") == "1":
+            return FailoverStatus(
+                reason=f'{sentinel} reports "sentinel_tilt:1" (TILT mode, which a slow lookup of a '
+                "host name can cause)"
+            )
+        primary = pairs_to_dict(await send(sentinel, "SENTINEL", "MASTER", name))
+        replicas = [*map(pairs_to_dict, await send(sentinel, "SENTINEL", "REPLICAS", name))]
+        peers = [*map(pairs_to_dict, await send(sentinel, "SENTINEL", "SENTINELS", name))]
+    except EnvironmentFailed:
+        return None
+    majority = (len(peers) + 1) // 2 + 1
+    live_replicas = [each for each in replicas if not is_down(each)]
+    has_majority = 1 + sum(not is_down(each) for each in peers) >= majority
+    obstacle = ""
+    if replicas and all(each.get("slave-priority") == "0" for each in replicas):
+        obstacle = '"slave-priority 0" for every replica, which forbids its promotion'
+    elif voters < max(majority, int(primary["quorum"])):
+        obstacle = await _quorum_error(send, sentinel, name)
+    quote = obstacle or f'the flags "{primary["flags"]}" for the primary'
+    return FailoverStatus(
+        is_due=is_down(primary) and has_majority and bool(live_replicas),
+        reason=f"{sentinel} reports {quote}",
+        is_permanent=bool(obstacle),
+    )
+
+
+async def _quorum_error(send: Send, sentinel: str, name: str) -> str:
+    try:
+        await send(sentinel, "SENTINEL", "CKQUORUM", name)
+    except EnvironmentFailed as e:
+        if isinstance(e.__cause__, rx.ResponseError) and "NOQUORUM" in str(e):
+            return f'"{str(e.__cause__)[:MAX_QUOTED_CHARS]}"'
+    return ""

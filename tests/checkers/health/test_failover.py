@@ -1,0 +1,73 @@
+"""The check that a primary that is down is replaced."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.checkers.health.failover import FailsOver
+from harness.checkers.verdict import UNKNOWN
+from harness.history.elections import FailoverAwaited, FailoverStatus, FailoverTiming
+from harness.history.events import FaultBegan, FaultEnded, Primaries, operations
+from harness.history.observations import Stall, StallsSeen
+from harness.history.operations import History
+from harness.history.recorded import Recorded
+
+S = 10**9
+# A failover is overdue after 9 s, and the retries end after 29 s.
+TIMING = FailoverTiming(expected_ms=3000, retry_ms=10_000, cooldown_ms=30_000)
+SILENT, PERMANENT = FailoverStatus(), FailoverStatus(reason="NOQUORUM", is_permanent=True)
+
+
+def fault(name, since_s, until_s, node="n2", effective=True):
+    return [
+        (since_s, FaultBegan(fault=name, number=since_s, did={"node": node})),
+        (until_s, FaultEnded(fault=name, number=since_s, effective=effective)),
+    ]
+
+
+def check(down_s, others=(), status=SILENT, replaced_at_s=None, cause="kill", effective=True):
+    wait = FailoverAwaited(primary="n1", since=0, until=down_s * S, timing=TIMING, status=status)
+    changes = [(0, "s1", "n1"), *([(replaced_at_s * S, "s1", "n2")] if replaced_at_s else [])]
+    events = [*fault(cause, 0, down_s, "n1", effective), *others]
+    events += [(99, wait), (99, Primaries(changes=changes))]
+    events.sort(key=lambda each: each[0])
+    ops = [op for i, (s, e) in enumerate(events) for op in operations(e, None, 2 * i, s * S)]
+    return FailsOver().check(Recorded(History(ops)))
+
+
+@pytest.mark.parametrize(("down_s", "valid"), [(8, True), (9, UNKNOWN), (28, UNKNOWN), (29, False)])
+def test_missing_failover_is_invalid_only_after_the_retries(down_s, valid):
+    assert check(down_s).valid == valid
+
+
+def test_permanent_reason_is_quoted_and_needs_no_retries():
+    verdict = check(4, status=PERMANENT)
+    assert verdict.valid is False
+    assert "NOQUORUM" in verdict.why
+    assert check(2, status=PERMANENT).valid is True
+
+
+def test_only_an_automatic_failover_excuses_an_overdue_failover():
+    assert check(12, fault("pause", 50, 60), replaced_at_s=55).valid is True
+    assert check(12, fault("failover", 50, 60), replaced_at_s=55).valid == UNKNOWN
+    assert check(12, replaced_at_s=13).valid == UNKNOWN
+    assert check(30, fault("pause", 50, 60), replaced_at_s=55).valid is False
+
+
+def test_time_under_other_faults_does_not_count():
+    assert check(30, fault("slow", 5, 25)).valid is True
+    assert check(30, fault("slow", 5, 10)).valid == UNKNOWN
+    assert check(30, fault("clock-jump", 1, 2)).valid is True
+    assert check(30, fault("kill", 5, 25)).valid is False  # the watch still saw a majority
+    assert check(30, cause="partition", effective=False).valid is True
+
+
+def test_users_fault_counts_only_if_the_monitors_confirm_it():
+    assert check(30, cause="unplug").valid is True
+    assert check(30, cause="unplug", status=FailoverStatus(is_due=True)).valid is False
+
+
+def test_overload_makes_a_missed_deadline_unknown():
+    verdict = check(30, [(99, StallsSeen(stalls=[Stall(S, 9 * S)]))])
+    assert verdict.valid == UNKNOWN
+    assert "overloaded" in verdict.why

@@ -1,0 +1,59 @@
+"""The intervals in which a database could have replaced its primary."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from harness.db import Database, Features
+from harness.nemesis.grudges import blocked_links, one_way, split
+from harness.nemesis.system import System
+from harness.running.failover_watch import Connectivity, FailoverWatch
+
+NODES = ("n1", "n2", "n3")
+
+
+@pytest.mark.parametrize(
+    ("out", "grudge", "must_elect"),
+    [
+        (set(), {}, False),
+        ({"n1"}, {}, True),
+        ({"n1", "n3"}, {}, False),
+        ({"n1"}, one_way(["n2"], ["n3"]), False),
+        (set(), split(["n1"], ["n2", "n3"]), True),
+        (set(), split(["n1"], ["n2"]), False),
+        (set(), one_way(["n1"], ["n2", "n3"]), False),
+    ],
+)
+def test_only_a_connected_majority_without_the_primary_must_elect(out, grudge, must_elect):
+    assert bool(Connectivity(out, blocked_links(grudge)).voters("n1", "n2", NODES)) == must_elect
+
+
+class Group(Database):
+    features = Features(failover_ms=1000)
+
+    def __init__(self):
+        self.env = SimpleNamespace(nodes=NODES, processes={n: n for n in NODES}, exits=[])
+
+
+def waits(*samples):
+    """Return the waits, given the leaders and the dead nodes at each time."""
+    group, clock = Group(), SimpleNamespace(now=0)
+    system = System(group.env, group)
+    watch = FailoverWatch(system, lambda: clock.now)
+    for leaders, down in samples:
+        group._leaders, system.down = leaders.split(), set(down.split())
+        asyncio.run(watch.sample())
+        clock.now += 1
+    return [(each.since, each.until) for each in watch.waits]
+
+
+def test_wait_lasts_until_another_node_leads():
+    assert waits(("n1", ""), ("n1", "n1"), ("", "n1"), ("n2", "n1")) == [(1, 2)]
+    assert waits(("n1", "n1"), ("n1", "n1"), ("n1 n2", "n1")) == [(0, 1)]
+
+
+def test_loss_of_the_majority_restarts_the_wait():
+    assert waits(("n1", "n1"), ("", "n1 n2"), ("", "n1"), ("", "n1")) == [(0, 0), (2, 3)]
