@@ -30,7 +30,7 @@ from harness.history.observations import FAULT_EFFECTS, BlindSpot
 from harness.history.operations import Op, Pair
 from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, RunRecord, Scope
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, join_with_and
+from harness.history.sentences import describe_direct_link, format_count, join_with_and
 
 BUS_LINK_SUFFIX: Final = "/bus"  # suffix of the endpoints of a cluster bus link
 CLIENTS: Final = "clients"
@@ -213,16 +213,34 @@ class _FaultEffects:
 
 
 def blind_spots_of_faults(recorded: Recorded) -> Iterator[BlindSpot]:
-    """Yield a blind spot for each power loss that could not undo unsynced writes."""
+    """Yield a blind spot for each link or file that a fault should have affected, but missed."""
     for began, end in recorded.events.faults():
-        if end is not None and (reasons := end.what.effect.get("bypassed")):
-            what = (
-                f"the fault {end.what.fault} could not discard unsynced writes, because the "
-                "harness could not track which data was synced to disk "
-                f"({', '.join(reasons[:MAX_BYPASS_REASONS])})"
-            )
-            where = began.what.did.get("node", "")
-            yield BlindSpot(observation=FAULT_EFFECTS, what=what, where=where, until=end.time)
+        if end is not None:
+            for where, what in _missed_by(began.what, end.what):
+                yield BlindSpot(observation=FAULT_EFFECTS, what=what, where=where, until=end.time)
+
+
+def _missed_by(began: FaultBegan, ended: FaultEnded) -> Iterator[tuple[str, str]]:
+    """Yield the place and the description of everything that one fault missed."""
+    if reasons := ended.effect.get("bypassed"):
+        what = (
+            f"the fault {ended.fault} could not discard unsynced writes, because the "
+            "harness could not track which data was synced to disk "
+            f"({', '.join(reasons[:MAX_BYPASS_REASONS])})"
+        )
+        yield began.did.get("node", ""), what
+    for path in ended.effect.get("untracked_files", ()):
+        what = (
+            f"the fault {ended.fault} could not discard unsynced writes to {path}, which is "
+            "outside the node's directory: keep the file in {dir}, or log to stdout"
+        )
+        yield path, what
+    for link in ended.effect.get("direct_links", ())[:1]:  # one remedy applies to all links
+        what = (
+            f"traffic bypassed the fault {ended.fault}, because {describe_direct_link(link)}: "
+            "make peers connect to {address} instead of {listen}, or use --env netns"
+        )
+        yield link, what
 
 
 def unaffected_clocks(recorded: Recorded) -> Iterator[str]:

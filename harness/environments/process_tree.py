@@ -100,7 +100,7 @@ class ProcessTree:
         living = {pid: found for pid in pids if (found := status(pid)) is not None}
         reused = self.leader in living and living[self.leader].started != self._started
         session = None if reused else self.leader  # a launcher's pid can be reused after it exits
-        known = {p for p, s in living.items() if s.session == session or self._is_marked(p)}
+        known = {p for p, s in living.items() if s.session == session or self.is_marked(p)}
         children: dict[int, list[int]] = {}
         for pid, each in living.items():
             children.setdefault(each.parent, []).append(pid)
@@ -111,7 +111,7 @@ class ProcessTree:
             order += children.pop(pid, ())
         return {pid: living[pid] for pid in order}
 
-    def _is_marked(self, pid: int) -> bool:
+    def is_marked(self, pid: int) -> bool:
         if sys.platform != "linux" or self.marker is None:
             return False
         try:

@@ -93,6 +93,9 @@ class ProcessManager:
     def marker(self, process: str) -> int | None:
         return self._running[process].tree.marker
 
+    def trees(self) -> dict[str, ProcessTree]:
+        return {name: each.tree for name, each in self._running.items() if not each.gone}
+
     def data_dir(self, process: str) -> str:
         path = (self._run_dir / "data" / process).absolute()
         path.mkdir(parents=True, exist_ok=True)
@@ -312,6 +315,12 @@ class ProcessManager:
         await asyncio.gather(*map(self._kill, self._running.values()), return_exceptions=True)
         while self._fork_servers:
             await self._fork_servers.popitem()[1].close()
+
+
+def local_trees(env: object) -> dict[str, ProcessTree]:
+    """Return the live servers of an environment; none unless they are children of the harness."""
+    manager: ProcessManager | None = getattr(env, "_process_manager", None)
+    return {} if manager is None else manager.trees()
 
 
 async def kill_and_wait(tree: ProcessTree) -> None:

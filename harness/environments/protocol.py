@@ -835,6 +835,7 @@ class LostPower(NamedTuple):
     Attributes:
         bytes: The number of bytes of file content.
         names: The number of directory changes.
+        untracked_files: Files outside the data directories that were open for writing.
         bypassed: Why the unsynced writes of some processes were not undone: it is unknown what
             those processes had synced.
     """
@@ -842,6 +843,7 @@ class LostPower(NamedTuple):
     bytes: int
     names: int
     bypassed: tuple[str, ...] = ()
+    untracked_files: tuple[str, ...] = ()
 
 
 @runtime_checkable

@@ -125,6 +125,13 @@ def _describe_exit(code: int | None) -> str:
     )
 
 
+def describe_direct_link(link: str) -> str:
+    """Describe a connection around the fault proxy, which is recorded as `CLIENT>SERVER:PORT`."""
+    client, _, address = link.partition(">")
+    server, _, port = address.rpartition(":")
+    return f"{client} connected directly to port {port} of {server}"
+
+
 def _describe_clock_offset(ms: float) -> str:
     return f"its clock was {format_duration_ms(abs(ms))} {'ahead' if ms > 0 else 'behind'}"
 
@@ -151,6 +158,8 @@ _EFFECT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
         f"only the wall clock was affected, because the server's monotonic clock is {clock}"
     ),
     "bypassed": lambda reasons: f"unsynced writes were kept ({'; '.join(reasons)})",
+    "direct_links": lambda links: "but " + ", ".join(map(describe_direct_link, links)),
+    "untracked_files": lambda paths: f"it did not affect {join_with_and(paths)}",
     "struck": lambda it: "" if it else "no node reached the failpoint",
     "exit_code": _describe_exit,
     "outlived": lambda why: f"but {why}",

@@ -20,8 +20,10 @@ from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 from msgspec import Meta
 
 from harness.db import Database, HasBus
-from harness.environments.nodes import link_end_name
-from harness.environments.protocol import CanAnnounce, Environment, Grudge
+from harness.environments.direct_traffic import DirectFlow, DirectTrafficWatch
+from harness.environments.nodes import link_end_name, link_end_names
+from harness.environments.processes import local_trees
+from harness.environments.protocol import CanAnnounce, Environment, Grudge, HasNamedPorts
 from harness.errors import UsageError
 from harness.history.sentences import FaultSentence, format_count
 from harness.nemesis import grudges, victims
@@ -51,6 +53,7 @@ from harness.topology import Shard, Topology
 
 # The most attempts to generate a grudge that blocks a link in use and that the target tolerates.
 MAX_ATTEMPTS = 50
+MAX_DIRECT_LINKS = 10  # so that the effect fits into a line of the history
 
 
 class PartitionShape(NamedTuple):
@@ -250,9 +253,9 @@ class Partition(Definition):
         ),
     }
     records = ("kind", "primaries", "grudge")
-    measures = ("bytes_held", "by_link")
+    measures = ("bytes_held", "by_link", "direct_links")
     example: ClassVar[Mapping[str, Any] | None] = {"kind": "primary"}
-    effective_if = "the partition held back or dropped traffic"
+    effective_if = "the partition held back or dropped traffic, and no traffic bypassed it"
     # the fixed shape of a `partition-KIND` preset; None for a random shape
     kind: ClassVar[str | None] = None
 
@@ -388,10 +391,15 @@ class ActivePartition:
         self._blocked_links = grudges.blocked_links(grudge)
         self._counters_before = before
         self._is_healed = False
+        self._watch: DirectTrafficWatch | None = None
+        # Unlike a firewall, a proxy blocks only the connections that are made to it.
+        if getattr(system.env, "proxies_peers", False) and local_trees(system.env):
+            self._watch = DirectTrafficWatch(lambda: local_trees(system.env))
 
     async def heal(self) -> Effect:
         """Heal the partition. Its effect is the number of bytes held on the blocked links."""
         network = self._system.network
+        direct = self._stop_watching()
         try:
             after = await network.stats()
         finally:
@@ -408,7 +416,27 @@ class ActivePartition:
         }
         total = sum(held.values())
         by_link = {f"{a}>{b}": n for (a, b), n in held.items() if n > 0}
-        return Effect(total > 0, {"bytes_held": total, "by_link": by_link})
+        measured = {"bytes_held": total, "by_link": by_link}
+        if direct:
+            return Effect(False, {**measured, "direct_links": direct})
+        return Effect(total > 0, measured)
+
+    def _stop_watching(self) -> list[str]:
+        """Return the direct connections that crossed the partition, as `CLIENT>SERVER:PORT`."""
+        links = {
+            f"{flow.sink if flow.source == flow.server else flow.source}>{flow.server}:{flow.port}"
+            for flow in (self._watch.stop() if self._watch else ())
+            if self._should_block(flow)
+        }
+        return sorted(links)[:MAX_DIRECT_LINKS]
+
+    def _should_block(self, flow: DirectFlow) -> bool:
+        env, pair = self._system.env, (flow.source, flow.sink)
+        return pair in self._blocked_links or (
+            link_end_names(pair, "bus") in self._blocked_links
+            and isinstance(env, HasNamedPorts)
+            and flow.port == env.control_address(flow.server, "bus")[1]
+        )
 
 
 def _hosts_by_role(system: System[Any, Any], first: Shard) -> list[str]:

@@ -492,7 +492,7 @@ class PowerLoss(Definition):
         )
     }
     records = ("nodes", "was_primary")
-    measures = ("nodes", "lost_bytes", "lost_names", "bypassed")
+    measures = ("nodes", "lost_bytes", "lost_names", "bypassed", "untracked_files")
     effective_if = "all processes on the affected hosts were confirmed dead"
     sentence = "{nodes:list} lost power"
 
@@ -537,6 +537,8 @@ class PowerLoss(Definition):
         if lost is not None:
             discarded |= {"lost_bytes": lost.bytes, "lost_names": lost.names}
             discarded |= {"bypassed": list(lost.bypassed)} if lost.bypassed else {}
+            if lost.untracked_files:
+                discarded["untracked_files"] = list(lost.untracked_files)
         return outage
 
 

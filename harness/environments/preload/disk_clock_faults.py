@@ -10,15 +10,18 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from harness.environments.open_files import writable_files_outside
 from harness.environments.preload import binaries, control, power
 from harness.environments.preload.audit import UNOBSERVED_SYNCS_REASON
 from harness.environments.preload.control import NAME, STATE_DIR, SUPERVISOR, DiskClockController
+from harness.environments.processes import local_trees
 from harness.environments.protocol import DiskCall, EnvironmentOptions, LostPower, ProcessSpec
 from harness.environments.shell import LocalShell, Shell
 from harness.errors import EnvironmentFailed, UsageError
 from harness.random_streams import stream
 
 MILLION = 10**6
+MAX_UNTRACKED_FILES, MAX_PATH_CHARS = 3, 300  # so that they fit into a line of the history
 FILE_SYSTEM_OPTION, FILE_SYSTEMS = "file-system", ("ext4", "xfs")
 INTERCEPT_OPTION, UNSYNCED_OPTION = "intercept", "unsynced"
 _CHOICES = {
@@ -206,6 +209,7 @@ class Preloading:
             process: self._require_controller(process) for process in self._processes_on(nodes)
         }
         alive = [process for process in machines if await self.state(process) != "dead"]
+        untracked = sorted({path for process in alive for path in self._untracked_files(process)})
         await asyncio.gather(*(self.kill(process, drop_held=True) for process in alive))
         self._power_losses += 1
         losses = await asyncio.gather(*(self._discard_unsynced(*each) for each in machines.items()))
@@ -214,7 +218,14 @@ class Preloading:
             sum(each.bytes for each in losses),
             sum(each.names for each in losses),
             tuple(f"{process}: {why}" for process, loss in by_process for why in loss.bypassed),
+            tuple(path[-MAX_PATH_CHARS:] for path in untracked[:MAX_UNTRACKED_FILES]),
         )
+
+    def _untracked_files(self, process: str) -> list[str]:
+        """Return the files that a local process may write, but that a power loss cannot reach."""
+        tree, machine = local_trees(self).get(process), self.machine(process)
+        folders = machine.data, os.path.dirname(machine.library)
+        return [] if tree is None else writable_files_outside(tree.members(), folders)
 
     async def _discard_unsynced(self, process: str, machine: DiskClockController) -> power.Loss:
         counters = await machine.send_command()

@@ -1,0 +1,84 @@
+"""Lists the TCP sockets of this network namespace with sock_diag(7), which needs no privileges."""
+
+from __future__ import annotations
+
+import socket
+import struct
+from collections.abc import Container, Iterator
+from ipaddress import IPv4Address, IPv6Address
+from typing import Final, NamedTuple
+
+# Constants from <linux/netlink.h>, <linux/sock_diag.h> and <linux/inet_diag.h>.
+_SOCK_DIAG, _BY_FAMILY, _DUMP_REQUEST, _INFO = 4, 20, 0x301, 2
+_ESTABLISHED, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN = 1, 4, 5, 8, 10
+_STATES: Final = sum(1 << s for s in (_ESTABLISHED, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN))
+_REQUEST: Final = struct.Struct("=IHH8xBBBxI48x")  # nlmsghdr and inet_diag_req_v2
+_HEADER: Final = struct.Struct("=IH")  # the length and the type of a message
+_ENDS: Final = struct.Struct("!16xBB2xHH16s16s")  # family, state, both ports and both addresses
+_INODE: Final = struct.Struct("=84xI")  # the last field before the attributes
+_ATTRIBUTE: Final = struct.Struct("=HH")  # length and type
+_BYTE_COUNTS: Final = struct.Struct("=124xQQ")  # tcpi_bytes_acked and tcpi_bytes_received
+
+
+class Endpoint(NamedTuple):
+    ip: IPv4Address | IPv6Address
+    port: int
+
+
+class TcpSocket(NamedTuple):
+    """A listening or connected socket. `sent` and `received` count bytes."""
+
+    inode: int
+    listens: bool
+    local: Endpoint
+    remote: Endpoint
+    sent: int
+    received: int
+
+
+def tcp_sockets(inodes: Container[int]) -> Iterator[TcpSocket]:
+    """Yield the TCP sockets that have one of these inodes. Raises OSError."""
+    # Parse only after both dumps, so that a short connection has less time to close.
+    for batch in [*_dump(socket.AF_INET), *_dump(socket.AF_INET6)]:
+        at = 0
+        while at < len(batch):
+            length, kind = _HEADER.unpack_from(batch, at)
+            if kind == _BY_FAMILY and (inode := _INODE.unpack_from(batch, at)[0]) in inodes:
+                yield _parse(inode, batch[at : at + length])
+            at += _aligned(length)
+
+
+def _dump(family: int) -> Iterator[bytes]:
+    """Yield the kernel's batches of messages, each of which describes one socket."""
+    query = family, socket.IPPROTO_TCP, 1 << (_INFO - 1), _STATES
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _SOCK_DIAG) as kernel:
+        kernel.send(_REQUEST.pack(_REQUEST.size, _BY_FAMILY, _DUMP_REQUEST, *query))
+        while True:
+            try:
+                yield kernel.recv(1 << 15, socket.MSG_DONTWAIT)
+            except BlockingIOError:  # each call queues the next batch, so the dump is complete
+                return
+
+
+def _parse(inode: int, message: bytes) -> TcpSocket:
+    family, state, local_port, remote_port, local_ip, remote_ip = _ENDS.unpack_from(message)
+    at, sent, received = _INODE.size, 0, 0
+    while at < len(message):
+        length, kind = _ATTRIBUTE.unpack_from(message, at)
+        if kind == _INFO and length >= _BYTE_COUNTS.size:
+            sent, received = _BYTE_COUNTS.unpack_from(message, at)
+        at += _aligned(length)
+    local = Endpoint(_ip_address(family, local_ip), local_port)
+    remote = Endpoint(_ip_address(family, remote_ip), remote_port)
+    return TcpSocket(inode, state == _LISTEN, local, remote, sent, received)
+
+
+def _ip_address(family: int, packed: bytes) -> IPv4Address | IPv6Address:
+    if family == socket.AF_INET:
+        return IPv4Address(packed[:4])
+    address = IPv6Address(packed)
+    return address.ipv4_mapped or address  # Java uses IPv6 sockets for IPv4 too
+
+
+def _aligned(length: int) -> int:
+    return (length + 3) & ~3
