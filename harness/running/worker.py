@@ -49,7 +49,13 @@ def routing_of(spec: Spec, database: Database) -> Literal["stubborn", "following
         return spec.clients
     if features.any_node:
         return "any"
-    is_linearizable = (spec.consistency or features.consistency) in LINEARIZABLE_MODELS
+    if model := spec.consistency or features.consistency:
+        is_linearizable = model in LINEARIZABLE_MODELS
+    else:
+        # Linearizability is checked by default. Redis has stale primaries by design, though, and
+        # clients that stay on them would inflate the loss that --max-loss measures.
+        is_redis = database.protocol == "redis" and database.options.description is None
+        is_linearizable = not is_redis and spec.max_loss_s is None
     return "stubborn" if is_linearizable or "fenced" in features.promises else "following"
 
 

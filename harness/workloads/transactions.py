@@ -68,40 +68,26 @@ class ReadsAndWrites(msgspec.Struct, frozen=True):
     def _steps(
         self, ctx: Context, *, reads: bool = True, offset: Callable[[], int] = lambda: 0
     ) -> list[Any]:
-        """Return micro-operations that write some keys, and first read half of those keys.
+        """Return micro-operations on independently chosen keys. At least one is a write.
+
+        Write skew needs a read of a key that the transaction does not write. Intermediate and
+        non-repeatable reads need two steps on one key.
 
         Args:
-            reads: Whether to include the reads.
+            reads: Whether to include reads.
             offset: Returns a number to add to each written value.
         """
-        steps: list[Any] = []
-        keys = sorted(ctx.rng.sample(range(KEYS_PER_GROUP), ctx.rng.randint(1, KEYS_PER_GROUP)))
-        for value, k in enumerate(keys, self.count + 1):
-            if ctx.rng.randrange(2) and reads:
-                steps.append(["r", k, None])
-            steps.append([self.writes, k, offset() + value])
-        return steps
-
-
-class MixedSteps(ReadsAndWrites, frozen=True):
-    """Generates transactions whose steps choose their keys independently.
-
-    Write skew needs a read of a key that the transaction does not write, and intermediate and
-    non-repeatable reads need two steps on one key. `ReadsAndWrites` generates neither.
-    """
-
-    def _write(self, ctx: Context) -> Op:
-        kinds = [
-            self.writes,
-            *ctx.rng.choices(("r", "r", self.writes), k=ctx.rng.randrange(MAX_STEPS)),
-        ]
+        if reads:
+            others = ctx.rng.choices(("r", "r", self.writes), k=ctx.rng.randrange(MAX_STEPS))
+        else:
+            others = [self.writes] * ctx.rng.randrange(KEYS_PER_GROUP)
+        kinds = [self.writes, *others]
         ctx.rng.shuffle(kinds)
-        values = itertools.count(self.count + 1)
-        steps = [
+        values = (offset() + value for value in itertools.count(self.count + 1))
+        return [
             [kind, ctx.rng.randrange(KEYS_PER_GROUP), None if kind == "r" else next(values)]
             for kind in kinds
         ]
-        return invocation(ctx, "txn", [self.group, steps])
 
 
 class TransactionWorkload(Workload):
@@ -126,9 +112,7 @@ class TransactionWorkload(Workload):
         )
 
     def _group_generator(self, group: int) -> Generator:
-        # Without a claim, a seed must generate the same history as in earlier releases.
-        kind = MixedSteps if self.options.consistency else ReadsAndWrites
-        return kind(group, self.options.reads_or(READS_PERCENT), self.writes)
+        return ReadsAndWrites(group, self.options.reads_or(READS_PERCENT), self.writes)
 
     def final(self) -> Generator | None:
         return final_reads(sorted(self.used), READ_ALL)

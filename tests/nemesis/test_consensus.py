@@ -55,7 +55,8 @@ def sentences(recorded: Recorded) -> list[str]:
 @pytest.mark.parametrize(
     ("features", "fields", "routing"),
     [
-        ({}, {}, "following"),
+        ({}, {}, "stubborn"),
+        ({}, {"max_loss_s": 1.0, "workload": "set"}, "following"),
         ({"consistency": "serializable"}, {}, "following"),
         ({"consistency": "strict-serializable"}, {}, "stubborn"),
         ({}, {"consistency": "linearizable"}, "stubborn"),
@@ -64,7 +65,9 @@ def sentences(recorded: Recorded) -> list[str]:
     ],
 )
 def test_the_default_routing_follows_the_claims(features: dict, fields: dict, routing: str) -> None:
-    database: Any = SimpleNamespace(leaderless=False, features=harness.Features(**features))
+    database: Any = SimpleNamespace(
+        leaderless=False, protocol="", features=harness.Features(**features)
+    )
     assert routing_of(Spec(**fields), database) == routing
 
 

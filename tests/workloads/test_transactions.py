@@ -25,6 +25,7 @@ from harness.redis.bindings.transactions import SLOW_ONE_IN, WITH_ERROR, RedisRw
 from harness.redis.client import WrongReply
 from harness.redis.resp import Error
 from harness.workloads.base import WorkloadOptions
+from harness.workloads.rw_register import RwRegister
 from targets.engine.protocol import Outcome
 from targets.memorydb_py.node.execution import Execution
 from targets.servers.transactions import Transactions
@@ -86,6 +87,28 @@ def test_the_workload_generates_the_operations_of_the_scenarios(seed: int) -> No
     for _ in range(30_000):
         op, generator = generator.next(context)
         missing = [each for each in missing if each != shape(op)]
+    assert not missing
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+@pytest.mark.parametrize("workload", [RwRegister, RedisRwRegister])
+def test_every_anomaly_can_arise_without_a_claim(workload: type[RwRegister], seed: int) -> None:
+    missing = {
+        "r0 w1": "write skew",
+        "r0 w0": "lost update",
+        "w0 w0": "intermediate read",
+        "w0 r0": "internal inconsistency",
+        "r0 r0": "non-repeatable read",
+        "w0 r1": "circular information flow",
+    }
+    generator = workload(WorkloadOptions(nodes=("n1",), concurrency=1)).generator()
+    context = Context(0, 0, 0, random.Random(seed), 1, 1, 1)
+    for _ in range(30_000):
+        op, generator = generator.next(context)
+        if op.f == "txn":
+            missing.pop(" ".join(f"{kind}{k}" for kind, k, _ in op.value[1][:2]), None)
+        if not missing:
+            break
     assert not missing
 
 

@@ -238,7 +238,8 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
                 connection, private_key, commands, is_durable=is_durable
             ), None
         # The pause leaves time for the node to lose its role between MULTI and EXEC.
-        slow = op.f == "txn" and steps[-1][2] % SLOW_ONE_IN == 0
+        written = [value for kind, _, value in steps if kind != "r"]
+        slow = op.f == "txn" and written[-1] % SLOW_ONE_IN == 0
         pause_s, error_index, name = (
             PAUSE_S if slow else 0.0,
             None,
