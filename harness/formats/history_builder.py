@@ -22,6 +22,7 @@ SORTED_BY_TIME_NOTE: Final = (
 )
 LOCK_OPERATIONS: Final = ("acquire", "release")
 _TYPES: Final = ("invoke", "ok", "fail", "info")
+_REMOVAL_BY_INSERTION = {"push": "pop", "insert": "remove-min"}
 _WARNINGS_MAX: Final = 3  # Further warnings are only counted.
 _MAY_HAVE_BOOLS: Final = frozenset((bool, list, dict))
 Line = int | str  # a line number, or `file:line` where several files are merged
@@ -57,6 +58,7 @@ class HistoryBuilder:
         # A queue's `drain` operation is replaced with one dequeue per element. These are the
         # invocations of the dequeues, by the drain's position in the history.
         self._drained: dict[int, list[Op]] = {}
+        self._drain_steps: list[Op] = []  # all invocations and completions that replace drains
         self._fractional_times: dict[int, float] = {}  # by position
         self._warnings: list[str] = []
         self._notes: list[str] = []
@@ -152,6 +154,8 @@ class HistoryBuilder:
         """Return the history, with notes and warnings about how the file was interpreted."""
         if self._fractional_times:
             self._to_nanoseconds()
+        if self._drain_steps:
+            self._name_drain_steps()
         ops = self._ops
         if self._drained:
             ops = []
@@ -220,7 +224,7 @@ class HistoryBuilder:
         return found.value
 
     def _expand_drain(self, line: Line, kind: OpType, at: int, value: Any, time: float) -> None:
-        """Replace a `drain` with one `dequeue` per element, as Jepsen's queue checker does.
+        """Replace a `drain` with one `dequeue` per element, and one that finds the queue empty.
 
         If other operations overlap the drain, each dequeue gets its own process, because the order
         of the dequeues is unknown.
@@ -240,15 +244,26 @@ class HistoryBuilder:
                 "removed; otherwise the remaining contents of the queue are unknown"
             )
         alone = at == len(self._ops) - 1
-        for i, element in enumerate(elements):
+        began = self._fractional_times.get(at, drain.time)
+        for i, element in enumerate([*elements, None]):
             process = drain.process if alone else f"{drain.process}/{i}"
             invoke_value, ok_value = ([*key, None], [*key, element]) if key else (None, element)
-            invoke = Op(0, drain.time, "invoke", process, "dequeue", invoke_value)
             if alone:
-                self._ops.append(invoke)
+                start = time if i else began
+                invoke = self._append("invoke", process, "dequeue", invoke_value, start, None)
             else:
+                invoke = Op(0, drain.time, "invoke", process, "dequeue", invoke_value)
                 self._drained.setdefault(at, []).append(invoke)
-            self._append("ok", process, "dequeue", ok_value, time, None)
+            done = self._append("ok", process, "dequeue", ok_value, time, None)
+            self._drain_steps += invoke, done
+
+    def _name_drain_steps(self) -> None:
+        """Rename the dequeues of drains, if the history is of a stack or a priority queue."""
+        used = {op.f for op in self._ops if op is not None}
+        for insertion, removal in _REMOVAL_BY_INSERTION.items():
+            if insertion in used and "enqueue" not in used:
+                for op in self._drain_steps:
+                    op.f = removal
 
     def _to_nanoseconds(self) -> None:
         """Convert all timestamps from seconds to nanoseconds. Fractional times imply seconds."""

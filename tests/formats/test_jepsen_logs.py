@@ -85,7 +85,7 @@ def write_queue_history(tmp_path: Path, *lines: tuple[int, str, str, str]) -> Pa
 ENQUEUED = [(0, kind, "enqueue", value) for value in "12" for kind in ("invoke", "ok")]
 
 
-@pytest.mark.parametrize(("taken", "code"), [("[1 2]", 0), ("[1]", 0), ("[2 1]", 1), ("[1 3]", 1)])
+@pytest.mark.parametrize(("taken", "code"), [("[1 2]", 0), ("[1]", 1), ("[2 1]", 1), ("[1 3]", 1)])
 def test_a_drain_dequeues_each_element(tmp_path: Path, taken: str, code: int) -> None:
     path = write_queue_history(
         tmp_path, *ENQUEUED, (1, "invoke", "drain", "nil"), (1, "ok", "drain", taken)
@@ -100,6 +100,28 @@ def test_a_concurrent_drain_may_take_its_elements_at_any_time(tmp_path: Path) ->
         tmp_path, *ENQUEUED, (1, "invoke", "drain", "nil"), *dequeue, (1, "ok", "drain", "[1]")
     )
     assert run_command(["check", "--model", "fifo-queue", str(path)]) == 0
+
+
+@pytest.mark.parametrize("overlaps", [False, True])
+@pytest.mark.parametrize(
+    ("model", "insertion"),
+    [
+        ("fifo-queue", "enqueue"),
+        ("unordered-queue", "enqueue"),
+        ("stack", "push"),
+        ("priority-queue", "insert"),
+    ],
+)
+def test_a_completed_drain_finds_the_queue_empty(
+    tmp_path: Path, model: str, insertion: str, overlaps: bool
+) -> None:
+    first, late = ([(0, kind, insertion, value) for kind in ("invoke", "ok")] for value in "12")
+    before = [*first, (1, "invoke", "drain", "nil"), *(late if overlaps else ())]
+    for outcome, taken, is_lost in ("ok", "[]", True), ("ok", "[1]", False), ("fail", "[]", False):
+        path = write_queue_history(tmp_path, *before, (1, outcome, "drain", taken))
+        code = run_command(["check", "--model", model, str(path)])
+        # After a failed drain, no operation has observed the queue.
+        assert code in ((0, 2) if outcome == "fail" else (int(is_lost),))
 
 
 def test_a_drain_of_unknown_outcome_is_an_error(tmp_path: Path) -> None:
