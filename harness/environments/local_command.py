@@ -13,7 +13,7 @@ from pathlib import Path
 from harness.environments.commands import Output, require_command_line, start_error, timeout_error
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.process_tree import ProcessTree, new_marker, prepare_child
-from harness.environments.processes import kill_and_wait, write_files
+from harness.environments.processes import kill_and_wait, variables_of, write_files
 from harness.environments.protocol import CommandResult, ProcessSpec
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed
@@ -70,7 +70,7 @@ class LocalCommand(asyncio.SubprocessProtocol):
         spec, marker = self._spec, new_marker()
         require_command_line(spec)
         write_files(Path(self._folder), spec)
-        variables = {**os.environ, **spec.env}
+        variables = variables_of(spec)
         # A wrapper would report a missing program as an ordinary exit code.
         name = str(spec.argv[0])
         path = os.path.join(self._folder, name) if "/" in name else name

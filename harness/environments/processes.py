@@ -150,7 +150,7 @@ class ProcessManager:
     async def _spawn(
         self, spec: ProcessSpec, prefix: Sequence[str], folder: str, log: int, marker: int
     ) -> _Process:
-        env = {**os.environ, **spec.env}
+        env = variables_of(spec)
         if not prefix and can_fork(spec):
             server = await self._fork_server(tuple(spec.fork_after_imports), env)
             return await server.fork(spec, folder, log, marker)
@@ -376,6 +376,12 @@ def is_expected(code: int, *, killed: bool, terminated: bool) -> bool:
 def count_lines(log: str) -> int:
     """Return the number of lines for `Exit.log_lines`; an unfinished last line counts."""
     return log.count("\n") + (bool(log) and not log.endswith("\n"))
+
+
+def variables_of(spec: ProcessSpec) -> dict[str, str]:
+    """Return all environment variables of a local process."""
+    inherited = {k: v for k, v in os.environ.items() if not k.startswith(spec.unset_prefixes)}
+    return {**inherited, **spec.env}
 
 
 def write_files(folder: Path, spec: ProcessSpec) -> None:

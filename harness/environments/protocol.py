@@ -94,6 +94,8 @@ class ProcessSpec:
         argv: The command line of a real process, which runs in its data directory.
         main: The coroutine function to run in the simulator.
         env: Additional environment variables.
+        unset_prefixes: The process inherits no variable of the harness that starts with one of
+            these prefixes.
         files: File contents by name, written to the data directory before the start and readable
             only by the owner.
         fork_after_imports: If `argv` comes from `python_command`, the modules that the environment
@@ -108,6 +110,7 @@ class ProcessSpec:
     env: Mapping[str, str] = field(default_factory=dict)
     files: Mapping[str, bytes] = field(default_factory=dict)
     fork_after_imports: Sequence[str] = ()
+    unset_prefixes: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Check the types early, so that a TypeError's traceback shows the target's code."""

@@ -149,6 +149,7 @@ def find_crashes(
         restarted: This is not the first start, so the process loads data that it wrote itself.
         damage: The log messages with which the target reports corrupt data.
         patterns: Regular expressions for further log lines that prove a crash of this target.
+            If the group `signal` matches a number, only a fatal signal counts.
     """
     prefixes = [_LOG_PREFIX.match(line) for line in log]
     lines = [
@@ -226,8 +227,14 @@ def _matching_lines(
 ) -> Iterator[_LoggedCrash]:
     """Yield the lines that match a target's crash patterns. `lines` is `log` without prefixes."""
     for at, line in enumerate(log if patterns else ()):
-        if any(re.search(pattern, line[:MAX_LINE_CHARS]) for pattern in patterns):
+        matches = (re.search(pattern, line[:MAX_LINE_CHARS]) for pattern in patterns)
+        if (found := next(filter(None, matches), None)) is None:
+            continue
+        number = found.groupdict().get("signal") or ""
+        if not number.isdecimal():
             yield _panic_at(lines, at)
+        elif int(number) in FATAL_SIGNALS:
+            yield at, "signal", FATAL_SIGNALS[int(number)]
 
 
 def _panic_at(lines: Sequence[str], at: int) -> _LoggedCrash:

@@ -19,10 +19,10 @@ from harness import (
     TargetOptions,
 )
 from harness.db import AdminDriver
+from harness.environments.commands import MAX_OUTPUT_BYTES
 from harness.inputs.description import Step
 from targets.custom.templates import Scope, Templates
 
-MAX_BODY_BYTES: Final = 1 << 20
 MAX_QUOTE_CHARS: Final = 300
 
 
@@ -50,6 +50,12 @@ class StepRunner:
             why = self._quote(str(e)) or f"no reply within {timeout_s:g} s"
             raise EnvironmentFailed(f"{where} failed: {why}") from e
         found = self._templates.pattern(step.match, scope).search(output.replace("\r\n", "\n"))
+        # The missing part might have matched, so this is an error rather than the answer "no".
+        if found is None and (step.run or step.get) and len(output.encode()) >= MAX_OUTPUT_BYTES:
+            raise EnvironmentFailed(
+                f"{where} failed: its output was truncated to {MAX_OUTPUT_BYTES >> 20} MiB, and "
+                f"that part lacks `{step.match}`; use a step with less output"
+            )
         if found is None:
             raise NoMatch(f"{where} returned {self._quote(output)!r}, without `{step.match}`")
         return found.groupdict("")
@@ -117,7 +123,7 @@ def _get(address: Address, path: str, timeout_s: float) -> str:
     with contextlib.closing(http.client.HTTPConnection(*address, timeout=timeout_s)) as connection:
         connection.request("GET", path)
         with connection.getresponse() as response:
-            body = response.read(MAX_BODY_BYTES).decode(errors="replace")
+            body = response.read(MAX_OUTPUT_BYTES).decode(errors="replace")
     if response.status >= 300:
         raise EnvironmentFailed(f"HTTP status {response.status}: {body}")
     return body

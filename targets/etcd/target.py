@@ -25,6 +25,7 @@ SHORT_RUN_FLAGS = {
     "pre-vote": "true",  # the default since etcd 3.5
     "strict-reconfig-check": "false",  # it rejects membership changes for 5 s after a reconnect
 }
+ALLOW_ARCH = "ETCD_UNSUPPORTED_ARCH"  # has no flag; etcd 3.4 needs it on ARM
 RESERVED = ("name", "data-dir", "wal-dir", "config-file", "initial-cluster")
 
 
@@ -107,7 +108,10 @@ class Etcd(harness.Reconfigurable):
             "initial-cluster-state": "existing" if node in self._joined else "new",
         }
         argv = [self.executable, *(f"--{flag}={value}" for flag, value in flags.items())]
-        return harness.ProcessSpec(name=node, node=node, argv=argv, env={"NO_PROXY": "*"})
+        variables = {"NO_PROXY": "*"} | {k: v for k, v in os.environ.items() if k == ALLOW_ARCH}
+        return harness.ProcessSpec(
+            name=node, node=node, argv=argv, env=variables, unset_prefixes=("ETCD_", "ETCDCTL_")
+        )
 
     async def start(self) -> None:
         if isinstance(self.env, CanStart) and not self.executable:

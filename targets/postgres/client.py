@@ -20,17 +20,43 @@ LEDGER = -1  # the key of a bank's list of transfers
 THINK_S = 0.003  # after each step, so that transactions overlap even at a low --rate
 
 
+class _WithoutVariables:
+    """Hides the shell's PG* variables while any session is connecting.
+
+    libpq cannot ignore them, and no connection parameter overrides PGSERVICE or PGTZ.
+    """
+
+    def __init__(self) -> None:
+        self._connecting = 0
+        self._hidden: dict[str, str] = {}
+
+    def __enter__(self) -> None:
+        self._connecting += 1
+        self._hidden |= {k: os.environ.pop(k) for k in list(os.environ) if k.startswith("PG")}
+
+    def __exit__(self, *_: object) -> None:
+        self._connecting -= 1
+        if not self._connecting:
+            os.environ.update(self._hidden)
+            self._hidden.clear()
+
+
+_WITHOUT_VARIABLES = _WithoutVariables()
+
+
 class Session(Client):
     """A connection that never sends a cancel request."""
 
     async def open(self, role: str = "primary") -> None:
         import psycopg
 
-        self._connection = await psycopg.AsyncConnection.connect(
-            hostaddr=self.address[0], port=self.address[1], dbname="postgres", user=USER,
-            password=self.options.credentials.password, sslmode="disable", gssencmode="disable",
-            options="-c client_min_messages=warning", target_session_attrs=role, autocommit=True,
-        )  # fmt: skip
+        with _WITHOUT_VARIABLES:
+            self._connection = await psycopg.AsyncConnection.connect(
+                hostaddr=self.address[0], port=self.address[1], dbname="postgres", user=USER,
+                password=self.options.credentials.password, sslmode="disable", gssencmode="disable",
+                options="-c client_min_messages=warning", target_session_attrs=role,
+                autocommit=True,
+            )  # fmt: skip
         self._warnings: list[str | None] = []
         self._connection.add_notice_handler(
             lambda note: self._warnings.append(note.message_primary)

@@ -39,7 +39,9 @@ class Servers:
     def _spec(self, node: str, program: str, *arguments: str, **more: Any) -> ProcessSpec:
         Path(self._env.data_dir(node)).parent.chmod(0o700)  # excludes other processes of `nobody`
         argv = [*(() if os.geteuid() else AS_NOBODY), str(self._folder / program), *arguments]
-        return ProcessSpec(name=node, node=node, argv=argv, env=self._variables, **more)
+        return ProcessSpec(
+            name=node, node=node, argv=argv, env=self._variables, unset_prefixes=("PG",), **more
+        )
 
     async def run(self, node: str, *argv: str, **more: Any) -> str:
         """Run a program to completion, and return its output. Raises `EnvironmentFailed`."""

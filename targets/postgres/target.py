@@ -29,6 +29,8 @@ DEFAULTS = {
     "dynamic_shared_memory_type": "mmap", "unix_socket_directories": "", "shared_buffers": "16MB",
 }  # fmt: skip
 RESERVED = ("port", "listen_addresses", "primary_conninfo", "default_transaction_isolation")
+# The words before the pid depend on the version and on the kind of child.
+CHILD_CRASH = r"\(PID \d+\) was terminated by signal (?P<signal>\d+)"
 INSTALL = "apt install postgresql, or pass --binary with the path of `postgres` (14 or later)"
 
 
@@ -47,7 +49,7 @@ class Postgres(harness.Database):
         "NAME": "any other server setting, such as synchronous_commit=off",
     }
     features = harness.Features(
-        consistency="serializable", usual_nodes=2,
+        consistency="serializable", usual_nodes=2, crash_patterns=(CHILD_CRASH,),
         ping_request=bytes.fromhex("0000000804d2162f"),  # SSLRequest
     )  # fmt: skip
     hunting = harness.Hunting(

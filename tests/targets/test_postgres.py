@@ -15,6 +15,7 @@ import pytest
 
 import harness
 from harness.environments.local import LocalEnvironment
+from harness.history.crash_reports import find_crashes
 from targets.postgres.client import USER, Session, TransactionClient
 from targets.postgres.target import CLAIMS, Postgres
 from tests.conftest import skip_unless_available
@@ -236,3 +237,21 @@ async def check_shared_memory(env):
     assert segment in segments()
     await env.kill("n1")
     assert segment not in segments()
+
+
+@pytest.mark.parametrize("child", ["server process", "client backend", "io worker"])
+@pytest.mark.parametrize(("number", "causes"), [(11, ["SIGSEGV"]), (9, [])])
+def test_a_fatal_signal_of_any_child_is_a_crash(child, number, causes):
+    log = [f"[7] LOG:  {child} (PID 8) was terminated by signal {number}: text"]
+    found = find_crashes("n1", log, code=1, exited=True, patterns=Postgres.features.crash_patterns)
+    assert [crash.cause for crash in found] == causes
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("installed")
+def test_the_variables_of_the_shell_are_ignored(tmp_path, monkeypatch):
+    for name in "PGSERVICE", "PGTZ", "PGDATESTYLE":
+        monkeypatch.setenv(name, "nonexistent")
+    options = "--target postgres --workload list-append --nemesis none --time-limit 2 --rate 100"
+    done = python("-m", "harness", "run", *options.split(), "--timeout", 2, "--results", tmp_path)
+    assert done.returncode == 0, done.stdout + done.stderr
