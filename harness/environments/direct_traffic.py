@@ -19,7 +19,7 @@ from typing import Final, NamedTuple
 
 from harness.environments.open_files import socket_inodes
 from harness.environments.process_tree import ProcessTree, status
-from harness.environments.tcp_sockets import Endpoint, TcpSocket, tcp_sockets
+from harness.environments.tcp_sockets import Endpoint, TcpSocket, connection_of, tcp_sockets
 
 # The share of one core that sampling may use: at first, and after `INITIAL_S`.
 INITIAL_CPU_SHARE: Final = 0.1
@@ -89,9 +89,13 @@ class DirectTrafficWatch:
 
     def _record_new_sockets(self) -> None:
         for pid, server in self._processes():
-            if new := socket_inodes(pid).difference(self._server_by_inode):
-                self._server_by_inode |= dict.fromkeys(new, server)
-                self._record(list(tcp_sockets(new)))
+            new = {i: fd for i, fd in socket_inodes(pid).items() if i not in self._server_by_inode}
+            self._server_by_inode |= dict.fromkeys(new, server)
+            try:
+                found = [connection_of(pid, descriptor) for descriptor in new.values()]
+            except OSError:
+                found = list(tcp_sockets(new))
+            self._record([each for each in found if each is not None and each.inode in new])
 
     def _record(self, sockets: list[TcpSocket]) -> None:
         for each in sockets:

@@ -29,8 +29,10 @@ def open_files(pid: int) -> dict[str, str]:
     return found
 
 
-def socket_inodes(pid: int) -> set[int]:
-    return {int(name[8:-1]) for name in open_files(pid).values() if name.startswith("socket:[")}
+def socket_inodes(pid: int) -> dict[int, int]:
+    """Return the descriptors of a process's sockets, by inode."""
+    files = open_files(pid).items()
+    return {int(name[8:-1]): int(fd) for fd, name in files if name.startswith("socket:[")}
 
 
 def writable_files_outside(pids: Iterable[int], folders: Iterable[str]) -> list[str]:

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import ctypes
+import errno
+import os
 import socket
 import struct
 from collections.abc import Container, Iterator
@@ -18,6 +21,8 @@ _ENDS: Final = struct.Struct("!16xBB2xHH16s16s")  # family, state, both ports an
 _INODE: Final = struct.Struct("=84xI")  # the last field before the attributes
 _ATTRIBUTE: Final = struct.Struct("=HH")  # length and type
 _BYTE_COUNTS: Final = struct.Struct("=124xQQ")  # tcpi_bytes_acked and tcpi_bytes_received
+_PIDFD_OPEN, _PIDFD_GETFD = 434, 438  # system call numbers
+_LIBC: Final = ctypes.CDLL(None, use_errno=True)
 
 
 class Endpoint(NamedTuple):
@@ -46,6 +51,43 @@ def tcp_sockets(inodes: Container[int]) -> Iterator[TcpSocket]:
             if kind == _BY_FAMILY and (inode := _INODE.unpack_from(batch, at)[0]) in inodes:
                 yield _parse(inode, batch[at : at + length])
             at += _aligned(length)
+
+
+def connection_of(pid: int, descriptor: int) -> TcpSocket | None:
+    """Return a process's TCP connection, without byte counts; None if the descriptor is not one.
+
+    This takes microseconds, whereas `tcp_sockets` scans a table for about 2 ms. Raises OSError
+    before Linux 5.6, and where ptrace(2) is restricted.
+    """
+    copy = process = _LIBC.syscall(_PIDFD_OPEN, pid, 0)
+    if process >= 0:
+        copy = _LIBC.syscall(_PIDFD_GETFD, process, descriptor, 0)
+        os.close(process)
+    if copy < 0:
+        if (code := ctypes.get_errno()) in (errno.EBADF, errno.ESRCH):
+            return None
+        raise OSError(code, os.strerror(code))
+    try:
+        return _describe(copy)
+    except OSError:  # it is not connected
+        return None
+    finally:
+        os.close(copy)
+
+
+def _describe(descriptor: int) -> TcpSocket | None:
+    # With SOCK_NONBLOCK, Python never changes the blocking mode, which the owner shares.
+    sock = socket.socket(type=socket.SOCK_STREAM | socket.SOCK_NONBLOCK, fileno=descriptor)
+    try:
+        if sock.family not in (socket.AF_INET, socket.AF_INET6) or sock.proto != socket.IPPROTO_TCP:
+            return None
+        remote, local = (
+            Endpoint(_ip_address(sock.family, socket.inet_pton(sock.family, ip)), port)
+            for ip, port, *_ in (sock.getpeername(), sock.getsockname())
+        )
+        return TcpSocket(os.fstat(descriptor).st_ino, False, local, remote, 0, 0)
+    finally:
+        sock.detach()
 
 
 def _dump(family: int) -> Iterator[bytes]:

@@ -426,9 +426,13 @@ class ActivePartition:
         links = {
             f"{flow.sink if flow.source == flow.server else flow.source}>{flow.server}:{flow.port}"
             for flow in (self._watch.stop() if self._watch else ())
-            if self._should_block(flow)
+            if self._should_block(flow) and not self._is_planned_failover(flow)
         }
         return sorted(links)[:MAX_DIRECT_LINKS]
+
+    def _is_planned_failover(self, flow: DirectFlow) -> bool:
+        system, server = self._system, flow.server
+        return server in system.successors and flow.port == system.env.control_address(server)[1]
 
     def _should_block(self, flow: DirectFlow) -> bool:
         env, pair = self._system.env, (flow.source, flow.sink)

@@ -460,6 +460,7 @@ class Upgrade(Definition):
         deadline = system.env.now() + PLANNED_FAILOVER_TIMEOUT_NS
         while candidates:  # a replica that has just restarted must synchronize first
             try:
+                system.successors.add(candidates[0])
                 await target.hand_over(candidates[0])
                 return
             except EnvironmentFailed as e:

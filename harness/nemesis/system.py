@@ -33,6 +33,8 @@ class System(Generic[E_co, T_co]):
         moved: The nodes whose first address is dead.
         departing: The members whose removal has begun, and that have not rejoined. They are also
             in `down`, and only the fault `membership` may start them.
+        successors: The nodes that were chosen in planned failovers. Redis' FAILOVER connects the
+            old primary directly to its successor, until the harness repoints it.
         shapes: For each link, the arguments of `Network.shape` that faults have set.
     """
 
@@ -50,6 +52,7 @@ class System(Generic[E_co, T_co]):
     moved: set[str] = field(default_factory=set)
     any_node: bool = False
     departing: set[str] = field(default_factory=set)
+    successors: set[str] = field(default_factory=set)
 
     @property
     def helpers(self) -> list[str]:

@@ -152,6 +152,7 @@ class ServerFailover(Definition):
         began = system.env.now()
         for new in cycle(candidates):
             try:
+                system.successors.add(new)
                 details = await system.target.hand_over(new)
                 break
             except EnvironmentFailed as e:
@@ -184,6 +185,7 @@ class ServerFailover(Definition):
                 return f"SENTINEL FAILOVER {name}"
             host, port = await _replica_address_at_primary(system, old, new)
             ms = round(FAILOVER_TIMEOUT_S * 1000)
+            system.successors.add(new)
             await send(old, "FAILOVER", "TO", host, port, "TIMEOUT", ms)
             return f"FAILOVER TO {host} {port}"
         except (rx.ResponseError, ConnectFailed) as e:
