@@ -117,26 +117,39 @@ class ControlPath:
             return True
 
     async def wait(
-        self, node: str, condition: Callable[[str], Awaitable[bool]], what: str, timeout_s: float
+        self,
+        node: str,
+        condition: Callable[[str], Awaitable[bool]],
+        what: str,
+        timeout_s: float,
+        deadline: int | None = None,
     ) -> None:
         """Poll until a condition holds for a node.
 
         Raises `EnvironmentFailed` if the node exits or the timeout expires. `what` completes the
         error message, as in "is not ready"; the message also includes the last failed query.
+        Several waits share one timeout if they pass the same `deadline`.
         """
-        deadline = self._env.now() + int(timeout_s * 1e9)
+        deadline = deadline or self._env.now() + int(timeout_s * 1e9)
         self._last_errors.pop(node, None)
         pause_s = POLL_S
         while not await condition(node):
-            if await self._env.state(node) == "dead":
-                raise EnvironmentFailed(f"{node} exited: {await self._env.log_tail(node)}")
+            await self.require_running(node)
             if self._env.now() > deadline:
-                error = self._last_errors.get(node)
-                why = "" if error is None else f"; last error: {error}"
+                why = self.last_error(node)
                 raise EnvironmentFailed(f"{node} {what} after {timeout_s:.0f} s{why}")
             await asyncio.sleep(pause_s)
             if not self._env.simulated:
                 pause_s = min(pause_s * POLL_BACKOFF, MAX_POLL_S)
+
+    async def require_running(self, node: str) -> None:
+        """Raise `EnvironmentFailed` if a process has exited."""
+        if await self._env.state(node) == "dead":
+            raise EnvironmentFailed(f"{node} exited: {await self._env.log_tail(node)}")
+
+    def last_error(self, node: str) -> str:
+        """Return why a node's latest query failed, as a message suffix, or ""."""
+        return f"; last error: {self._last_errors[node]}" if node in self._last_errors else ""
 
     async def is_responsive(self, node: str) -> bool:
         """Return whether a node replies to queries. Raises `LoginRefused`, which is permanent."""

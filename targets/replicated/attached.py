@@ -19,8 +19,9 @@ from harness.inputs.addresses import format_server_address
 from harness.inputs.credentials import Credentials
 from harness.redis.client import diagnose_tls
 from harness.topology import Shard, Topology
-from targets.control import POLL_S, ControlPath, PolledValue, parse_info_fields
+from targets.control import ControlPath, PolledValue, parse_info_fields
 from targets.replicated.discovery import find_unchecked_replicas, server_mode
+from targets.replicated.recovery import RecoveryCheck
 from targets.replicated.replication_state import (
     KnownTopology,
     PrimaryClaim,
@@ -29,6 +30,7 @@ from targets.replicated.replication_state import (
 )
 
 READY_S = 1.0
+RECONNECT_S = 10
 POLL_INTERVAL_NS = 10**9
 REPLICA_LIST_POLLS, REPLICA_LIST_POLL_S = 4, 0.5
 
@@ -39,6 +41,7 @@ class AttachedServers:
     Attributes:
         claims: For each shard, the nodes that claim to be its primary.
         first_primaries: The primary of each shard at the start of the run.
+        began_split: Whether a shard had several primaries at the start of the run.
     """
 
     def __init__(
@@ -57,6 +60,7 @@ class AttachedServers:
         """
         self.claims = PolledValue(env, self._query_primary_claims, POLL_INTERVAL_NS)
         self.first_primaries: dict[str, str] = {}
+        self.began_split = False
         self._env = env
         self._control = control
         self._credentials = credentials
@@ -101,7 +105,9 @@ class AttachedServers:
         if len(self._env.nodes) == 1:
             replication = await query_replication_info(self._control, self._env.nodes[0])
             self._reports_roles = "role" in replication
-        self._note_split_brain(await self.claims.now(), "at the start of the run")
+        claims = await self.claims.now()
+        self._note_split_brain(claims, "at the start of the run")
+        self.began_split = any(len(each) > 1 for each in claims)
         self.first_primaries = {
             s.name: s.primary for s in self._known.current.shards if s.primary is not None
         }
@@ -128,59 +134,22 @@ class AttachedServers:
         await self._control.wait(node, self._control.replies_to_get, "is not ready", READY_S)
         return True
 
-    async def wait_for_primaries(self, timeout_s: float) -> None:
-        """Wait until each shard has a node that claims to be its primary."""
-        deadline = self._env.now() + int(timeout_s * 1e9)
-        while True:
-            await self.claims.now()
-            if all(shard.primary is not None for shard in self._known.current.shards):
-                return
-            if self._env.now() > deadline:
-                raise EnvironmentFailed(
-                    f"no node reports that it is the primary after {timeout_s:.0f} s"
-                )
-            await asyncio.sleep(POLL_S)
-
-    async def wait_for_replica(self, node: str, timeout_s: float) -> None:
-        """Wait until a replica has caught up with its primary."""
-        try:
-            await self._control.wait(
-                node, self.has_caught_up, "has not caught up with its primary", timeout_s
-            )
-        except EnvironmentFailed as e:
-            for claims in await self.claims.now():
-                if len(claims) > 1:
-                    claimants = " and ".join(claim.node for claim in claims)
-                    raise EnvironmentFailed(
-                        f"{claimants} each claim to be the primary (split brain), and {e}"
-                    ) from e
-            raise
-
     async def has_caught_up(self, node: str) -> bool:
-        """Return whether a replica has caught up; also true for a server that is not a replica.
-
-        The link status is not enough. After a partition, TCP may back off for many seconds, and
-        meanwhile the replica still reports a link to the primary's previous replication history.
-        """
+        """Return whether a replica has all the writes of its primary."""
         shard = self._topology().of_node(node)
-        # Query the primary each time too: after a restart, it starts a new replication history
-        # when its first replica reconnects.
-        primary = shard.primary if shard is not None else None
-        primary_info = (
-            await query_replication_info(self._control, primary) if primary is not None else {}
-        )
-        replica_info = await query_replication_info(self._control, node)
-        if replica_info.get("role") == "master" or primary_info.get("role") == "slave":
-            return True
-        return (
-            replica_info.get("master_link_status") == "up"
-            and bool(primary_info)
-            and replica_info.get("master_replid") == primary_info.get("master_replid")
-            and int(replica_info.get("slave_repl_offset", 0))
-            >= int(primary_info.get("master_repl_offset", 0))
-        )
+        if shard is None or shard.primary is None:
+            return False
+        info = {n: await query_replication_info(self._control, n) for n in (shard.primary, node)}
+        return RecoveryCheck().replica_problem(node, shard.primary, info) is None
 
-    async def repl_timeout_s(self, node: str) -> float:
+    async def relinks_ms(self) -> int:
+        """Return how long a replica may need to notice a dead link and to reconnect."""
+        if len(self._env.nodes) == 1:
+            return 0
+        timeouts = await asyncio.gather(*map(self._repl_timeout_s, self._env.nodes))
+        return round(1000 * (max(timeouts) + RECONNECT_S))
+
+    async def _repl_timeout_s(self, node: str) -> float:
         """Return how long a replica waits for a silent primary before it reconnects."""
         try:
             _, seconds = await self._control.ask(node, "CONFIG", "GET", "repl-timeout")

@@ -17,8 +17,9 @@ from harness.history.events import NodeRole
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
 from harness.topology import Shard, Topology
-from targets.control import ControlPath, parse_info_fields
+from targets.control import MAX_POLL_S, POLL_BACKOFF, POLL_S, ControlPath, parse_info_fields
 from targets.replicated.attached import AttachedServers
+from targets.replicated.recovery import RecoveryCheck
 from targets.replicated.replication_state import KnownTopology, lag_bytes, query_replication_info
 
 START_TIMEOUT_S = 20.0
@@ -44,6 +45,7 @@ class ReplicatedDatabase(RedisDatabase):
     lag_unit = "bytes"
     chained = False  # whether each replica but the first replicates from the previous replica
     elects = False  # whether failover is automatic
+    _has_redis_info = False  # whether started servers report replication ids as Redis does
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         super().__init__(env, options)
@@ -92,6 +94,7 @@ class ReplicatedDatabase(RedisDatabase):
         if self._attached is not None:
             await self._detect_basic_commands(required="INFO")
             await self._attached.identify_servers(self._record_version)
+            self.relinks_ms = await self._attached.relinks_ms()
             return
         assert self.starter is not None
         for shard in self._known.current.shards:
@@ -143,37 +146,63 @@ class ReplicatedDatabase(RedisDatabase):
         """Make newly started nodes replicate from their primary, unless their command line does."""
 
     async def settle(self, timeout_s: float) -> None:
-        """Wait until every node has its expected role, and replication is running."""
-        wait, attached = self.control.wait, self._attached
-        for node in self.env.nodes:
+        """Wait until each shard has exactly one primary, to which all replicas and monitors lead.
+
+        All steps share one deadline.
+        """
+        deadline = self.env.now() + int(timeout_s * 1e9)
+        wait = partial(self.control.wait, timeout_s=timeout_s, deadline=deadline)
+        for node in () if self._compares_histories() else self.env.nodes:
             await wait(
-                node,
-                self._has_expected_role,
-                "is not running in its expected replication role",
-                timeout_s,
+                node, self._has_expected_role, "is not running in its expected replication role"
             )
-        if attached is not None:
-            await attached.wait_for_primaries(timeout_s)
+        if not self.env.simulated:  # further queries would change what a seed produces
+            await self._await_recovery(deadline)
         for shard in self._known.current.shards:
-            if attached is not None:
-                for node in shard.replicas:
-                    # A replica notices a dead link only after repl-timeout, so allow that much
-                    # time.
-                    reconnect_s = await attached.repl_timeout_s(node) + 10
-                    self.relinks_ms = max(self.relinks_ms, round(reconnect_s * 1000))
-                    await attached.wait_for_replica(node, max(timeout_s, reconnect_s))
-            if (
-                shard.primary is not None
-                and len(shard.nodes) > 1
-                and "ROLE" not in self.missing_commands
-            ):
+            if shard.primary and shard.replicas and "ROLE" not in self.missing_commands:
                 self._empty_since.clear()
                 await wait(
                     shard.primary,
                     self._has_replica_acks,
                     "is still waiting for acknowledgements from its replicas",
-                    timeout_s,
                 )
+
+    def _compares_histories(self) -> bool:
+        """Return whether INFO shows where replication leads. Otherwise ROLE must suffice."""
+        has_info = self._has_redis_info or self._attached is not None
+        return has_info and len(self.env.nodes) > 1 and "INFO" not in self.missing_commands
+
+    async def _await_recovery(self, deadline: int) -> None:
+        check, pause_s = RecoveryCheck(), POLL_S
+        # Servers that never had a single primary may be unrelated, so waiting proves nothing.
+        is_futile = self._attached is not None and self._attached.began_split and not self.elects
+        while problem := await self._recovery_problem(check):
+            for node in self.env.nodes:
+                await self.control.require_running(node)
+            if self.env.now() > deadline or is_futile:
+                raise EnvironmentFailed(problem)
+            await asyncio.sleep(pause_s)
+            pause_s = min(pause_s * POLL_BACKOFF, MAX_POLL_S)
+
+    async def _recovery_problem(self, check: RecoveryCheck) -> str | None:
+        """Poll once, and return why the database has not recovered, or None if it has."""
+        await self._refresh_primaries()
+        shards = self._known.current.shards
+        if not self._compares_histories():
+            has_primaries = all(shard.primary for shard in shards)
+            return None if has_primaries else "no node reports that it is the primary"
+        nodes = [node for shard in shards for node in shard.nodes]
+        replies = await asyncio.gather(*(query_replication_info(self.control, n) for n in nodes))
+        info = dict(zip(nodes, replies, strict=True))
+        for shard in shards:
+            if problem := check.problem(shard, info):
+                return problem + next(filter(None, map(self.control.last_error, shard.nodes)), "")
+        return None
+
+    async def _refresh_primaries(self) -> None:
+        """Bring the primaries to which clients are sent up to date."""
+        if self._attached is not None:
+            await self._attached.claims.now()
 
     async def _has_expected_role(self, node: str) -> bool:
         if "ROLE" in self.missing_commands:

@@ -174,6 +174,12 @@ class OperatorFailover(ReplicatedDatabase):
                 f"{unconfirmed} did not reply to a role change command: {e}"
             ) from e
 
+    async def _refresh_primaries(self) -> None:
+        for node in self.env.nodes:
+            if node in self._unconfirmed:
+                await self._finish_role_change(node)
+        await super()._refresh_primaries()
+
     async def _has_expected_role(self, node: str) -> bool:
         if node in self._unconfirmed:
             await self._finish_role_change(node)

@@ -43,7 +43,7 @@ from harness.inputs.quantities import parse_duration_s
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.topology import Shard, Topology
-from targets.control import PolledValue, suppress_unless_refused
+from targets.control import PolledValue, parse_info_fields, suppress_unless_refused
 from targets.replicated import search_space
 from targets.replicated.attached import AttachedServers
 from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
@@ -53,6 +53,7 @@ from targets.replicated.discovery import (
     find_monitored_primary,
     pairs_to_dict,
 )
+from targets.replicated.recovery import RecoveryCheck
 from targets.replicated.replication_state import PrimaryClaim
 from targets.replicated.sentinel_rejoin import Rejoin
 from targets.replicated.sentinel_status import TILT_MS, is_down, query_failover_status
@@ -84,13 +85,6 @@ class _MonitoredServers(AttachedServers):
     ) -> None:
         super().__init__(*arguments)
         self._query_sentinels = query_sentinels
-
-    async def has_caught_up(self, node: str) -> bool:
-        """Return whether a node has become a replica and has caught up.
-
-        A replaced primary stays a primary until a Sentinel demotes it, which may take 10 s.
-        """
-        return not await self._control.is_primary(node) and await super().has_caught_up(node)
 
     async def _query_primary_claims(self) -> Callable[[], Sequence[Sequence[PrimaryClaim]]]:
         apply_claims = await super()._query_primary_claims()
@@ -303,7 +297,7 @@ class Sentinel(Vanilla):
             for sentinel in self.sentinels:
                 await self.starter.start(self.spec(sentinel))
         self._sentinels_started = True
-        await self.settle(READY_TIMEOUT_S)
+        await self.settle(max(READY_TIMEOUT_S, self.relinks_ms / 1000))
         if self._balancer is not None:
             await self.restart(PROCESS)
             await self.control.wait(
@@ -352,15 +346,16 @@ class Sentinel(Vanilla):
                 lists.append({(r["ip"], int(r["port"])) for r in map(pairs_to_dict, reply)})
         return lists
 
-    async def settle(self, timeout_s: float) -> None:
+    async def _refresh_primaries(self) -> None:
+        await super()._refresh_primaries()
+        if self._sentinels_started:
+            await self._sentinel_poll.now()
+
+    async def _recovery_problem(self, check: RecoveryCheck) -> str | None:
+        problem = await super()._recovery_problem(check)
         for sentinel in self.sentinels if self._sentinels_started else ():
-            await self.control.wait(
-                sentinel,
-                self._is_sentinel_ready,
-                "does not see a healthy primary, all replicas and all other Sentinels",
-                timeout_s,
-            )
-        await super().settle(timeout_s)
+            problem = problem or await self._sentinel_problem(sentinel)
+        return problem
 
     async def _balancer_routes_to_primary(self, balancer: str) -> bool:
         """Return whether the balancer routes only to a primary.
@@ -372,15 +367,34 @@ class Sentinel(Vanilla):
     async def _is_monitoring(self, sentinel: str) -> bool:
         return await self._query_sentinel_master(sentinel) is not None
 
-    async def _is_sentinel_ready(self, sentinel: str) -> bool:
-        """Return whether a Sentinel sees its peers, all replicas and a healthy primary."""
-        await self._sentinel_poll.now()
-        report = await self._query_sentinel_master(sentinel) or {}
-        return (
-            report.get("flags") == "master"
-            and int(report["num-slaves"]) >= len(self.env.nodes) - 1
-            and int(report["num-other-sentinels"]) >= len(self.sentinels) - 1
-        )
+    async def _sentinel_problem(self, sentinel: str) -> str | None:
+        """Return None if a Sentinel names the healthy primary, and knows all replicas and peers."""
+        try:
+            reply = await self._send_to_sentinel(sentinel, "SENTINEL", "MASTER", self._primary_name)
+        except EnvironmentFailed as e:
+            await self.control.require_running(sentinel)
+            return str(e)
+        report, primary = pairs_to_dict(reply), self._known.current.shards[0].primary
+        if primary is None or not await self._is_about(report, primary):
+            return f"{sentinel} names {report['ip']}:{report['port']} as the primary, not {primary}"
+        if report["flags"] != "master":
+            return f'{sentinel} reports the flags "{report["flags"]}" for the primary {primary}'
+        for field, what, expected in (
+            ("num-slaves", "replicas", len(self.env.nodes) - 1),
+            ("num-other-sentinels", "other Sentinels", len(self.sentinels) - 1),
+        ):
+            if int(report[field]) < expected:
+                return f"{sentinel} knows only {report[field]} of {expected} {what}"
+        return None
+
+    async def _is_about(self, report: Mapping[str, str], node: str) -> bool:
+        """Return whether a Sentinel's report is about a node, perhaps under an unknown alias."""
+        if named := self._node_at((report["ip"], int(report["port"]))):
+            return named == node
+        with contextlib.suppress(EnvironmentFailed):
+            info = parse_info_fields(await self.control.ask(node, "INFO", "server"))
+            return info.get("run_id") == report["runid"]
+        return False
 
     async def _has_expected_role(self, node: str) -> bool:
         if self._sentinels_started:

@@ -131,6 +131,7 @@ class Vanilla(OperatorFailover):
     hunting = guarantees.HUNTING
     hunting_for = staticmethod(search_space.replication)
     creates_user = True
+    _has_redis_info = True
     promise_under = staticmethod(guarantees.promise_under)
     settings: Mapping[str, str] = {
         "upgrade-to": "comma-separated server binaries that the `upgrade` fault switches to, in "

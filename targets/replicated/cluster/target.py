@@ -191,9 +191,11 @@ class Cluster(Vanilla):
         return settings
 
     async def start(self) -> None:
-        if self.starter is None:
+        if self._attached is not None:
             await self._attach_to_cluster()
+            self.relinks_ms = await self._attached.relinks_ms()
         else:
+            assert self.starter is not None
             for node in self.env.nodes:
                 await self.starter.start(self.spec(node))
             for node in self.env.nodes:
@@ -256,6 +258,7 @@ class Cluster(Vanilla):
 
     async def settle(self, timeout_s: float) -> None:
         """Wait until every node sees the complete cluster and all replicas are connected."""
+        deadline = self.env.now() + int(timeout_s * 1e9)
         await self._membership.forget_removed()
         for node, home in self._membership.former_shards.items():
             if (
@@ -268,20 +271,14 @@ class Cluster(Vanilla):
                 self._membership.sees_whole_cluster,
                 "still reports that the cluster is down or incomplete",
                 timeout_s,
+                deadline,
             )
         if self._attached is None:
             await self._membership.demote_empty_primaries()
-            await super().settle(timeout_s)
-            return
+        await super().settle(max(0, deadline - self.env.now()) / 1e9)
+
+    async def _refresh_primaries(self) -> None:
         await self._view.polling.now()
-        for shard in self._known.current.shards:
-            for node in shard.replicas:
-                await self.control.wait(
-                    node,
-                    self._attached.has_caught_up,
-                    "has not caught up with its primary",
-                    timeout_s,
-                )
 
     async def _has_expected_role(self, node: str) -> bool:
         await self._view.polling.now()

@@ -64,8 +64,8 @@ def test_split_brain_is_reported_before_a_misdirected_replica(
 
     async def scenario() -> None:
         async with attached_target(ports, tmp_path / "run") as target:
-            with pytest.raises(EnvironmentFailed, match=r"n1 and n2 each claim to .*, and "):
-                await target._attached.wait_for_replica("n3", 0.5)
+            with pytest.raises(EnvironmentFailed, match=r"n1 and n2 each claim to .*split brain"):
+                await target.settle(0.5)
 
     try:
         asyncio.run(scenario())
