@@ -258,3 +258,26 @@ def test_data_loss_is_reported_if_foreign_clients_only_read(
         == f"other programs bypassed the recording proxy, but did not write: {reader}"
     )
     assert results.claims["kept-writes"].valid is False, results.why
+
+
+@pytest.mark.parametrize(
+    ("bypassing", "unrelated", "valid"),
+    [
+        (50, False, "unknown"),
+        (0, True, True),
+        pytest.param(50, True, "unknown", marks=pytest.mark.soak),
+    ],
+)
+def test_only_unrelated_clients_may_write_around_the_recorder(
+    tmp_path: Path, bypassing: int, unrelated: bool, valid: object
+) -> None:
+    with redis_server(tmp_path / "data") as port, contextlib.ExitStack() as stack:
+        if unrelated:
+            loop = "incr('other'); print()\nwhile r.incr('other'): time.sleep(0.02)"
+            stack.enter_context(foreign_client(tmp_path, port, loop))
+        else:
+            (tmp_path / "go on").touch()
+        direct = f"for i in range({bypassing}): redis.Redis('127.0.0.1', {port}).set(i, 1)"
+        results, seen = run_application(tmp_path, port, WAITING_APPLICATION + direct)
+    assert seen.written
+    assert results.valid == valid, results.why

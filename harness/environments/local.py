@@ -164,9 +164,9 @@ class LocalEnvironment(LocalProcesses):
     async def _open_shared_ports(self, sink: str, others: Sequence[str]) -> None:
         """Open the proxy ports for a server that announces its address to its peers.
 
-        All peers share one proxy port for each of the server's ports. Applications use the shared
-        port too, because the servers announce it to them. The harness's own clients get a dedicated
-        port for each client host.
+        All peers share one proxy port for each of the server's ports. The harness's own clients get
+        a dedicated port for each client host. Recorded applications get a dedicated port too,
+        because a refused connection does not reveal which process attempted it.
         """
         for port in self._port_names:
             application_host = self.client_hosts[0] if self.admits and port == CLIENT else ""
@@ -174,9 +174,22 @@ class LocalEnvironment(LocalProcesses):
             self._announced[sink, port] = await self.proxy.open_shared_port(
                 others, sink, to, port, application_host
             )
-        if self.admits:
+        if self._recording_path is not None:
+            public = await self.proxy.open_unshared_port(self.client_hosts[0], sink)
+            self._application_ports[sink] = public
+            await self._hide_shared_port(sink)
+        elif self.admits:
             self._application_ports[sink] = self._announced[sink, CLIENT]
         await self.link(sink)
+
+    async def _hide_shared_port(self, process: str) -> None:
+        """Make replies lead applications to their own port, if they have one."""
+        shared = self._announced.get((process, CLIENT))
+        if (
+            shared is not None
+            and (public := self._application_ports.get(process, shared)) != shared
+        ):
+            await self.proxy.substitute_port(process, shared, public)
 
     def announce(self) -> None:
         if sys.platform != "linux":
@@ -198,6 +211,7 @@ class LocalEnvironment(LocalProcesses):
         announced = {n for (sink, _), n in self._announced.items() if sink == process}
         moved = await super()._replace_ports(process, numbers | announced)
         self._announced = {name: moved.get(n, n) for name, n in self._announced.items()}
+        await self._hide_shared_port(process)
         return moved
 
     def _listen_address(self, process: str, port: str) -> Address:

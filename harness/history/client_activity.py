@@ -11,10 +11,26 @@ from typing import ClassVar, Final, Literal
 
 import msgspec
 
+from harness.history.observations import CONNECTION_ATTEMPTS, BlindSpot
+
 # Failures that have no error code, because the server sent no reply.
 REFUSED: Final = "refused"
 NO_REPLY: Final = "no reply"
 Span = tuple[int, int]
+MIN_GRACE_NS: Final = 3_000_000_000  # a shorter symptom never proves that a client failed
+# Follows the node in `BlindSpot.where` if the missing attempts are those on half-open connections.
+HALF_OPEN: Final = "/half-open"
+
+
+def unobserved_attempts(where: str, since: int, until: int | None) -> BlindSpot:
+    """Return the blind spot for a node's refused connections, or its half-open connections."""
+    what = f"refused connections to {where} could not all be observed (see docs/faults.md)"
+    if where.endswith(HALF_OPEN):
+        node = where.removesuffix(HALF_OPEN)
+        what = f"requests on half-open connections to {node} could not be observed"
+    return BlindSpot(
+        observation=CONNECTION_ATTEMPTS, what=what, where=where, since=since, until=until
+    )
 
 
 class CallerOutage(msgspec.Struct, frozen=True, kw_only=True):
@@ -160,12 +176,13 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
         until: The last time at which the application is known to have been running.
         last_success: When a command last succeeded, not counting handshakes and pings.
         whole: The summary covers all traffic.
-        omitted: By kind, how many queues, subscriptions or streaks exceeded the size limits.
+        omitted: By kind, how many queues, subscriptions or streaks exceeded the size limits
+            although they might have proven a failure.
         discovers: The application queried a Sentinel or the topology of a cluster.
         half_open: The number of connections that became half-open. What the application then sent
             on them was not recorded.
         unobserved: By node in use, when it last began to refuse connections without the attempts
-            being recorded.
+            being recorded. Only releases without `BlindSpot` events set this field.
         writes: By node, the intervals in which it was sent writes that it did not refuse.
         unavailable: By node, the intervals in which it replied with errors such as LOADING.
     """

@@ -1,9 +1,9 @@
 """Rewrites the server addresses in replies, so that applications stay behind the fault proxy.
 
-A Redis Cluster or Sentinel client connects wherever the servers send it. Servers that the harness
-starts announce the proxy's ports. Servers that were already running announce their own addresses,
-so the proxy rewrites MOVED, ASK, REDIRECT, CLUSTER SLOTS, SHARDS and NODES, ROLE, INFO, the replies
-to SENTINEL, and Sentinel events such as `+switch-master`.
+A Redis Cluster or Sentinel client connects wherever the servers send it. Servers announce their
+own addresses, or proxy ports that are meant for their peers. So the proxy rewrites MOVED, ASK,
+REDIRECT, CLUSTER SLOTS, SHARDS and NODES, ROLE, INFO, the replies to SENTINEL, and Sentinel events
+such as `+switch-master`.
 
 The rewriter searches for known addresses instead of parsing each command's reply: in all of them a
 host is followed by its port, or both are named fields. CLUSTER NODES and SLOTS also contain a

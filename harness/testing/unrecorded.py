@@ -10,7 +10,7 @@ from typing import Final
 from harness.environments.protocol import PRIMARY, ServesApplications
 from harness.environments.real import RealTimeEnvironment
 from harness.errors import UsageError
-from harness.history.events import Doubt
+from harness.history.observations import OPERATIONS, BlindSpot
 from harness.inputs.addresses import format_server_addresses
 from harness.running.context import RunContext
 from harness.running.endpoint import poll_primaries, update_endpoint
@@ -52,7 +52,7 @@ async def serving(run: RunContext) -> AsyncIterator[None]:
     assert isinstance(run.env, ServesApplications)
     run.owns_keys = False
     start_history_clock(run)
-    run.note(Doubt(what=NOT_RECORDED))
+    run.note(BlindSpot(observation=OPERATIONS, what=NOT_RECORDED))
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
     await update_endpoint(run.env, run.target)

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from harness.environments.application_faults import silence_applications
-from harness.environments.fault_proxy import refusals
+from harness.environments.fault_proxy import REOPENED, refusals
 from harness.environments.fault_proxy.links import Port
 from harness.environments.ports import LOOPBACK
 from harness.native._core import Traffic
@@ -65,6 +65,7 @@ def test_refused_attempts_are_recorded_or_marked_as_unobserved(
         accepted: asyncio.Queue[socket.socket] = asyncio.Queue()
         recorder = refusals.RefusalRecorder(traffic, "n1", shared=mode == "shared port")
         port = Port(accepted.put, recorder)
+        port.expect_applications()
         await port.open()
         with socket.create_connection((LOOPBACK, port.number)), await accepted.get():
             await port.close()  # an established connection that ends now is no failed attempt
@@ -82,7 +83,11 @@ def test_refused_attempts_are_recorded_or_marked_as_unobserved(
     traffic.end_recording()
     found = Counter((f.kind, f.connection, f.data) for f in frames.read(tmp_path / "traffic"))
     assert found == Counter(
-        {(frames.REFUSED, 0, b"n1"): expected, (frames.UNOBSERVED, 0, b"n1"): mode != "raw socket"}
+        {
+            (frames.REFUSED, 0, b"n1"): expected,
+            (frames.UNOBSERVED, 0, b"n1"): mode != "raw socket",
+            (frames.UNOBSERVED, 0, f"n1{REOPENED}".encode()): mode != "raw socket",
+        }
     )
 
 

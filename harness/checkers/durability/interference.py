@@ -26,7 +26,7 @@ class UnrecordedTraffic:
         why, evidence = "no other program bypassed the recording proxy", {}
         for event in recorded.events.of(UnrecordedTrafficSeen):
             evidence = to_builtins(event.what)
-            if reason := _describe_unrecorded_writes(event.what):
+            if reason := describe_unrecorded_writes(event.what):
                 return Verdict(valid=UNKNOWN, judged=False, why=reason, evidence=evidence)
             if event.what.readers:
                 why = (
@@ -49,7 +49,7 @@ def excuse_interference(
         for event in recorded.events.of(Evicted)
     )
     unrecorded = (
-        _describe_unrecorded_writes(event.what)
+        describe_unrecorded_writes(event.what)
         for event in recorded.events.of(UnrecordedTrafficSeen)
     )
     reason = evictions or next(filter(None, unrecorded), "")
@@ -62,7 +62,7 @@ def excuse_interference(
     }
 
 
-def _describe_unrecorded_writes(seen: UnrecordedTrafficSeen) -> str:
+def describe_unrecorded_writes(seen: UnrecordedTrafficSeen) -> str:
     """Describe what other programs wrote or may have written; empty if they wrote nothing."""
     for node, counts in seen.written.items():
         commands = sorted(counts, key=lambda name: -counts[name])

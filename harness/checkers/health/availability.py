@@ -6,9 +6,10 @@ import math
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import Any
+from typing import Any, NamedTuple
 
 from harness.checkers.health.driver_errors import count_driver_errors
+from harness.checkers.health.hidden_outages import longest_possible_outage_ns, shard_of_node
 from harness.checkers.health.outages import (
     OUTAGE_ENDING_IDLE_NS,
     Outages,
@@ -18,9 +19,13 @@ from harness.checkers.health.outages import (
     merged,
     outages_by_client,
 )
+from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
+from harness.history.application_events import ApplicationEnded, DriverCalled
 from harness.history.attempts import Attempt
-from harness.history.events import FaultEnded, SlotsSeen
+from harness.history.client_activity import HALF_OPEN
+from harness.history.events import FaultEnded, FinalBegan, SlotsSeen
+from harness.history.observations import CONNECTION_ATTEMPTS, OPERATIONS, TIMING, BlindSpot
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -32,6 +37,21 @@ LOW_AVAILABILITY_SHARE = (
 )
 MAX_STORED_OUTAGES = 1000  # outage windows in a verdict's evidence
 TRUNCATION_MARK = "…"  # ends a truncated list of slot owners, possibly in the middle of an entry
+
+
+class _Writes(NamedTuple):
+    """The attempts to write in one run, and their outages.
+
+    Attributes:
+        attempts: The attempts by shard; the key is "" if the shard is unknown.
+        until: When the clients stopped.
+    """
+
+    attempts: dict[str, list[Attempt]]
+    until: int
+    overall: Outages
+    by_shard: dict[str, Outages]
+    by_client: dict[str, Outages]
 
 
 class Availability:
@@ -51,6 +71,8 @@ class Availability:
             then not steady, and the limit also applies to each caller and connection.
     """
 
+    relies_on = (OPERATIONS, CONNECTION_ATTEMPTS, TIMING)
+
     def __init__(
         self,
         max_outage_s: float | None = None,
@@ -67,8 +89,43 @@ class Availability:
         self._steady = steady and attempts is None
         self._attempts = attempts
         self._primary_part = primary_part or (lambda pair: pair)
+        self._cached: tuple[Recorded, _Writes] | None = None
+
+    def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
+        """Return whether an outage above the limit fits into a blind spot."""
+        # A driver's calls show every attempt, whatever the recording of its traffic lacks.
+        if self._max_outage_s is None or (
+            spot.observation != TIMING and recorded.events.of(DriverCalled)
+        ):
+            return False
+        writes = self._writes(recorded)
+        since, until = spot.since or 0, min(spot.until or writes.until, writes.until)
+        if since >= until or spot.observation == OPERATIONS:
+            return since < until
+        shard = shard_of_node(recorded, spot.where.removesuffix(HALF_OPEN))
+        retry_ns = 0 if spot.observation == TIMING else OUTAGE_ENDING_IDLE_NS
+        return any(
+            longest_possible_outage_ns((since, until), attempts, writes.by_shard[name], retry_ns)
+            > self._max_outage_s * 1e9
+            for name, attempts in writes.attempts.items()
+            if name == shard or shard not in writes.attempts
+        )
 
     def check(self, recorded: Recorded, /) -> Verdict:
+        verdict = self._check_observed(recorded)
+        if verdict.valid is not False or self._max_outage_s is None:
+            return verdict
+        writes, stalls = self._writes(recorded), Stalls(recorded)
+        excused = (
+            stalls.excuse(verdict, since, until, late_ns)
+            for found in (writes.overall, *writes.by_shard.values(), *writes.by_client.values())
+            for since, until in found.windows
+            if (late_ns := until - since - self._max_outage_s * 1e9) > 0
+        )
+        # One outage that the stalls cannot explain is proof.
+        return min(excused, key=lambda each: each.valid is not False, default=verdict)
+
+    def _check_observed(self, recorded: Recorded) -> Verdict:
         owner = _shard_lookup(recorded)
 
         def shard_of(pair: Pair) -> str:
@@ -81,11 +138,7 @@ class Availability:
         )
         if self._max_outage_s is None and measured is not None:
             return measured
-        writes: dict[str, list[Attempt]] = {}  # by shard; the key is "" if the shard is unknown
-        for each in self._write_attempts(recorded, pairs):
-            shard = "" if owner is None else each.shard if each.key is None else owner(each.key)
-            writes.setdefault(shard, []).append(each)
-        overall, by_shard, by_client = self._find_outages(writes, recorded)
+        writes, until, overall, by_shard, by_client = self._writes(recorded)
         longest_s, why = _describe_longest(overall, by_shard, by_client)
         if self._max_outage_s is None:
             gap_ns = _longest_gap_across_fault(
@@ -118,7 +171,7 @@ class Availability:
             return Verdict(valid=valid, why=f"{why}; {measured.why}", evidence=evidence)
         # The measurement also counts reads and healthy shards, so it could report no outage.
         windows = merged(w for found in (overall, *by_shard.values()) for w in found.windows)
-        share, total = _outage_total(windows, self._min_listed_ns, recorded)
+        share, total = _outage_total(windows, self._min_listed_ns, (recorded.began_at, until))
         evidence["available"] = min(evidence["available"], math.floor(share * 1e4) / 1e4)
         return Verdict(valid=valid, why=f"{why}; {total}", evidence=evidence)
 
@@ -132,7 +185,32 @@ class Availability:
             elif (part := self._primary_part(pair)) is not None:
                 yield part
 
-    def _write_attempts(self, recorded: Recorded, pairs: Sequence[Pair]) -> Sequence[Attempt]:
+    def _writes(self, recorded: Recorded) -> _Writes:
+        """Return the writes until the clients stopped, so that no later phase extends an outage."""
+        if self._cached is None or self._cached[0] is not recorded:
+            owner, until = _shard_lookup(recorded), self._clients_stopped_at(recorded)
+            writes: dict[str, list[Attempt]] = {}
+            for each in self._write_attempts(recorded):
+                if each.began <= until:
+                    shard = (
+                        "" if owner is None else each.shard if each.key is None else owner(each.key)
+                    )
+                    attempt = each if each.ended <= until else each._replace(ended=until)
+                    writes.setdefault(shard, []).append(attempt)
+            self._cached = recorded, self._find_outages(writes, until, recorded)
+        return self._cached[1]
+
+    def _clients_stopped_at(self, recorded: Recorded) -> int:
+        if not self._steady:  # a program may continue after healing
+            ends = [event.time for event in recorded.events.of(ApplicationEnded)]
+            ends += [event.time for event in recorded.events.of(FinalBegan)]
+            return min(ends, default=recorded.ended_at)
+        if (healed := recorded.healed_at) is None:
+            return recorded.ended_at
+        before = (pair.done for pair in recorded.pairs if pair.invoke.time < healed)
+        return max((healed if done is None else done.time for done in before), default=healed)
+
+    def _write_attempts(self, recorded: Recorded) -> Sequence[Attempt]:
         if self._attempts is not None:
             return self._attempts(recorded)
         has_shards = bool(_final_slot_owners(recorded))
@@ -143,19 +221,20 @@ class Availability:
                 p.type == "ok",
                 next(iter(self._keys_of(p.invoke)), None) if has_shards else None,
             )
-            for p in pairs
+            for p in self._primary_attempts(recorded)
             if p.invoke.f not in self._reads
         ]
 
     def _find_outages(
-        self, writes: Mapping[str, Sequence[Attempt]], recorded: Recorded
-    ) -> tuple[Outages, dict[str, Outages], dict[str, Outages]]:
+        self, writes: dict[str, list[Attempt]], until: int, recorded: Recorded
+    ) -> _Writes:
         """Return the write outages of the whole database, of each shard and of each client.
 
         None implies another. A healthy shard or client hides a failed one from the overall figure.
         And a workload that moves from key to key sees only a part of a long outage in each shard.
         """
-        end, min_ns = recorded.ended_at, self._min_listed_ns
+        # The last outage of a client that may be idle ends with its last failure.
+        end, min_ns = until if self._steady else recorded.ended_at, self._min_listed_ns
         is_idle = None if self._steady else idle_between_faults(recorded)
         everything = [each for in_shard in writes.values() for each in in_shard]
         idle_ns = end + 1 if self._steady else OUTAGE_ENDING_IDLE_NS
@@ -167,7 +246,8 @@ class Availability:
             else overall
             for shard, in_shard in writes.items()
         }
-        return overall, by_shard, outages_by_client(everything, end, min_ns, is_idle)
+        by_client = outages_by_client(everything, end, min_ns, is_idle)
+        return _Writes(writes, until, overall, by_shard, by_client)
 
     @property
     def _min_listed_ns(self) -> int:
@@ -189,9 +269,9 @@ def _describe_longest(
     return found.longest_s, f"the longest write outage {where}lasted {found.longest_s:.3f} s"
 
 
-def _outage_total(windows: Sequence[Window], min_ns: int, recorded: Recorded) -> tuple[float, str]:
+def _outage_total(windows: Sequence[Window], min_ns: int, run: Window) -> tuple[float, str]:
     """Return the share of the run without a write outage, and a clause about those outages."""
-    share = _available_share(windows, recorded.began_at, recorded.ended_at)
+    share = _available_share(windows, *run)
     length = f"of {min_ns / 1e9:g} s or longer"
     # Round up, so that an outage is never shown as 0%.
     percent = min(100, math.ceil((1 - share) * 100))

@@ -15,3 +15,5 @@ from typing import Final
 # not defined in `certificates`, whose imports take 0.1 s of CPU and are needed only for TLS.
 CA: Final = "ca.pem"
 BUNDLE: Final = "bundle.pem"  # the CA and the system's trusted certificates
+# Follows a node's name in the recording when a port whose refusals were unobserved opens again.
+REOPENED: Final = " reopened"

@@ -66,6 +66,18 @@ class ApplicationPorts:
         port = await self._open_port(sink, partial(self._accept, (source, sink)))
         if hosts is None:
             return port
+        known = {each: None for host in hosts for each in (host, *await resolve_host(host))}
+        for rewriter in self._load_rewriters():
+            rewriter.add(sink, known, link.to[1], (LOOPBACK, port))
+        self._public[sink] = port, [(list(known), link.to[1])]
+        return port
+
+    async def do_substitute(self, sink: str, announced: int, public: int) -> None:
+        """Make replies name the proxy's port `public` instead of the proxy's port `announced`."""
+        for rewriter in self._load_rewriters():
+            rewriter.add(sink, [LOOPBACK], announced, (LOOPBACK, public))
+
+    def _load_rewriters(self) -> list[Rewriter]:
         if not self._rewriters:
             from harness.environments.plugins import rewriters  # slow, and most runs never need it
 
@@ -73,11 +85,7 @@ class ApplicationPorts:
             # Avoid a bound method: the garbage collector cannot free a reference cycle through the
             # C++ object `_traffic`.
             self._traffic.rename(partial(_rewrite_reply, self._rewriters))
-        known = {each: None for host in hosts for each in (host, *await resolve_host(host))}
-        for rewriter in self._rewriters:
-            rewriter.add(sink, known, link.to[1], (LOOPBACK, port))
-        self._public[sink] = port, [(list(known), link.to[1])]
-        return port
+        return self._rewriters
 
     async def do_rename(self, sink: str, moved: Sequence[tuple[int, int]]) -> None:
         """Make replies name the port that has replaced the applications' port for `sink`.

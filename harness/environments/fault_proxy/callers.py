@@ -49,6 +49,11 @@ def identify_caller(
     return None
 
 
+def is_caller_connected(peer: Address, own: Address) -> bool:
+    """Return whether a process still owns the other end of a connection."""
+    return bool(_socket_inode(peer, own))
+
+
 def _socket_inode(local: Address, remote: Address) -> int | None:
     """Return the inode of a socket, by its local and its remote address; 0 if it is closed."""
     inode = _inode_from_sock_diag(local, remote)

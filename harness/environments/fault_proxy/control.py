@@ -123,6 +123,14 @@ class ProxyControl:
         """
         return int(await self.send_command("public", source=source, sink=sink, hosts=hosts))
 
+    async def open_unshared_port(self, source: str, sink: str) -> int:
+        """Open a port that applications use instead of the shared port of `sink`; return it."""
+        return int(await self.send_command("unshared", sink=sink, outside=source))
+
+    async def substitute_port(self, sink: str, announced: int, public: int) -> None:
+        """Replace the proxy's port `announced` with `public` in the replies to applications."""
+        await self.send_command("substitute", sink=sink, announced=announced, public=public)
+
     async def require_tls(self, folder: Path, servers: Credentials | None = None) -> None:
         """Require TLS from applications, see `tls`.
 

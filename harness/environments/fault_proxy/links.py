@@ -74,6 +74,11 @@ class Port:
             if self._refusals is not None:
                 self._refusals.stop()
 
+    def expect_applications(self) -> None:
+        """Note that applications know this port, so that they may try it while it is closed."""
+        if self._refusals is not None:
+            self._refusals.has_applications = True
+
     def successor(self) -> Port:
         """Return a closed port with a new number that serves the same purpose."""
         port = Port(self._accepted, self._refusals and self._refusals.copy())

@@ -8,7 +8,7 @@ instead, on Linux, with a socket filter that selects only the closed port:
 - Otherwise sock_diag(7) reports each destroyed socket that never connected to the port. This misses
   a blocking `connect`, after which the kernel forgets the destination.
 
-Unless every attempt is observed, the recording says so.
+Unless every attempt is observed, the recording marks when the port closes and reopens.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ import sys
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from harness.environments.fault_proxy import REOPENED
 from harness.environments.fault_proxy.callers import HEADER_BYTES, SOCK_DIAG
 from harness.environments.ports import LOOPBACK
 from harness.native._core import Traffic
@@ -49,12 +50,17 @@ class RefusalRecorder:
         node: The process that the port leads to.
         shared: Whether nodes use the port too. Their attempts cannot be told apart from those of
             applications, so none is recorded.
+
+    Attributes:
+        has_applications: Whether applications know the port. They rarely know a shared port.
     """
 
     def __init__(self, traffic: Traffic, node: str, *, shared: bool = False) -> None:
         self._traffic, self._node, self._shared = traffic, node, shared
         self._observer: socket.socket | None = None
         self._is_attempt: Callable[[bytes], bool] = bool
+        self._is_blind = False
+        self.has_applications = not shared
 
     def copy(self) -> RefusalRecorder:
         """Return a recorder for another port of the same node."""
@@ -62,10 +68,13 @@ class RefusalRecorder:
 
     def start(self, port: int) -> None:
         """Begin to record, because the port has been closed."""
+        if not self.has_applications:
+            return
         observable = sys.platform == "linux" and not self._shared
         if observable:
             self._observer, self._is_attempt = _observe_resets(port), bool
         if self._observer is None:
+            self._is_blind = True
             self._traffic.record_unobserved(self._node)
             if observable:
                 self._observer, self._is_attempt = _observe_sockets(port), _never_connected
@@ -73,6 +82,9 @@ class RefusalRecorder:
             asyncio.get_running_loop().add_reader(self._observer, self._record)
 
     def stop(self) -> None:
+        if self._is_blind:
+            self._is_blind = False
+            self._traffic.record_unobserved(self._node + REOPENED)
         if self._observer is not None:
             self._record()
             asyncio.get_running_loop().remove_reader(self._observer)

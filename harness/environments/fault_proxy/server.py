@@ -34,7 +34,7 @@ from socket import socket
 from typing import Any
 
 from harness.environments.fault_proxy.applications import ApplicationPorts
-from harness.environments.fault_proxy.callers import identify_caller
+from harness.environments.fault_proxy.callers import identify_caller, is_caller_connected
 from harness.environments.fault_proxy.links import AcceptHandler, Flow, Link, Pair, Port
 from harness.environments.fault_proxy.refusals import RefusalRecorder
 from harness.environments.nodes import CLIENT, link_end_name, link_end_names
@@ -115,6 +115,14 @@ class Proxy:
             sink, partial(self._accept_on_shared_port, sink, port_name, outside), refusals
         )
 
+    async def do_unshared(self, sink: str, outside: str) -> int:
+        """Open the applications' counterpart of a shared port, and return its number.
+
+        It identifies callers too, because a command such as MIGRATE can pass its address to a node.
+        """
+        accept = partial(self._accept_on_shared_port, sink, CLIENT, outside)
+        return await self._open_application_port(sink, accept)
+
     async def _accept_on_shared_port(
         self, sink: str, port_name: str, application_host: str, sock: socket
     ) -> None:
@@ -140,6 +148,10 @@ class Proxy:
         elif source:
             await link.accept(sock)
         else:
+            for port in self.ports[sink]:
+                # A connection that is already closed may have been a node's.
+                if port.number == ends[1][1] and (source == "" or is_caller_connected(*ends)):
+                    port.expect_applications()
             await link.accept(sock, recorded_as=sink, secured=self.programs.secured)
 
     def _flows_on_all_ports(self, pair: Pair) -> list[Pair]:

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.findings import seconds
+from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import DriverCall, DriverCalled
 from harness.history.attempts import Attempt
@@ -98,6 +99,8 @@ class CallerOutages:
     It also measures how long the callers went without a reply.
     """
 
+    relies_on = ()  # the harness makes the calls itself, and does not need the recorded traffic
+
     def check(self, recorded: Recorded, /) -> Verdict:
         calls, summary = calls_of(recorded), _summary_of(recorded)
         found = list(outages(calls))
@@ -110,7 +113,13 @@ class CallerOutages:
         if summary.client is not None:
             verdict.why += f"; the client was constructed as {summary.client}"
             verdict.evidence["client"] = summary.client
-        return verdict
+        if summary.recovered is None or verdict.valid is not False:
+            return verdict
+        late_ns = summary.until - summary.recovered - STUCK_NS
+        excused = Stalls(recorded).excuse(verdict, summary.recovered, summary.until, late_ns)
+        if excused.valid is not False:
+            excused.headline = None  # it would blame the callers without naming the overload
+        return excused
 
     def _measure(self, calls: Sequence[DriverCall], found: Sequence[Outage]) -> Verdict:
         recovered = [(each.until - each.since, each) for each in found if each.until is not None]

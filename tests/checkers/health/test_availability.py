@@ -8,7 +8,7 @@ import pytest
 
 from harness.checkers.health.availability import Availability, low_availability_warning
 from harness.checkers.verdict import UNKNOWN, Valid
-from harness.history.events import FaultBegan, SlotsSeen, operations
+from harness.history.events import Ended, FaultBegan, SlotsSeen, operations
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.topology import slot_of
@@ -99,6 +99,7 @@ def test_gap_between_writes_around_a_fault_is_reported_for_applications() -> Non
     assert "apart" not in Availability(steady=False).check(recorded).why
     for op in operations(FaultBegan(fault="kill", number=0), None, 0, 1500 * MS):
         recorded.history.append(op)
+    recorded.history.extend(operations(Ended(), None, 0, 9002 * MS))
     measured = Availability(steady=False).check(Recorded(recorded.history))
     assert measured.why.endswith("that spans the start of a fault was 3.000 s")
 

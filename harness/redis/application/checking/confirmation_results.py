@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.application_events import Replayed
+from harness.history.observations import OPERATIONS, BlindSpot
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.redis.application.checking.formatting import describe_command, describe_reply
@@ -54,6 +55,10 @@ class WithConfirmation:
 
     def __init__(self, checker: Checker) -> None:
         self._checker = checker
+        self.relies_on = getattr(checker, "relies_on", (OPERATIONS,))
+
+    def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
+        return not hasattr(self._checker, "could_hide") or self._checker.could_hide(spot, recorded)
 
     def check(self, recorded: Recorded, /) -> Verdict:
         verdict = self._checker.check(recorded)

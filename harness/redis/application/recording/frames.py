@@ -29,7 +29,9 @@ LOST: Final = 6  # the reason why the rest of the connection cannot be recorded
 PORT: Final = 7  # the connection's source port as the server sees it, in decimal digits
 # The next two kinds belong to no connection, and have the connection number `NO_CONNECTION`.
 REFUSED: Final = 8  # the name of the node to which a connection attempt was refused or blocked
-UNOBSERVED: Final = 9  # the name of a node that refuses connections, whose attempts may be missing
+# The name of a node that refuses connections, whose attempts may be missing until the name recurs
+# with the suffix `fault_proxy.REOPENED`.
+UNOBSERVED: Final = 9
 UNREACHED: Final = 10  # no data; the connection ends without having reached the server
 # The action of a `command` fault. `INJECTED_ERROR` precedes the reply that the proxy made up.
 INJECTED: Final = 11

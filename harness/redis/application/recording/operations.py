@@ -20,6 +20,7 @@ from harness.errors import HistoryError
 from harness.history.application_events import TrafficSeen
 from harness.history.client_activity import ClientActivity
 from harness.history.events import NodeRole
+from harness.history.observations import BlindSpot
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.activity.connection import (
     ConnectionActivity,
@@ -77,6 +78,7 @@ class Recording(NamedTuple):
         cut: The history time in ns at which the memory limit truncated the recording, if it did.
         verified_keys: The written keys for which the history has only a sample of the operations.
         activity: The summary for the client-side checks.
+        blind_spots: What that summary lacks.
     """
 
     operations: Operations
@@ -87,6 +89,7 @@ class Recording(NamedTuple):
     cut: int | None = None
     verified_keys: Sequence[tuple[int, bytes]] = ()
     activity: ClientActivity = ClientActivity()
+    blind_spots: Sequence[BlindSpot] = ()
 
 
 class _Connection:
@@ -388,13 +391,14 @@ def operations(
     reader.end()
     assert reader.activity is not None
     activity = reader.activity.summary(since, whole=reader.until is None)
+    blind_spots = list(reader.activity.blind_spots(activity, since))
     if reader.sampler is not None:
         check = reader.sampler.check
         if check.finish() or reader.must_restart:
             reader = read(None if reader.must_restart else check)
             reader.end()
     recording = _assemble(path, reader, since, ahead_ms, primaries, said, concern, whole=whole)
-    return recording._replace(activity=activity)
+    return recording._replace(activity=activity, blind_spots=blind_spots)
 
 
 def _assemble(

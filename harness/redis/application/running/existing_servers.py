@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
+import re
 from collections import Counter
+from functools import partial
 from typing import Final
 
 import redis.exceptions as rx
 
+from harness.checkers.durability.interference import describe_unrecorded_writes
 from harness.environments.protocol import CanStart, ServesApplications
 from harness.history.application_events import UnrecordedTrafficSeen
-from harness.history.events import Doubt
+from harness.history.observations import OPERATIONS, BlindSpot
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import Recording
+from harness.redis.application.running.unrecorded_writes import exceeds_background
 from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
 from harness.redis.client.connection import configured_for
@@ -22,6 +27,8 @@ from harness.running.assembly import TRAFFIC
 from harness.running.context import RunContext
 
 REPLY_TIMEOUT_S: Final = 2.0  # The timeout for a server's reply to the harness's own commands.
+# Matches a node's address in a reply such as that to CLUSTER SLOTS.
+_HOST_AND_PORT: Final = re.compile(rb"\n([\w.-]+)\r\n(?::|\$\d\r\n)(\d+)\r")
 
 
 class ForeignActivityTracker:
@@ -35,6 +42,15 @@ class ForeignActivityTracker:
 
     def __init__(self, run: RunContext, others: BypassProbe, existing: ExistingKeys | None) -> None:
         self._run, self._bypass_probe, self._existing = run, others, existing
+        self._background = UnrecordedTrafficSeen()
+        self._background_s = 1.0
+
+    async def measure_background(self, seconds: float) -> None:
+        """Sample the other clients' traffic. The application must not be running."""
+        probe = _new_bypass_probe(self._run)
+        async with probe.watched():
+            await asyncio.sleep(seconds)
+            self._background, self._background_s = await probe.seen({}, {}, ()), seconds
 
     @property
     def began_empty(self) -> bool:
@@ -76,24 +92,37 @@ class ForeignActivityTracker:
         seen = await self._bypass_probe.seen(
             recording.executed + own, recording.unanswered, recording.seen.scripts.values()
         )
+        scale = self._run.now() / 1e9 / self._background_s
         if seen.written and (address := self._foreign_redirection()) is not None:
             what = (
                 f"a server redirected the application to {address}, which bypasses the recorder, "
                 f"and unrecorded writes reached {', '.join(seen.written)}; they were not checked"
             )
-            self._run.note(Doubt(what=what))
+        elif exceeds_background(seen, self._background, scale, recording.unanswered.total()):
+            what = (
+                f"{describe_unrecorded_writes(seen)}; these unchecked writes may be the "
+                "application's, so make sure that it uses only the addresses in its environment"
+            )
+        else:
+            return seen
+        self._run.note(BlindSpot(observation=OPERATIONS, what=what, where=", ".join(seen.written)))
         return seen
 
     def _foreign_redirection(self) -> str | None:
-        """Return the first address in a MOVED or ASK reply that bypasses the recording proxy."""
+        """Return the first address in a redirection or a topology that bypasses the recorder."""
         env = self._run.env
         assert isinstance(env, ServesApplications)
         public = {"{}:{}".format(*env.public_address(node)) for node in env.nodes}
+        direct = {"{}:{}".format(*env.control_address(node)) for node in env.nodes}
         for frame in frames.read(self._run.folder.path / TRAFFIC):
             if frame.kind == frames.REPLY and frame.data.startswith(REDIRECTIONS):
                 address = frame.data.split()[-1].decode(errors="replace")
                 if address not in public:
                     return address
+            elif frame.kind == frames.REPLY and frame.data.startswith(b"*"):
+                for host_and_port in _HOST_AND_PORT.findall(frame.data):
+                    if (address := b":".join(host_and_port).decode()) in direct:
+                        return address
         return None
 
 
@@ -106,16 +135,11 @@ async def track_foreign_activity(
     """
     if isinstance(env, CanStart):
         return None
-
-    def open_to(node: str) -> RedisConnection:
-        address, credentials = env.control_address(node), credentials_of(run.target)
-        return configured_for(run.target, RedisConnection(address, credentials, REPLY_TIMEOUT_S))
-
-    bypass_probe = BypassProbe(env.nodes, open_to, env.origins)
+    bypass_probe = _new_bypass_probe(run)
     await run.undo.enter_async_context(bypass_probe.watched())
     existing: ExistingKeys | None = {}
     for node in env.nodes if run.target.leaderless else run.target.topology().primaries:
-        connection = open_to(node)
+        connection = _connection_to(run, node)
         try:
             await connection.open()
             if existing is not None and not await collect_existing_keys(connection, existing):
@@ -125,3 +149,13 @@ async def track_foreign_activity(
         finally:
             await connection.close()
     return ForeignActivityTracker(run, bypass_probe, existing)
+
+
+def _connection_to(run: RunContext, node: str) -> RedisConnection:
+    address, credentials = run.env.control_address(node), credentials_of(run.target)
+    return configured_for(run.target, RedisConnection(address, credentials, REPLY_TIMEOUT_S))
+
+
+def _new_bypass_probe(run: RunContext) -> BypassProbe:
+    assert isinstance(run.env, ServesApplications)
+    return BypassProbe(run.env.nodes, partial(_connection_to, run), run.env.origins)

@@ -10,7 +10,8 @@ from typing import Final
 
 from harness.environments.protocol import CanStart
 from harness.errors import EnvironmentFailed
-from harness.history.events import Doubt, FinalBegan
+from harness.history.events import FinalBegan
+from harness.history.observations import OPERATIONS, BlindSpot
 from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.redis.application.recording.collector import ANY
@@ -44,9 +45,11 @@ def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> It
     if unread:
         unread_keys_text = f"{len(unread)} of the {len(written)} keys that the application wrote"
         run.note(
-            Doubt(
+            BlindSpot(
+                observation=OPERATIONS,
+                since=run.now(),
                 what=f"{unread_keys_text} could not be read at the end of the run: "
-                f"{next(iter(unread.values()))}"
+                f"{next(iter(unread.values()))}",
             )
         )
 

@@ -22,7 +22,7 @@ from harness.environments.protocol import ServesApplications
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed
 from harness.history import events
-from harness.history.events import Doubt
+from harness.history.observations import OPERATIONS, BlindSpot
 from harness.history.operations import Op
 from harness.redis.application.checking.loss_policy import matching_patterns
 from harness.redis.application.checking.streaming import StreamingVerifier
@@ -76,6 +76,11 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     server = run.workload.options.target.answers_as or run.target.describe().version
     model = model_of_commands(server)
     foreign_activity = await track_foreign_activity(run, env)
+    # Other clients' writes are measured while the application cannot be running. The harness does
+    # not stop the programs that the user starts, so for those only the time before them qualifies.
+    stops_program = run.spec.application is not None or run.spec.driver is not None
+    if foreign_activity is not None and not stops_program:
+        await foreign_activity.measure_background(SETTLE_S)
     observer = run.undo.enter_context(observe_nodes(run))
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
@@ -85,7 +90,10 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     try:
         yield
         await heal(run)
-        await asyncio.sleep(SETTLE_S)
+        if foreign_activity is not None and stops_program:
+            await foreign_activity.measure_background(SETTLE_S)
+        else:
+            await asyncio.sleep(SETTLE_S)
         final_read = partial(read_final_state, run)
     finally:
         polling.cancel()
@@ -187,7 +195,9 @@ async def write(
         whole = not (lost or seen.lost or recording.cut)
         run.note(await found.others(recording, whole=whole))
     for what in (*([lost] if lost else []), *_unchecked_reasons(recording)):
-        run.note(Doubt(what=what))
+        run.note(BlindSpot(observation=OPERATIONS, what=what))
+    for spot in recording.blind_spots:
+        run.note(spot)
 
 
 @contextlib.contextmanager

@@ -10,11 +10,20 @@ from typing import NamedTuple
 import pytest
 
 from harness.checkers.health.availability import Availability
+from harness.checkers.health.hidden_outages import blind_spots_of_earlier_releases
 from harness.checkers.verdict import Verdict
 from harness.history import events
-from harness.history.client_activity import REFUSED, CallerOutage, ClientActivity
+from harness.history.application_events import ApplicationEnded
+from harness.history.client_activity import (
+    REFUSED,
+    CallerOutage,
+    ClientActivity,
+    unobserved_attempts,
+)
+from harness.history.observations import Stall, StallsSeen
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
+from harness.judging.blind_spots import apply_blind_spots
 from harness.redis.application.checking.attempts import application_attempts, blocking_time_ns
 from tests.support.exploration import seeds
 from tests.support.history_builders import MS
@@ -37,12 +46,16 @@ def check(
     sent: Sequence[Sent],
     refused: Sequence[tuple[int, int, int]] = (),
     faults: Sequence[tuple[int, int]] = (),
+    noted: Sequence[tuple[int, events.EventPayload]] = (),
+    steady: bool = False,
 ) -> Verdict:
     """Check a run of 100 s against a limit of 5 s.
 
     Args:
         refused: The periods of refused connections, as (since, until, longest pause) in ms.
         faults: The start and the end of each fault, in ms.
+        noted: Further events, with their times in ms.
+        steady: Whether the harness's own clients sent the writes.
     """
     ops: list[Op] = []
     for number, each in enumerate(sent):
@@ -61,11 +74,14 @@ def check(
         for since, until, idle in refused
     ]
     ops += events.operations(ClientActivity(outages=outages), None, 0, 100_000 * MS)
+    for time, what in noted:
+        ops += events.operations(what, None, 0, time * MS)
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
         op.index = index
     checker = Availability(5, attempts=lambda run: application_attempts(run, lambda op: ["k"]))
-    return checker.check(Recorded(History(ops)))
+    checker, recorded = Availability(5) if steady else checker, Recorded(History(ops))
+    return apply_blind_spots({"": checker.check(recorded)}, {"": checker}, recorded)[0][""]
 
 
 def test_worker_that_hangs_after_an_outage_fails_like_one_that_recovers() -> None:
@@ -171,3 +187,49 @@ def test_outage_is_the_longest_period_of_failures_whatever_the_idle_time() -> No
         assert verdict.valid is (longest <= 5000), seed
         verdicts.add(verdict.valid)
     assert verdicts == {True, False}
+
+
+@pytest.mark.parametrize(
+    ("until", "writes", "refused", "valid"),
+    [
+        (None, [], [], "unknown"),
+        (None, [4000, 8000], [], True),  # the application exits before the bound is reached again
+        (4000, [11_000], [], True),
+        (5800, [6500], [], "unknown"),
+        (4000, [7000], [(4000, 6900, 0)], "unknown"),  # neither part exceeds the bound alone
+        (2000, [9000], [(2000, 8900, 0)], False),
+    ],
+)
+def test_a_blind_interval_matters_if_it_could_exceed_the_bound(until, writes, refused, valid):
+    spot = unobserved_attempts("n1", 1000 * MS, until and until * MS)
+    sent = [Sent(time, time + 1) for time in (0, *writes)]
+    assert check(sent, refused, noted=[(12_000, ApplicationEnded()), (13_000, spot)]).valid == valid
+
+
+def test_stored_marks_of_unobserved_refusals_end_with_the_next_write():
+    activity = ClientActivity(unobserved={"n1": 5, "n2": 20}, writes={"n2": [(9, 19)]})
+    recorded = Recorded(History(events.operations(activity, None, 0, 30)))
+    spots = blind_spots_of_earlier_releases(recorded)
+    assert [(each.since, each.until) for each in spots] == [(5, 9), (20, None)]
+
+
+@pytest.mark.parametrize("steady", [False, True])
+@pytest.mark.parametrize(
+    ("slow", "stalled_ms", "valid"),
+    [([1000], 2000, "unknown"), ([1000], 500, False), ([1000, 9000], 2000, False),
+     ([], 6000, "unknown"), ([], 2000, True)],
+)  # fmt: skip
+def test_stalls_can_explain_or_hide_an_outage(slow, stalled_ms, valid, steady):
+    sent = [Sent(0, 1), *(Sent(time, time + 6000) for time in slow), Sent(20_000, 20_001)]
+    stalls = StallsSeen(stalls=[Stall(2000 * MS, (2000 + stalled_ms) * MS)])
+    verdict = check(sent, noted=[(30_000, stalls)], steady=steady)
+    assert (verdict.valid, "overloaded" in verdict.why) == (valid, valid == "unknown")
+
+
+def test_an_open_outage_ends_when_the_clients_stop():
+    sent = [Sent(0, 1), Sent(1000, 3000, "info"), Sent(60_000, 60_001)]
+    assert (
+        check(sent, noted=[(9000, events.Healed())], steady=True).evidence["longest_outage_s"] == 2
+    )
+    sent = [Sent(0, 1), Sent(1000, 60_000, "info")]
+    assert check(sent, noted=[(3000, ApplicationEnded())]).evidence["longest_outage_s"] == 2

@@ -19,7 +19,8 @@ from msgspec import structs
 from harness.db import Features
 from harness.errors import EnvironmentFailed
 from harness.history import History
-from harness.history.events import Doubt, operations
+from harness.history.events import operations
+from harness.history.observations import BlindSpot
 from harness.history.recorded import Recorded
 from harness.redis.application.recording.collector import ANY
 from harness.redis.application.recording.final_read import FUNCTIONS, read_all
@@ -282,6 +283,7 @@ def test_unreadable_keys_are_reported_as_a_reason_for_an_unknown_verdict(
         thread = Thread(target=accept, args=(server,))
         thread.start()
         run = SimpleNamespace(
+            now=lambda: 0,
             note=notes.append,
             target=SimpleNamespace(topology=lambda: Topology(shards), leaderless=False),
             env=SimpleNamespace(control_address=lambda _: server.getsockname()),
@@ -292,7 +294,7 @@ def test_unreadable_keys_are_reported_as_a_reason_for_an_unknown_verdict(
         thread.join()
     assert {frame.connection for frame in frames} == set(range(5, 5 + final_read.MAX_READ_ATTEMPTS))
     assert b"*3\r\n$2\r\n\r\n\r\n$-1\r\n*0\r\n" in [frame.data for frame in frames]
-    (reason,) = [each.what for each in notes if isinstance(each, Doubt)]
+    (reason,) = [each.what for each in notes if isinstance(each, BlindSpot)]
     assert reason.startswith("2 of the 3 keys that the application wrote could not be read")
 
 

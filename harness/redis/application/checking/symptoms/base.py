@@ -8,11 +8,12 @@ from typing import Any, ClassVar, Final
 
 import msgspec
 
+from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.client_activity import ClientActivity
+from harness.history.observations import CLIENT_ACTIVITY, OPERATIONS, BlindSpot
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_count, join_with_and
-from harness.redis.application.checking.symptoms.recovery import Recovery
+from harness.redis.application.checking.symptoms.recovery import MIN_GRACE_NS, Recovery
 
 GUIDE: Final = "docs/client-failures.md"
 MAX_STORED_SYMPTOMS: Final = 20
@@ -27,33 +28,36 @@ class Symptom(msgspec.Struct, frozen=True, kw_only=True):
         proven: Whether the finding fails the application. Otherwise it is a warning.
         since_s: When the symptom began.
         lasted_s: How long it lasted while the database was working.
+        allowed_s: How long it may last without being a proof.
     """
 
     sentence: str
     proven: bool
     since_s: float
     lasted_s: float
+    allowed_s: float = MIN_GRACE_NS / 1e9
 
 
-def symptom(sentence: str, since_ns: float, lasted_ns: float, *, proven: bool) -> Symptom:
+def symptom(
+    sentence: str,
+    since_ns: float,
+    lasted_ns: float,
+    *,
+    proven: bool,
+    allowed_ns: int = MIN_GRACE_NS,
+) -> Symptom:
     return Symptom(
-        sentence=sentence, proven=proven, since_s=since_ns / 1e9, lasted_s=lasted_ns / 1e9
+        sentence=sentence,
+        proven=proven,
+        since_s=since_ns / 1e9,
+        lasted_s=lasted_ns / 1e9,
+        allowed_s=allowed_ns / 1e9,
     )
 
 
 def secs(ns: float) -> str:
     """Format a time or duration to a tenth of a second, the resolution of the summary."""
     return f"{ns / 1e9:.1f} s"
-
-
-def blind_spots(activity: ClientActivity) -> str:
-    """Return a clause, with its leading semicolon, on the attempts that could not be recorded."""
-    parts = []
-    if activity.half_open:
-        parts.append(f"attempts on {format_count(activity.half_open, 'half-open connection')}")
-    if activity.unobserved:
-        parts.append(f"refused connections to {join_with_and(sorted(activity.unobserved))}")
-    return f"; {' and '.join(parts)} could not be observed" if parts else ""
 
 
 def activity_of(recorded: Recorded) -> ClientActivity | None:
@@ -70,6 +74,14 @@ class ClientCheck(ABC):
 
     section: ClassVar[str]
     limited_by: ClassVar[str] = ""
+    relies_on: ClassVar[tuple[str, ...]] = (OPERATIONS, CLIENT_ACTIVITY)
+
+    def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
+        activity = activity_of(recorded) or ClientActivity()
+        if spot.observation == CLIENT_ACTIVITY and spot.where in activity.omitted:
+            # Every proof on queues, subscriptions or errors begins with a fault.
+            return spot.where == self.limited_by and bool(Recovery(recorded, activity).faults)
+        return (spot.since or 0) <= Recovery(recorded, activity).until
 
     def applies_to(self, recorded: Recorded) -> bool:
         """Return whether the history has the summary, which runs of earlier releases lack."""
@@ -112,9 +124,20 @@ class ClientCheck(ABC):
             verdict.why, verdict.evidence["possible"] = possible[0], possible[:MAX_WARNINGS]
         else:
             verdict.why = self.without_symptoms(activity, recovery)
-        if omitted := activity.omitted.get(self.limited_by):
-            unchecked = f"{omitted:,} {self.limited_by} over the size limit were not checked"
-            verdict.why += f"; {unchecked}"
-            warning = f"possible: a finding was missed, because {unchecked}"
-            verdict.evidence["possible"] = [*verdict.evidence.get("possible", ()), warning]
-        return verdict
+        return _excuse_stalls(verdict, found, recovery, Stalls(recorded))
+
+
+def _excuse_stalls(
+    verdict: Verdict, found: Iterable[Symptom], recovery: Recovery, stalls: Stalls
+) -> Verdict:
+    """Make a failure unknown if an overloaded machine can explain each of its proofs."""
+    excused = (
+        stalls.excuse(
+            verdict,
+            *recovery.working_span(each.since_s * 1e9, each.lasted_s * 1e9),
+            late_ns=(each.lasted_s - each.allowed_s) * 1e9,
+        )
+        for each in found
+        if each.proven
+    )
+    return min(excused, key=lambda each: each.valid is not False, default=verdict)

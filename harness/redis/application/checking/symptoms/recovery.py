@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from harness.history import client_activity
 from harness.history.application_events import ApplicationEnded
 from harness.history.client_activity import ClientActivity
 from harness.history.events import Primaries, RolesSeen
@@ -16,7 +17,7 @@ from harness.history.recorded import Recorded
 SECOND_NS: Final = 1_000_000_000
 # How long a client may need to recover while the database works. A client that backs off
 # exponentially waits about as long as the outage lasted, so it gets that long, up to the maximum.
-MIN_GRACE_NS: Final = 3 * SECOND_NS
+MIN_GRACE_NS: Final = client_activity.MIN_GRACE_NS
 # A retry loop commonly sleeps for 5 s, which a slow machine prolongs a little.
 MAX_GRACE_NS: Final = 5_250_000_000
 # A client that retried for this long has survived the fault, and may then have finished on purpose.
@@ -126,6 +127,15 @@ class Recovery:
     def working_ns(self, since: float, until: float) -> int:
         """Return for how long the database worked between two times."""
         return _overlap_ns(self.working, since, until)
+
+    def working_span(self, since: float, working_ns: float) -> tuple[int, int]:
+        """Return the first interval after `since` in which the database worked for `working_ns`."""
+        spans = [(max(start, since), end) for start, end in self.working if end > since]
+        for start, end in spans:
+            if working_ns <= end - start:
+                return int(spans[0][0]), int(start + working_ns)
+            working_ns -= end - start
+        return int(spans[0][0] if spans else since), self.until
 
     def calm_ns(self, since: float, until: float) -> int:
         """Return for how long the database worked between two times, with no fault active.

@@ -75,4 +75,4 @@ def _symptom_of(gap: SubscriptionGap, recovery: Recovery, comeback: int) -> Symp
         f"{subject} was not renewed{missed}: {how}, and the application ran for {secs(lasted)} "
         "after the database was back"
     )
-    return symptom(sentence, gap.since, lasted, proven=proven)
+    return symptom(sentence, gap.since, lasted, proven=proven, allowed_ns=grace)

@@ -67,7 +67,7 @@ def _stall(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
     noticeable = max(since, queue.last + queue.timeout)
     if has_work and recovery.calm_ns(noticeable, min(until, queue.hung_until or 0)) >= MAX_GRACE_NS:
         sentence = f"{stall}; {queue.command} has hung since {secs(queue.last)}{added}"
-        return symptom(sentence, since, waited, proven=True)
+        return symptom(sentence, since, waited, proven=True, allowed_ns=MAX_GRACE_NS)
     if waited < 2 * queue.pause:
         return None
     if _has_died(queue, recovery, fault):

@@ -6,12 +6,20 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
-from harness.history.client_activity import NO_REPLY, REFUSED, ClientActivity, ErrorStreak
+from harness.history.client_activity import (
+    HALF_OPEN,
+    NO_REPLY,
+    REFUSED,
+    ClientActivity,
+    ErrorStreak,
+)
+from harness.history.observations import CONNECTION_ATTEMPTS, BlindSpot
+from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.redis.application.checking.symptoms.base import (
     ClientCheck,
     Symptom,
-    blind_spots,
+    activity_of,
     secs,
     symptom,
 )
@@ -34,6 +42,18 @@ class StuckOnError(ClientCheck):
 
     section = "stuck-on-an-error"
     limited_by = "streaks"
+    relies_on = (*ClientCheck.relies_on, CONNECTION_ATTEMPTS)
+
+    def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
+        """Return whether a blind spot lasted long enough to contain a proof."""
+        if spot.observation != CONNECTION_ATTEMPTS:
+            return super().could_hide(spot, recorded)
+        activity = activity_of(recorded) or ClientActivity()
+        recovery, since = Recovery(recorded, activity), spot.since or 0
+        if spot.where.endswith(HALF_OPEN):  # a hang is proven only if nothing succeeds afterwards
+            silence_ns = recovery.calm_ns(max(since, activity.last_success), recovery.until)
+            return spot.until is None and silence_ns >= MAX_GRACE_NS
+        return recovery.working_ns(since, spot.until or recovery.until) >= MIN_GRACE_NS
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         if not recovery.faults:
@@ -59,10 +79,9 @@ class StuckOnError(ClientCheck):
                     found, other, key=lambda each: (each.proven, each.lasted_s)
                 )
         yield from worst.values()
-        yield from _unobserved_refusals(activity, recovery)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
-        return f"no client kept failing after the database had recovered{blind_spots(activity)}"
+        return "no client kept failing after the database had recovered"
 
 
 def _failing_ns(streak: ErrorStreak, recovery: Recovery) -> int:
@@ -116,19 +135,6 @@ def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
     return symptom(sentence, since, lasted, proven=proven and streak.code not in _MAY_BE_INTENDED)
 
 
-def _unobserved_refusals(activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
-    """Yield a warning if all commands ended when refused connections became invisible."""
-    last = max((each.last for each in activity.commands), default=0)
-    for node, since in activity.unobserved.items():
-        lasted = recovery.working_ns(since, recovery.until)
-        if last <= since + SECOND_NS and lasted >= MIN_GRACE_NS:
-            sentence = (
-                f"the client is stuck on refused connections: it sent no command after {node} "
-                f"closed its port at {secs(since)}, and its attempts could not be observed"
-            )
-            yield symptom(sentence, since, lasted, proven=False)
-
-
 def _hang(streak: ErrorStreak, recovery: Recovery, last_success: int) -> Symptom | None:
     """Return the finding for a command that waited for its reply while the database worked."""
     since, until = streak.times
@@ -143,4 +149,4 @@ def _hang(streak: ErrorStreak, recovery: Recovery, last_success: int) -> Symptom
     )
     # An application that goes on working may have abandoned the command without closing its socket.
     proven = until >= recovery.until - SECOND_NS and last_success <= since
-    return symptom(sentence, since, lasted, proven=proven)
+    return symptom(sentence, since, lasted, proven=proven, allowed_ns=MAX_GRACE_NS)

@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.history.client_activity import NO_REPLY, REFUSED, CallerOutage, ClientActivity
-from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, blind_spots
+from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom
 from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SECOND_NS, Recovery
 
 MIN_OUTAGE_NS: Final = SECOND_NS // 10  # such as a redirection that the client followed at once
@@ -37,6 +37,7 @@ class TimeToRecover(ClientCheck):
     """Measures the outages that callers saw. `--max-unavailable` bounds them."""
 
     section = "time-to-recover"
+    relies_on = ()  # a measurement has no failure to hide
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> list[Symptom]:
         return []
@@ -44,7 +45,7 @@ class TimeToRecover(ClientCheck):
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         outages = _outages(activity, recovery)
         if not outages:
-            return f"the traffic shows no outage after a fault{blind_spots(activity)}"
+            return "the traffic shows no outage after a fault"
         worst = outages[0]
         outcome = "recovered after" if worst.recovered else "had not recovered after"
         why = (
@@ -54,7 +55,7 @@ class TimeToRecover(ClientCheck):
         )
         if outages[1:]:
             why += f"; the longest of {len(outages):,} outages"
-        return why + blind_spots(activity)
+        return why
 
     def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
         outages = _outages(activity, recovery)

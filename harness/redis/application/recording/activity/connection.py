@@ -277,6 +277,8 @@ class ConnectionActivity:
             tracker.refused(self._source.node, self._source.opened)
         elif kind == frames.HALF_OPEN:
             tracker.half_open += 1
+            if tracker.is_in_use(self._source):
+                tracker.blind.half_opened(self._source, time)
             self._is_half_open = True
             self._broke(time, "silent")
         elif kind in (frames.CLOSING, frames.CLOSED) and self._ended is None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from harness.history.client_activity import NO_REPLY, REFUSED, ErrorStreak
+from harness.history.client_activity import MIN_GRACE_NS, NO_REPLY, REFUSED, ErrorStreak
 from harness.redis.application.recording.activity.spans import Clock, TimeSample
 from harness.redis.resp import Command
 
@@ -102,7 +102,7 @@ class StreakTracker:
     """Collects streaks of failures. The first success of a command after a failure must be passed.
 
     Attributes:
-        omitted: The number of streaks that exceeded the size limits.
+        omitted: The number of streaks that exceeded the size limits and might prove a failure.
     """
 
     def __init__(self) -> None:
@@ -182,7 +182,8 @@ class StreakTracker:
 
     def _keep_longest(self) -> None:
         self._finished.sort(key=lambda each: each.sample.times[0] - each.sample.times[-1])
-        self.omitted += len(self._finished[MAX_STREAKS:])
+        dropped = (each.sample.times for each in self._finished[MAX_STREAKS:])
+        self.omitted += sum(times[-1] - times[0] >= MIN_GRACE_NS for times in dropped)
         del self._finished[MAX_STREAKS:]
 
     def refused(self, source: Source, *, has_alternative: bool) -> None:

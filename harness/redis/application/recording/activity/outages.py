@@ -53,6 +53,13 @@ class OutageTracker:
         else:
             self._failures[shard, write, cause].add(since, until)
 
+    def next_writes(self, shard: str, times: Sequence[int]) -> Iterator[int | None]:
+        """Yield when a write next succeeded after each time, ignoring writes then in flight."""
+        successes = self._successes[shard, True].sorted()
+        for time in times:
+            index = bisect_right(successes, time + RESOLUTION_NS, key=lambda span: span[1])
+            yield max(time, successes[index][0]) if index < len(successes) else None
+
     def summary(self, clock: Clock) -> list[CallerOutage]:
         """Return the outages in order of their start."""
         by_shard: defaultdict[str, list[_Failure]] = defaultdict(list)

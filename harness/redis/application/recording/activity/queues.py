@@ -109,6 +109,11 @@ class _Queue:
         self.guessed = False  # `added` includes scripts whose commands were not observed
         self.left: bool | None = None
 
+    @property
+    def may_stall(self) -> bool:
+        """Whether a stall could be proven, unlike for a queue that served a single reply."""
+        return self.attempts > 1 or self.hung_until is not None
+
     def attempt(self, name: bytes, attempt: CallProgress, time: int) -> bool:
         """Record an attempt that lasted until `time`; return False if a later attempt is known."""
         self.attempts += 1
@@ -250,7 +255,7 @@ class QueueTracker:
     def _keep_busiest(self) -> None:
         queues = [(key, *each) for key, groups in self._queues.items() for each in groups.items()]
         queues.sort(key=lambda each: -each[2].attempts)
-        self.omitted += sum(queue.attempts > 0 for _, _, queue in queues[MAX_QUEUES:])
+        self.omitted += sum(queue.may_stall for _, _, queue in queues[MAX_QUEUES:])
         self._queues, self._count = {}, len(queues[:MAX_QUEUES])
         for key, group, queue in queues[:MAX_QUEUES]:
             self._queues.setdefault(key, {})[group] = queue

@@ -171,7 +171,8 @@ class SubscriptionTracker:
 
     def _keep_largest(self) -> None:
         self._gaps.sort(key=lambda gap: (gap.renewed is not None, -gap.missed))
-        self.omitted += len(self._gaps[MAX_GAPS:])
+        # Only a gap that missed messages and was never renewed can prove a failure.
+        self.omitted += sum(g.renewed is None and g.missed > 0 for g in self._gaps[MAX_GAPS:])
         del self._gaps[MAX_GAPS:]
 
     def summary(self, clock: Clock) -> list[SubscriptionGap]:

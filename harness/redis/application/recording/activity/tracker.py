@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
+from harness.environments.fault_proxy import REOPENED
 from harness.history.client_activity import (
     REFUSED,
     ClientActivity,
     CommandActivity,
     Span,
 )
+from harness.history.observations import CLIENT_ACTIVITY, BlindSpot
+from harness.redis.application.recording.activity.blind_intervals import BlindIntervals
 from harness.redis.application.recording.activity.errors import (
     Source,
     StreakTracker,
@@ -58,7 +61,7 @@ class ActivityTracker:
         self.until = self.exact_until = self.last_success = 0
         self.discovers = False
         self.half_open = 0
-        self.unobserved: dict[str, int] = {}
+        self.blind = BlindIntervals()
         node_spans = partial(Spans, NODE_SPAN_GAP_NS, MAX_NODE_SPANS)
         self.writes: defaultdict[str, Spans] = defaultdict(node_spans)
         self.unavailable: defaultdict[str, Spans] = defaultdict(node_spans)
@@ -89,11 +92,14 @@ class ActivityTracker:
             self.outages.failed(source.shard, time, time, REFUSED, write=False)
             self.process_all_after(time)
 
-    def refuses_unobserved(self, node: str, time: int) -> None:
-        """Record that a node begins to refuse connections, and that the attempts are not seen."""
-        source = Source(0, node, self._shards.get(node, ""), time)
-        if (node in self._shards or not self._shards) and self.is_in_use(source):
-            self.unobserved[node] = time
+    def refuses_unobserved(self, mark: str, time: int) -> None:
+        """Record that a node begins or ceases to refuse connections; see `frames.UNOBSERVED`."""
+        node = mark.removesuffix(REOPENED)
+        if node != mark:
+            self.blind.port_reopened(node, time)
+        elif node in self._shards or not self._shards:
+            source = Source(0, node, self._shards.get(node, ""), time)
+            self.blind.port_closed(source, time, in_use=self.is_in_use(source))
 
     def is_in_use(self, source: Source) -> bool:
         """Return whether the application relies on a node.
@@ -153,7 +159,6 @@ class ActivityTracker:
             omitted={kind: count for kind, count in omitted.items() if count},
             discovers=self.discovers,
             half_open=self.half_open,
-            unobserved={node: clock(time) for node, time in self.unobserved.items()},
             writes=by_node(self.writes),
             unavailable=by_node(self.unavailable),
             outages=self.outages.summary(clock),
@@ -165,3 +170,12 @@ class ActivityTracker:
                 for label, (first, last, pause) in self._commands.items()
             ],
         )
+
+    def blind_spots(self, summary: ClientActivity, clock: Clock) -> Iterator[BlindSpot]:
+        """Yield what the summary lacks."""
+        yield from self.blind.blind_spots(self.outages, clock)
+        for kind, count in summary.omitted.items():
+            what = (
+                f"{count:,} of the application's {kind} exceeded a size limit and were not checked"
+            )
+            yield BlindSpot(observation=CLIENT_ACTIVITY, what=what, where=kind)

@@ -6,8 +6,10 @@ from collections import Counter
 
 from harness.history import events
 from harness.history.application_events import ApplicationEnded
+from harness.history.observations import Stall, StallsSeen
 from harness.history.operations import History
 from harness.history.recorded import Recorded
+from harness.judging.blind_spots import apply_blind_spots
 from harness.redis.application.checking.symptoms.resubscribed import Resubscribed
 from harness.redis.application.checking.symptoms.stale_primary import StalePrimary
 from harness.redis.application.checking.symptoms.stalled import StalledConsumer
@@ -92,7 +94,13 @@ class Scenario:
         report = events.NodeRole(since=ns(time), node=node, role=role)
         self._events.append((time, events.RolesSeen(changes=[report])))
 
+    def stall(self, since, until):
+        self._events.append((until, StallsSeen(stalls=[Stall(ns(since), ns(until))])))
+
     def activity(self, **options):
+        return self.recording(**options).activity
+
+    def recording(self, **options):
         replies = Counter()
         with self.path.open("wb") as file:
             for frame in sorted(self._frames, key=lambda frame: frame.time):
@@ -105,27 +113,30 @@ class Scenario:
         return operations(
             self.path, since=lambda time: time, ahead_ms=0, server=SERVER, shards=SHARDS,
             monitor=lambda: self.monitor and self.monitor(), **options,
-        ).activity  # fmt: skip
+        )  # fmt: skip
 
     def verdicts(self, end, **options):
         """Return the verdicts by check, for an application that exits at `end`."""
         last = ApplicationEnded(code=0), events.Primaries(changes=self._primaries)
         timed = sorted(self._events, key=lambda each: each[0])
-        timed += [(end, what) for what in (*last, self.activity(**options))]
+        recording = self.recording(**options)
+        timed += [(end, what) for what in (*last, recording.activity, *recording.blind_spots)]
         ops = [
             op
             for index, (time, what) in enumerate(timed)
             for op in events.operations(what, None, 2 * index, ns(time))
         ]
         recorded = Recorded(History(ops))
-        return {name: check.check(recorded) for name, check in CHECKS.items()}
+        verdicts = {name: check.check(recorded) for name, check in CHECKS.items()}
+        return apply_blind_spots(verdicts, CHECKS, recorded)[0]
 
 
 def outcome(verdict):
-    """Return `failed`, `possible` or `passed`."""
+    """Return `failed`, `unknown`, `possible` or `passed`."""
     assert verdict.of_application
     assert not verdict.judged
     if verdict.valid is False:
         return "failed"
-    assert verdict.valid is True
+    if verdict.valid is not True:
+        return "unknown"
     return "possible" if verdict.evidence.get("possible") else "passed"

@@ -6,7 +6,9 @@ import hashlib
 
 import pytest
 
+from harness.environments.fault_proxy import REOPENED
 from harness.redis.application.recording import frames
+from harness.redis.application.recording.activity import errors
 from tests.redis.application.checking.symptoms.scenario import (
     NOSCRIPT,
     ONE,
@@ -161,14 +163,46 @@ def test_an_error_that_outlasts_a_short_run_is_possible(tmp_path):
     assert "run the application for longer" in run.verdicts(4)["stuck"].evidence["possible"][0]
 
 
-@pytest.mark.parametrize(("returns", "expected"), [(False, "possible"), (True, "passed")])
-def test_refusals_that_cannot_be_observed_are_reported(tmp_path, returns, expected):
+@pytest.mark.parametrize(
+    ("writes", "reopened", "expected"),
+    [([], [], "unknown"), ([8], [], "unknown"), ([4], [], "passed"), ([], [3], "passed")],
+)
+def test_unobserved_refusals_matter_if_they_could_prove_a_failure(
+    tmp_path, writes, reopened, expected
+):
     run, _ = after_failover(tmp_path)
     run.frame(2, frames.UNOBSERVED, frames.NO_CONNECTION, b"n1")
-    run.calls([4] * returns, run.connect(4, "n2"), "SET a 1")
-    verdict = run.verdicts(9)["stuck"]
-    assert outcome(verdict) == expected
-    assert verdict.why.endswith("could not be observed")
+    for time in reopened:
+        run.frame(time, frames.UNOBSERVED, frames.NO_CONNECTION, f"n1{REOPENED}".encode())
+    run.calls(writes, run.connect(4, "n2"), "SET a 1")
+    assert outcome(run.verdicts(9)["stuck"]) == expected
+
+
+@pytest.mark.parametrize(("writes", "expected"), [([], "unknown"), ([8], "passed")])
+def test_silence_on_a_half_open_connection_may_be_a_hang(tmp_path, writes, expected):
+    run = Scenario(tmp_path)
+    run.call(0.5, connection := run.connect(0), "SET a 1")
+    run.fault("half-open", 1, 2)
+    run.frame(1, frames.HALF_OPEN, connection)
+    run.calls(writes, run.connect(7), "SET a 1")
+    assert outcome(run.verdicts(9)["stuck"]) == expected
+
+
+@pytest.mark.parametrize(("until", "expected"), [(9, "unknown"), (3, "passed")])
+def test_the_size_limit_matters_only_for_long_streaks(tmp_path, monkeypatch, until, expected):
+    monkeypatch.setattr(errors, "MAX_STREAKS", 0)
+    run, connection = after_failover(tmp_path)
+    run.calls(every(0.1, 2.1, until), connection, "SET a 1", READONLY)
+    verdicts = run.verdicts(9)
+    assert (outcome(verdicts["stuck"]), verdicts["resubscribed"].valid) == (expected, True)
+
+
+@pytest.mark.parametrize(("stalled_s", "expected"), [(2, "unknown"), (0.2, "failed")])
+def test_stalls_excuse_only_as_much_time_as_they_took(tmp_path, stalled_s, expected):
+    run, connection = after_failover(tmp_path)
+    run.calls(every(0.1, 2.1, 6.5), connection, "SET a 1", READONLY)
+    run.stall(3, 3 + stalled_s)
+    assert outcome(run.verdicts(9)["stuck"]) == expected
 
 
 def test_an_error_that_begins_between_faults_is_only_possible(tmp_path):

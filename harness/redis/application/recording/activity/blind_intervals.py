@@ -1,0 +1,52 @@
+"""Finds the intervals in which an application's attempts left no trace in the recording."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from harness.history.client_activity import HALF_OPEN, unobserved_attempts
+from harness.history.observations import BlindSpot
+from harness.redis.application.recording.activity.errors import Source
+from harness.redis.application.recording.activity.outages import OutageTracker
+from harness.redis.application.recording.activity.spans import Clock, merged
+
+NEVER: Final = 1 << 62
+
+
+class BlindIntervals:
+    """Collects the times at which ports closed unobserved, or connections became half-open.
+
+    An interval ends when the port reopens, or when a write to the shard succeeds. The application
+    has then found another route, and failures on the old route would no longer count.
+    """
+
+    def __init__(self) -> None:
+        self._starts: dict[tuple[str, str], list[int]] = {}  # by shard and `BlindSpot.where`
+        self._closed_ports: Counter[str] = Counter()  # a node's former ports stay closed
+        self._reopened: dict[str, list[int]] = {}
+
+    def port_closed(self, source: Source, time: int, *, in_use: bool) -> None:
+        self._closed_ports[source.node] += 1
+        if in_use:
+            self._starts.setdefault((source.shard, source.node), []).append(time)
+
+    def port_reopened(self, node: str, time: int) -> None:
+        self._closed_ports[node] -= 1
+        if not self._closed_ports[node]:
+            self._reopened.setdefault(node, []).append(time)
+
+    def half_opened(self, source: Source, time: int) -> None:
+        self._starts.setdefault((source.shard, source.node + HALF_OPEN), []).append(time)
+
+    def blind_spots(self, outages: OutageTracker, clock: Clock) -> Iterator[BlindSpot]:
+        for (shard, where), starts in self._starts.items():
+            spans = []
+            for since, written in zip(starts, outages.next_writes(shard, starts), strict=True):
+                reopened = (time for time in self._reopened.get(where, ()) if time >= since)
+                spans.append((since, min(written or NEVER, next(reopened, NEVER))))
+            for since, until in merged(spans):
+                if since < until:
+                    end = None if until == NEVER else clock(until)
+                    yield unobserved_attempts(where, clock(since), end)
