@@ -100,9 +100,8 @@ def bundled_pip() -> Path:
 
 
 def lowest_versions(requirements: Iterable[str]) -> list[str]:
-    """Return a constraint such as `click==8.1` for each requirement that has a lower bound."""
-    bounds = (re.match(r"([\w.-]+)(?:\[.*?\])?>=([\w.]+)", each) for each in requirements)
-    return [bound.expand(r"\1==\2") for bound in bounds if bound]
+    """Return `click==8.1` for `click>=8.1`, and so on. Requirements without a bound are omitted."""
+    return [each.replace(">=", "==", 1) for each in requirements if ">=" in each]
 
 
 def constraints_for(versions: str) -> str:
@@ -119,8 +118,11 @@ class Installer:
     def __init__(self, venv: Path, versions: str, scratch: Path) -> None:
         self._venv, self._scratch = venv, scratch
         self._python = venv.absolute() / "bin" / "python"
-        self._constraints = scratch / "constraints.txt"
-        self._constraints.write_text(constraints_for(versions))
+        constraints = scratch / "constraints.txt"
+        constraints.write_text(constraints_for(versions))
+        # The linters need newer libraries than the product, and must not raise its lower bounds.
+        flag = "--override" if versions == "lowest" else "--constraint"
+        self._versions_option = f"{flag}={constraints.as_uri()}"
 
     def install_project(self) -> None:
         print(f"[1/3] Creating {self._venv} with the build tools", flush=True)
@@ -128,7 +130,7 @@ class Installer:
         run_step(f"create {self._venv}", *create)
         with ThreadPoolExecutor() as pool:
             configured = pool.submit(lambda: self._uv_variables)
-            self._pip("install uv", "install", f"--constraint={self._constraints}", "uv")
+            self._pip("install uv", "install", "--constraint=constraints.txt", "uv")
             configured.result()
             self._install("the build tools", *BUILD_TOOLS)
             print("[2/3] Compiling the C++ core and downloading the dependencies", flush=True)
@@ -159,7 +161,7 @@ class Installer:
 
     def _install(self, what: str, *arguments: str | Path) -> None:
         uv = (self._python.with_name("uv"), "pip", "install", f"--python={self._python}")
-        options = ("--color=never", f"--constraint={self._constraints.as_uri()}")
+        options = ("--color=never", self._versions_option)
         run_step(f"install {what}", *uv, *options, *arguments, env=self._uv_variables)
 
 

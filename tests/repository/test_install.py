@@ -30,7 +30,7 @@ def test_the_pins_have_no_download_addresses():
 
 
 def test_every_dependency_has_a_lowest_version():
-    assert install.lowest_versions(["a[b]>=7.2,<8; os_name == 'x'", "c"]) == ["a==7.2"]
+    assert install.lowest_versions(["a[b]>=7.2,<8", "c"]) == ["a[b]==7.2,<8"]
     assert len(install.lowest_versions(install.DEPENDENCIES)) == len(install.DEPENDENCIES)
 
 
