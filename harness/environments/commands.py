@@ -2,12 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Final
-
-from harness.environments.protocol import CommandResult, ProcessSpec
+from harness.environments.protocol import MAX_OUTPUT_BYTES, CommandResult, ProcessSpec
 from harness.errors import EnvironmentFailed
-
-MAX_OUTPUT_BYTES: Final = 1 << 20  # for each of stdout and stderr
 
 
 class Output:

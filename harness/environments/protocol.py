@@ -275,6 +275,9 @@ class HasNamedPorts(CanStart, Protocol):
         ...
 
 
+MAX_OUTPUT_BYTES: Final = 1 << 20  # for each of a command's stdout and stderr
+
+
 class CommandResult(NamedTuple):
     """The exit code and output of a command that `CanExecute.execute` ran."""
 

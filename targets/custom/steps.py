@@ -19,7 +19,7 @@ from harness import (
     TargetOptions,
 )
 from harness.db import AdminDriver
-from harness.environments.commands import MAX_OUTPUT_BYTES
+from harness.environments.protocol import MAX_OUTPUT_BYTES
 from harness.inputs.description import Step
 from targets.custom.templates import Scope, Templates
 

@@ -13,10 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from harness.environments.commands import MAX_OUTPUT_BYTES
 from harness.environments.dependencies import require_binary
 from harness.environments.plugins import find_program
-from harness.environments.protocol import ProcessSpec, prepare_ports
+from harness.environments.protocol import MAX_OUTPUT_BYTES, ProcessSpec, prepare_ports
 from harness.environments.ssh import scripts
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.deployment_options import Place
