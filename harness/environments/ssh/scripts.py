@@ -19,10 +19,9 @@ import os
 import shlex
 from collections.abc import Mapping, Sequence
 
-from harness.environments.commands import MAX_OUTPUT_BYTES
 from harness.environments.network.shaping import stop_script
 from harness.environments.process_tree import new_marker
-from harness.environments.protocol import ProcessSpec
+from harness.environments.protocol import MAX_OUTPUT_BYTES, ProcessSpec
 from harness.environments.ssh.process_tree import FUNCTIONS, set_marker
 from harness.errors import EnvironmentFailed
 
