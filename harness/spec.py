@@ -47,6 +47,7 @@ FLAGS = {
     "binary": "binary",
     "first_port": "port",
     "username": "user",
+    "sentinel_user": "sentinel-user",
     "expect": "expect",
     "tls_ca": "tls-ca",
     "tls_cert": "tls-cert",
@@ -179,6 +180,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     first_port: int | None = None
     options: dict[str, str] = {}
     username: str | None = None
+    sentinel_user: str | None = None
     tls: bool = False
     tls_ca: str | None = None
     tls_cert: str | None = None

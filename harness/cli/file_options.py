@@ -69,10 +69,11 @@ PASSWORD_KEY: Final = re.compile(
     r"(password|requirepass|(?<!must)-pass|(master|primary)auth)$", re.IGNORECASE
 )
 PASSWORD_IN_TEXT: Final = re.compile(
-    r"://[^/@\s]*:[^@\s{$][^@\s/]*@|[?&]password=[^{$]|^--password\b"
+    r"://[^/@\s]*:[^@\s{$][^@\s/]*@|[?&]password=[^{$]|^--(sentinel-)?password\b"
 )
 PASSWORD_ADVICE: Final = (
-    "a test file must not contain a password: set the environment variable HARNESS_PASSWORD"
+    "a test file must not contain a password: set the environment variable HARNESS_PASSWORD "
+    "(for Sentinels, HARNESS_SENTINEL_PASSWORD)"
 )
 
 TEST_FILE_ARGUMENT = click.argument(

@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from typing import Any
 
 import click
 
 from harness.cli.completion import name_completer
+from harness.inputs.credentials import SENTINEL_PASSWORD_VARIABLE
 from harness.inputs.deployment_options import DECLARED_OPTIONS
 from harness.inputs.description_file import read_description
 from harness.inputs.env_options import Option
 
 SERVER_GROUPS = {
     "Servers": "--option --binary --command --database --without --answers-as --port --bug",
-    "Authentication and TLS": "--user --password --tls --tls-ca --tls-cert",
+    "Authentication and TLS": "--user --password --sentinel-user --sentinel-password --tls "
+    "--tls-ca --tls-cert",
     "Environments": " ".join(
         ["--env", *(option.flag for option in DECLARED_OPTIONS), "--env-option"]
     ),
@@ -85,6 +88,32 @@ PASSWORD_OPTION = click.option(
     show_envvar=True,
     metavar="PASSWORD",
     help="Password of the servers. It is never written to the results.",
+)
+SENTINEL_USER_OPTION = click.option(
+    "--sentinel-user",
+    default=None,
+    metavar="USER",
+    help="ACL user of running Sentinels that have their own login.",
+)
+
+
+def _export_sentinel_password(context: click.Context, _: object, password: str | None) -> None:
+    """Put the password into the environment until the command ends."""
+    if password is not None:
+        before = {SENTINEL_PASSWORD_VARIABLE: os.environ.get(SENTINEL_PASSWORD_VARIABLE, "")}
+        context.call_on_close(lambda: os.environ.update(before))
+        os.environ[SENTINEL_PASSWORD_VARIABLE] = password
+
+
+SENTINEL_PASSWORD_OPTION = click.option(
+    "--sentinel-password",
+    envvar=SENTINEL_PASSWORD_VARIABLE,
+    show_envvar=True,
+    expose_value=False,
+    callback=_export_sentinel_password,
+    metavar="PASSWORD",
+    help="Password of running Sentinels that have their own login. It is never written to the "
+    "results.",
 )
 TLS_OPTION = click.option(
     "--tls",

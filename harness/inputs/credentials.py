@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
@@ -10,6 +10,12 @@ from harness.inputs.addresses import ParsedAddresses, is_socket
 
 if TYPE_CHECKING:
     import ssl
+
+# The variable also carries the password to the processes of hunts and of `harness up`.
+SENTINEL_PASSWORD_VARIABLE = "HARNESS_SENTINEL_PASSWORD"
+SENTINEL_LOGIN_ADVICE = (
+    f"set the Sentinels' own login with {SENTINEL_PASSWORD_VARIABLE} and --sentinel-user"
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -20,6 +26,7 @@ class Credentials:
         tls_ca: A file with the CAs to trust instead of the system's.
         tls_cert: A file with the client certificate and its private key.
         any_name: Skip host name verification, for servers whose addresses are not known in advance.
+        sentinel_username, sentinel_password: The login of Sentinels that have their own.
     """
 
     username: str | None = None
@@ -28,6 +35,15 @@ class Credentials:
     tls_ca: str | None = None
     tls_cert: str | None = None
     any_name: bool = False
+    sentinel_username: str | None = None
+    sentinel_password: str | None = field(default=None, repr=False)
+
+    def sentinel_logins(self) -> list[Credentials]:
+        """Return the logins to try at a Sentinel: its own, that of the servers, and none."""
+        logins = [(self.username, self.password), (None, None)]
+        if self.sentinel_username or self.sentinel_password:
+            logins.insert(0, (self.sentinel_username, self.sentinel_password or self.password))
+        return [replace(self, username=u, password=p) for u, p in dict.fromkeys(logins)]
 
     def context(self) -> ssl.SSLContext:
         """Create the client's TLS context. Raises OSError for missing or invalid certificate

@@ -27,6 +27,7 @@ from harness.db import (
 from harness.environments.protocol import CanRevive, CanStart, CanWatchFailpoints, Environment
 from harness.errors import EnvironmentFailed
 from harness.history.events import Digests, Doubt, Evicted, LogEntry, NodeRole, SlotsRepaired
+from harness.history.observations import BlindSpot
 from harness.history.sentences import format_count
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.client.connection import configured_for
@@ -174,6 +175,10 @@ class RedisDatabase(Database):
     async def doubts(self) -> list[str]:
         """Return the reasons for an unknown verdict, such as split brain at the end of the run."""
         return []
+
+    async def blind_spots(self) -> Sequence[BlindSpot]:
+        """Return the replicas and monitors that the run could not observe."""
+        return ()
 
     async def evicted(self) -> Sequence[Evicted]:
         """Return the evictions due to `maxmemory` since `start`."""
@@ -398,11 +403,13 @@ class RedisProbes(Probes):
             self.run.note(stale_reads)
 
     async def record_doubts(self) -> None:
-        """Record evictions, and each reason for an unknown verdict."""
+        """Record evictions, blind spots, and each other reason for an unknown verdict."""
         for evicted in await self._database.evicted():
             self.run.note(evicted)
         for reason in await self._database.doubts():
             self.run.note(Doubt(what=reason))
+        for spot in await self._database.blind_spots():
+            self.run.note(spot)
 
     async def audit(self) -> None:
         """Record the transaction logs with their digests, and the measured server clocks."""

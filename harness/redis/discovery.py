@@ -33,7 +33,10 @@ from harness.environments.plugins import SELECTION_FLAG, DiscoveredContainers, S
 from harness.errors import UsageError
 from harness.host import Address
 from harness.inputs.addresses import PORT, is_socket
-from harness.inputs.credentials import Credentials
+from harness.inputs.credentials import (
+    SENTINEL_LOGIN_ADVICE,
+    Credentials,
+)
 from harness.printing import echo
 from harness.redis.client.connection import NO_DRIVER_INFO
 from harness.redis.client.tls import tls_arguments
@@ -88,11 +91,10 @@ def find(
         default_ports = f"{PORT} or an exposed port"
         raise UsageError(f"{problem} on port {port or default_ports}; set the port with --port")
     monitored = _monitored_nodes(nodes, sentinels, credentials)
-    if not monitored and any(_is_monitored(node, credentials) for node in nodes):
+    for container in refusing:  # the target records a blind spot if a Sentinel is missing
         echo(
-            "the nodes are monitored by Sentinels that are outside the selected containers or that "
-            "reject the login, so a failover may happen without the harness; use credentials that "
-            f"all Sentinels accept, or a {SELECTION_FLAG} that includes them",
+            f"ignoring container {container.name}, which rejects the login; if it is a Sentinel, "
+            f"{SENTINEL_LOGIN_ADVICE}",
             err=True,
         )
     ignored = [
@@ -164,17 +166,6 @@ def _monitored_nodes(
     return monitored
 
 
-def _is_monitored(node: Server, credentials: Credentials) -> bool:
-    """Return whether a node has subscribers to the channel that all Sentinels use."""
-    for address in addresses_of(node.container):
-        with (
-            contextlib.suppress(*_NO_REPLY_ERRORS),
-            _create_client((address, node.port), credentials) as client,
-        ):
-            return any(number for _, number in client.pubsub_numsub("__sentinel__:hello"))
-    return False
-
-
 def _monitored_primaries(
     sentinel: Server, credentials: Credentials
 ) -> Iterator[tuple[str, set[str]]]:
@@ -242,11 +233,10 @@ def _find_responding_server(
     return None, 0
 
 
-def _logins_to_try(credentials: Credentials) -> Iterator[Credentials]:
-    """Yield the logins to try, ending with an anonymous one, as a Sentinel may have no password."""
-    yield credentials if credentials.password else replace(credentials, username=None)
-    if credentials.password:
-        yield replace(credentials, username=None, password=None)
+def _logins_to_try(credentials: Credentials) -> list[Credentials]:
+    """Return the logins for a server that may be a Sentinel, beginning with that of the nodes."""
+    logins = (credentials, *credentials.sentinel_logins())
+    return [*dict.fromkeys(e if e.password else replace(e, username=None) for e in logins)]
 
 
 def _identify_server(address: Address, credentials: Credentials) -> Kind | None:
@@ -284,8 +274,7 @@ def _create_client(address: Address, login: Credentials) -> redis.Redis:
 
 def announced_hosts(address: Address, credentials: Credentials) -> list[str]:
     """Return the hosts that a server or Sentinel announces; none if it cannot be queried."""
-    anonymous = replace(credentials, username=None, password=None)  # Sentinels often need no login
-    for login in dict.fromkeys((credentials, anonymous)):
+    for login in dict.fromkeys((credentials, *credentials.sentinel_logins())):
         try:
             nodes, *settings = _query_announced_addresses(address, login)
         except (redis.RedisError, OSError):

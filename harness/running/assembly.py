@@ -304,7 +304,12 @@ def _create_environment(
 def _reject_login_options(spec: Spec, *, creates_user: bool) -> None:
     """Raise `UsageError` for login options, which apply only to servers that already run."""
     user = None if creates_user else spec.username
-    login_flags = {"--user": user, "--tls-ca": spec.tls_ca, "--tls-cert": spec.tls_cert}
+    login_flags = {
+        "--user": user,
+        "--sentinel-user": spec.sentinel_user,
+        "--tls-ca": spec.tls_ca,
+        "--tls-cert": spec.tls_cert,
+    }
     for flag, value in login_flags.items():
         if value:
             raise UsageError(

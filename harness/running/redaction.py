@@ -23,16 +23,18 @@ DRAIN_TIMEOUT_S: Final = 1.0
 
 
 class Redactor:
-    """Replaces a password with `(redacted)`. Does nothing if the password is None or empty."""
+    """Replaces passwords with `(redacted)`. Ignores a password that is None or empty."""
 
-    def __init__(self, password: str | None) -> None:
-        password = password or ""
+    def __init__(self, password: str | None, *others: str | None) -> None:
+        # The longest comes first, because one password may begin with another.
+        secrets = sorted(filter(None, (password, *others)), key=len, reverse=True)
         variants = (
-            b"".join(_character_pattern(each, backslash) for each in password)
+            b"".join(_character_pattern(each, backslash) for each in secret)
+            for secret in secrets
             for backslash in (b"\\", b"\\\\")
         )
-        self._pattern = re.compile(b"|".join(variants)) if password else None
-        self.longest = MAX_CHAR_BYTES * len(password)
+        self._pattern = re.compile(b"|".join(variants)) if secrets else None
+        self.longest = MAX_CHAR_BYTES * max(map(len, secrets), default=0)
 
     def __call__(self, text: bytes) -> bytes:
         return text if self._pattern is None else self._pattern.sub(b"(redacted)", text)

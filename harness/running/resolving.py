@@ -9,6 +9,7 @@ and checkers receive objects, and whatever must be known later is stored in test
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -22,7 +23,10 @@ from harness.db import Database, features_of
 from harness.environments.nodes import node_names
 from harness.errors import UsageError
 from harness.history.record import PlannedFault, ResolvedSpec, RunRecord, TargetInfo
-from harness.inputs.credentials import Credentials
+from harness.inputs.credentials import (
+    SENTINEL_PASSWORD_VARIABLE,
+    Credentials,
+)
 from harness.inputs.deployment_options import node_naming_option
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
@@ -133,7 +137,8 @@ def _credentials(spec: Spec, password: str | None) -> Credentials:
     """Return the login credentials. Raises `UsageError` for unusable TLS files."""
     result = Credentials(
         username=spec.username, password=password, tls=spec.tls, tls_ca=spec.tls_ca,
-        tls_cert=spec.tls_cert,
+        tls_cert=spec.tls_cert, sentinel_username=spec.sentinel_user,
+        sentinel_password=os.environ.get(SENTINEL_PASSWORD_VARIABLE) or None,
     )  # fmt: skip
     needs = {"tls_ca": "PEM certificates", "tls_cert": "a PEM certificate and its private key"}
     for name, what in needs.items():

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from harness.errors import UsageError
+from harness.inputs.credentials import SENTINEL_PASSWORD_VARIABLE
 from harness.running.redaction import Redactor
 
 FLAG: Final = "--application"
@@ -95,7 +96,7 @@ class UserProgram:
         self._argv = [find_executable(command, flag), *split_command_line(command, flag)[1:]]
         self._log_path, self._guard, self._flag = log, guard, flag
         self._env = {**_TERMINAL_WIDTH_VARIABLES, **environment}
-        self.hide = Redactor(password)
+        self.hide = Redactor(password, environment.get(SENTINEL_PASSWORD_VARIABLE))
 
     async def run(self) -> int:
         """Run the program and return its exit code. Cancellation terminates the program."""

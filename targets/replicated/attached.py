@@ -15,6 +15,7 @@ import redis.exceptions as rx
 
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
+from harness.history.observations import REPLICAS, BlindSpot
 from harness.inputs.addresses import format_server_address
 from harness.inputs.credentials import Credentials
 from harness.redis.client import diagnose_tls
@@ -163,20 +164,21 @@ class AttachedServers:
         self._lineages[shard.name].record_promotion(node)
         self.claims.invalidate()
 
-    async def invalidity_reasons(self) -> list[str]:
-        """Return the reasons why the run's verdict cannot be `valid`.
-
-        These are split brain, a node that never replied, and a replica that is not among the nodes.
-        """
-        await self._note_unchecked_replicas()
+    async def split_brains(self) -> list[str]:
+        """Describe the split brains at the start and at the end of the run."""
         self._note_split_brain(await self.claims.now(), "at the end of the run")
-        for node in self._env.nodes:
-            if node not in self._responsive_nodes:
-                self._problems.setdefault(f"the harness could never connect to {node}")
         return list(self._problems)
 
-    async def _note_unchecked_replicas(self) -> None:
-        """Record a problem for each replica that a server lists but that is not among the nodes.
+    async def unchecked_nodes(self) -> list[BlindSpot]:
+        """Return a blind spot for each unknown replica, and for each node that never replied."""
+        problems = await self._unchecked_replicas()
+        for node in self._env.nodes:
+            if node not in self._responsive_nodes:
+                problems[node] = f"the harness could never connect to {node}"
+        return [BlindSpot(observation=REPLICAS, what=w, where=at) for at, w in problems.items()]
+
+    async def _unchecked_replicas(self) -> dict[str, str]:
+        """Describe, by address, each replica that a server lists but that is not among the nodes.
 
         Polls a few times, because a primary lists a new replica before the replica reports the
         link.
@@ -189,15 +191,14 @@ class AttachedServers:
                 info, {node: self._env.control_address(node) for node in info}
             )
             if not unchecked:
-                return
+                break
             await asyncio.sleep(REPLICA_LIST_POLL_S)
-        for address, node in unchecked.items():
-            problem = (
-                f"{format_server_address(address)}, a replica of {node}, was not checked; "
-                "add an address for it "
-                "to --nodes that is reachable from this machine"
-            )
-            self._problems.setdefault(problem)
+        sources = {format_server_address(address): node for address, node in unchecked.items()}
+        return {
+            address: f"{address}, a replica of {node}, was not checked; add an address for it to "
+            "--nodes that is reachable from this machine"
+            for address, node in sources.items()
+        }
 
     def _note_split_brain(self, claims: Sequence[Sequence[PrimaryClaim]], when: str) -> None:
         """Note shards in which several nodes claim to be the primary."""

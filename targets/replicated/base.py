@@ -7,13 +7,17 @@ single node needs neither.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Mapping, Sequence
 from functools import partial
 
 from harness.db import Disturbance, TargetOptions
-from harness.environments.protocol import CanRevive, CanStart, Environment, ProcessSpec
+from harness.environments.protocol import CanRevive, CanStart, Environment, HasMonitors, ProcessSpec
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import NodeRole
+from harness.history.observations import MONITORS, BlindSpot
+from harness.history.sentences import format_count
+from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
 from harness.topology import Shard, Topology
@@ -64,6 +68,7 @@ class ReplicatedDatabase(RedisDatabase):
                 env, self.control, options.credentials, self._known, self.topology
             )
         self._replication: Mapping[str, Mapping[str, str]] = {}  # each node's last INFO REPLICATION
+        self._unobserved_at_start = 0  # Sentinels, which a fault may disconnect from the nodes
         self._in_sync: dict[str, bool] = {}  # by replica, when its primary last replied
         self._empty_since: dict[str, int] = {}  # when a primary first listed replicas at offset 0
 
@@ -95,6 +100,7 @@ class ReplicatedDatabase(RedisDatabase):
             await self._detect_basic_commands(required="INFO")
             await self._attached.identify_servers(self._record_version)
             self.relinks_ms = await self._attached.relinks_ms()
+            self._unobserved_at_start = await self._count_unobserved_sentinels()
             return
         assert self.starter is not None
         for shard in self._known.current.shards:
@@ -302,7 +308,31 @@ class ReplicatedDatabase(RedisDatabase):
 
     async def doubts(self) -> list[str]:
         """Return the reasons, such as split brain, why the verdict cannot be `valid`."""
-        return [] if self._attached is None else await self._attached.invalidity_reasons()
+        return [] if self._attached is None else await self._attached.split_brains()
+
+    async def blind_spots(self) -> list[BlindSpot]:
+        if self._attached is None:
+            return []
+        spots = await self._attached.unchecked_nodes()
+        if count := max(self._unobserved_at_start, await self._count_unobserved_sentinels()):
+            what = (
+                f"the run could not observe or disturb {format_count(count, 'Sentinel')} of these "
+                f"servers; include every Sentinel in --nodes or --label, or {SENTINEL_LOGIN_ADVICE}"
+            )
+            spots.append(BlindSpot(observation=MONITORS, what=what))
+        return spots
+
+    async def _count_unobserved_sentinels(self) -> int:
+        """Count the Sentinels that the discovery of containers missed, and partitions spare.
+
+        Every Sentinel subscribes to the same channel on each node.
+        """
+        count = 0
+        for node in self.env.nodes if isinstance(self.env, HasMonitors) else ():
+            with contextlib.suppress(EnvironmentFailed, ValueError):
+                _, number = await self.control.ask(node, "PUBSUB", "NUMSUB", "__sentinel__:hello")
+                count = max(count, int(number))
+        return count
 
     # --- clients and links
 

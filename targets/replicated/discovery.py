@@ -16,7 +16,10 @@ from redis.retry import Retry
 from harness.errors import LoginRefused, Unreachable, UsageError
 from harness.host import Address
 from harness.inputs.addresses import format_server_address, is_socket
-from harness.inputs.credentials import Credentials
+from harness.inputs.credentials import (
+    SENTINEL_LOGIN_ADVICE,
+    Credentials,
+)
 from harness.printing import echo
 from harness.redis.client import NO_DRIVER_INFO, SYNC_PARSER, diagnose_tls, tls_arguments
 from targets.control import parse_info_fields
@@ -87,7 +90,8 @@ def discover_cluster_nodes(given: Sequence[Address], credentials: Credentials) -
     """
     if any(map(is_socket, given)):
         raise UsageError("--nodes: cluster nodes must be given as host:port, not as Unix sockets")
-    address, _, query = _first_responsive_seed(given, credentials)
+    anonymous = replace(credentials, username=None, password=None)
+    address, _, query = _first_responsive_seed(given, (credentials, anonymous))
     if "cluster_enabled:1" not in query("INFO", "cluster"):
         raise UsageError(
             f"--nodes: {format_server_address(address)} is not running in cluster mode"
@@ -124,7 +128,10 @@ def _require_same_cluster(
 
 def find_monitored_primary(given: Sequence[Address], credentials: Credentials) -> MonitoredPrimary:
     """Return the one primary that Sentinels monitor. Raises `UsageError` or `Unreachable`."""
-    address, login, query = _first_responsive_seed(given, credentials)
+    try:
+        address, login, query = _first_responsive_seed(given, credentials.sentinel_logins())
+    except LoginRefused as e:
+        raise LoginRefused(f"{e}, or {SENTINEL_LOGIN_ADVICE}") from e
     if server_mode(parse_info_fields(query("INFO", "server"))) != "sentinel":
         raise UsageError(f"--nodes: {format_server_address(address)} is not a Sentinel")
     primaries = [pairs_to_dict(each) for each in query("SENTINEL", "MASTERS")]
@@ -159,6 +166,24 @@ def discover_sentinel_nodes(given: Sequence[Address], credentials: Credentials) 
         else:
             replicas.append(address)
     return [(host, int(port)), *sorted(replicas)]
+
+
+def discover_sentinels(given: Sequence[Address], monitored: MonitoredPrimary) -> list[Address]:
+    """Return the given Sentinels, and those of their peers that accept the same login."""
+
+    def id_at(address: Address) -> str | None:
+        with contextlib.suppress(Unreachable, UsageError, LoginRefused):
+            return str(make_query_function(address, monitored.login)("SENTINEL", "MYID"))
+        return None
+
+    found, known = list(given), set(map(id_at, given))
+    with contextlib.suppress(Unreachable, UsageError):
+        for peer in map(pairs_to_dict, monitored.ask("SENTINEL", "SENTINELS", monitored.name)):
+            address = peer["ip"], int(peer["port"])
+            is_new = peer["runid"] not in known and address not in found
+            if is_new and "s_down" not in peer["flags"] and id_at(address) == peer["runid"]:
+                found.append(address)
+    return found
 
 
 def _require_same_primary(
@@ -200,17 +225,12 @@ def pairs_to_dict(reply: Sequence[str]) -> dict[str, str]:
 
 
 def _first_responsive_seed(
-    seeds: Sequence[Address], credentials: Credentials
+    seeds: Sequence[Address], logins: Sequence[Credentials]
 ) -> tuple[Address, Credentials, QueryFunction]:
-    """Return (address, credentials, query function) for the first seed that replies.
-
-    Each seed is also tried without a password: Sentinels often need none although their servers do.
-    """
+    """Return (address, credentials, query function) for the first seed that accepts a login."""
     error: Exception | None = None
     for address in seeds:
-        for each in dict.fromkeys(
-            (credentials, replace(credentials, username=None, password=None))
-        ):
+        for each in dict.fromkeys(logins):
             query = make_query_function(address, each)
             try:
                 query("PING")
@@ -219,7 +239,7 @@ def _first_responsive_seed(
                 continue
             return address, each, query
     assert error is not None, "an address was given"
-    if cause := diagnose_tls(seeds[0], credentials):
+    if cause := diagnose_tls(seeds[0], logins[0]):
         raise Unreachable(f"--nodes: {cause}")
     raise error
 

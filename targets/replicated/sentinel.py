@@ -50,6 +50,7 @@ from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDi
 from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery
 from targets.replicated.discovery import (
     discover_sentinel_nodes,
+    discover_sentinels,
     find_monitored_primary,
     pairs_to_dict,
 )
@@ -192,13 +193,6 @@ class Sentinel(Vanilla):
             ]
         elif options.given:
             addresses = options.given
-            self._attached_sentinel_addresses = {
-                f"sentinel{i}": at for i, at in enumerate(addresses, 1)
-            }
-            self.sentinels = list(self._attached_sentinel_addresses)
-            if isinstance(self.env, ProxiesOtherServers):
-                for sentinel, address in self._attached_sentinel_addresses.items():
-                    self.env.reach(sentinel, address)
         else:
             raise UsageError(
                 f"target {self.name}: to attach to running Sentinels, pass their addresses with "
@@ -207,6 +201,18 @@ class Sentinel(Vanilla):
         monitored = find_monitored_primary(addresses, options.credentials)
         self._primary_name, self._sentinel_credentials = monitored.name, monitored.login
         self._sentinel_options["down-after-milliseconds"] = monitored.down_after_ms
+        if not isinstance(self.env, HasMonitors):
+            self._use_addresses(discover_sentinels(addresses, monitored))
+
+    def _use_addresses(self, addresses: Sequence[Address]) -> None:
+        """Name the running Sentinels at some addresses."""
+        self._attached_sentinel_addresses = {
+            f"sentinel{i}": at for i, at in enumerate(addresses, 1)
+        }
+        self.sentinels = list(self._attached_sentinel_addresses)
+        if isinstance(self.env, ProxiesOtherServers):
+            for sentinel, address in self._attached_sentinel_addresses.items():
+                self.env.reach(sentinel, address)
 
     def _is_only_listed(self) -> bool:
         """Return whether `harness list` created an environment that could provide Sentinels."""
@@ -407,6 +413,17 @@ class Sentinel(Vanilla):
             structs.replace(each, epoch=self._epoch) if each.node == self.primary_of(each.node)
             else each for each in node_roles
         ]  # fmt: skip
+
+    async def _count_unobserved_sentinels(self) -> int:
+        """Count the live peers of the run's Sentinels that are not part of the run."""
+        live = 0
+        for sentinel in self.sentinels:
+            with contextlib.suppress(EnvironmentFailed):
+                peers = await self._send_to_sentinel(
+                    sentinel, "SENTINEL", "SENTINELS", self._primary_name
+                )
+                live = max(live, 1 + sum(not is_down(pairs_to_dict(each)) for each in peers))
+        return max(0, live - len(self.sentinels))
 
     # --- the topology reported by the Sentinels
 

@@ -228,15 +228,16 @@ async def _find_sentinel(
 async def _request_sentinel_failover(
     system: System[Environment, TakesCommands], address: Address, name: str
 ) -> None:
-    """Request a failover from a Sentinel, using the nodes' password if it requires a login."""
-    for credentials in (Credentials(), system.target.options.credentials):
+    """Request a failover from a Sentinel, with the first login that it accepts."""
+    logins = [Credentials(), *system.target.options.credentials.sentinel_logins()]
+    for credentials in logins:
         sentinel = RedisConnection(address, credentials, 2.0)
         try:
             await sentinel.open()
             await sentinel.call("SENTINEL", "FAILOVER", name)
             return
         except (rx.AuthenticationError, rx.NoPermissionError, ConnectFailed):
-            if credentials == system.target.options.credentials:
+            if credentials is logins[-1]:
                 raise
         finally:
             await sentinel.close()

@@ -28,6 +28,7 @@ from harness.history.elections import (
     FailoverTiming,
 )
 from harness.history.events import NodeRole, SlotsRepaired
+from harness.history.observations import REPLICAS, BlindSpot
 from harness.host import Address
 from harness.inputs.addresses import format_server_address
 from harness.inputs.suggestions import Suggestion
@@ -295,17 +296,20 @@ class Cluster(Vanilla):
         ]
 
     async def doubts(self) -> list[str]:
+        return []  # the checks `slots` and `routes` find a second primary
+
+    async def blind_spots(self) -> list[BlindSpot]:
         """Report the nodes that joined an attached cluster late and so were not checked."""
-        reasons: dict[str, None] = {}
+        spots = []
         for node in self.env.nodes if self.starter is None else ():
             for member in await self._view.members_seen_by(node):
                 if member.id not in self._view.ids and not UNREACHABLE_FLAGS & set(member.flags):
-                    reasons.setdefault(
-                        f"node {format_server_address(member.address)} joined the cluster "
-                        "after the run started, "
-                        "and was not checked"
+                    at = format_server_address(member.address)
+                    what = (
+                        f"node {at} joined the cluster after the run started, and was not checked"
                     )
-        return list(reasons)
+                    spots.append(BlindSpot(observation=REPLICAS, what=what, where=at))
+        return spots
 
     async def close(self) -> None:
         if self._repair_task is not None:

@@ -99,7 +99,8 @@ def test_replicas_are_discovered_when_only_the_primary_is_named(nothing_left: Pa
     finally:
         servers.close()
     assert stored_run.read_record().nodes == ["n1", "n2"]
-    assert results.claims["copies"].valid is True, results.claims["copies"].why
+    assert results.claims["copies"].valid == "unknown"
+    assert results.tested.nodes.compared == ["n2"]
     assert results.valid == "unknown"
     assert "127.0.0.1:1, a replica of n1, was not checked" in results.why
 
