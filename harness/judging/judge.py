@@ -218,7 +218,9 @@ def _generic_checkers(
         _faults_that_harm("memory", record), _faults_that_harm("slots", record)
     )
     recovers = Recovers(spec.max_recovery_s, getattr(workload, "wrote", None))
-    expects_recovery = record.faults or any(map(recorded.events.of, (Settled, ServiceExamined)))
+    expects_recovery = record.faults or any(
+        isinstance(e.what, Settled | ServiceExamined) for e in recorded.events
+    )
     resolved = record.asked or ResolvedSpec()
     broken_invariants = recorded.events.of(InvariantBroken)
     return {

@@ -317,7 +317,7 @@ class ReplicatedDatabase(RedisDatabase):
         if count := max(self._unobserved_at_start, await self._count_unobserved_sentinels()):
             what = (
                 f"the run could not observe or disturb {format_count(count, 'Sentinel')} of these "
-                f"servers; include every Sentinel in --nodes or --label, or {SENTINEL_LOGIN_ADVICE}"
+                f"servers; select or list every Sentinel, or {SENTINEL_LOGIN_ADVICE}"
             )
             spots.append(BlindSpot(observation=MONITORS, what=what))
         return spots

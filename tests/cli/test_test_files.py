@@ -130,7 +130,7 @@ def test_every_flag_of_run_is_a_key():
     group = click.Context(run)
     for option in run.params:
         flag = max(option.opts, key=lambda each: each.startswith("--"))
-        if not isinstance(option, click.Option) or flag == "--password":
+        if not isinstance(option, click.Option) or flag.endswith("-password"):
             continue
         if option.is_flag:
             value, arguments = "true", [flag]
