@@ -39,6 +39,7 @@ from harness.history.elections import (
 )
 from harness.history.events import NodeRole
 from harness.host import Address
+from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.inputs.quantities import parse_duration_s
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
@@ -182,8 +183,9 @@ class Sentinel(Vanilla):
         if isinstance(self.env, HasMonitors):
             if not self.env.monitors:
                 raise UsageError(
-                    f"target {self.name}: no Sentinel is running in these containers; remove "
-                    "--target"
+                    f"target {self.name}: no Sentinel is running in these containers, or none "
+                    "accepts the login; select the Sentinels' containers too, "
+                    f"{SENTINEL_LOGIN_ADVICE}, or remove --target"
                 )
             self.sentinels = list(self.env.monitors)
             for sentinel in self.sentinels:
