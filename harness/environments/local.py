@@ -24,6 +24,7 @@ from harness.environments.ports import (
     kill_listeners,
 )
 from harness.environments.preload.disk_clock_faults import Preloading
+from harness.environments.process_tree import ProcessTree
 from harness.environments.processes import ProcessManager
 from harness.environments.protocol import CommandResult, EnvironmentOptions, ProcessSpec
 from harness.environments.real import RealTimeEnvironment
@@ -64,6 +65,9 @@ class LocalProcesses(RealTimeEnvironment, Preloading):
     async def execute(self, spec: ProcessSpec, *, timeout_s: float) -> CommandResult:
         command = LocalCommand(spec, self.data_dir(spec.name), self._prefix(spec.name), self.proxy)
         return await command.run(timeout_s)
+
+    def process_trees(self) -> dict[str, ProcessTree]:
+        return self._process_manager.trees()
 
     async def start(self, spec: ProcessSpec) -> None:
         """Start a process, and register it with the fault proxy, which kills it at exit."""

@@ -319,8 +319,7 @@ class ProcessManager:
 
 def local_trees(env: object) -> dict[str, ProcessTree]:
     """Return the live servers of an environment; none unless they are children of the harness."""
-    manager: ProcessManager | None = getattr(env, "_process_manager", None)
-    return {} if manager is None else manager.trees()
+    return env.process_trees() if hasattr(env, "process_trees") else {}
 
 
 async def kill_and_wait(tree: ProcessTree) -> None:

@@ -179,6 +179,7 @@ declare namespace data {
     first_port: number | null;
     options: Record<string, string>;
     username: string | null;
+    sentinel_user: string | null;
     tls: boolean;
     tls_ca: string | null;
     tls_cert: string | null;
@@ -401,6 +402,7 @@ declare namespace data {
    *     under: The target's declared guarantee under each kind of fault.
    *     protocol: The protocol plug-in, such as `redis`, that turned the workload's operations into
    *         commands; empty if the target's own `Client` did.
+   *     fails_over: Whether the run watches for the automatic failovers that the target promises.
    */
   interface ResolvedSpec {
     classes: Record<string, string>;
@@ -412,6 +414,7 @@ declare namespace data {
     under: Record<string, Promise>;
     protocol: string;
     unchecked: Array<string>;
+    fails_over: boolean;
   }
 
   /**
