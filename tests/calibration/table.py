@@ -91,7 +91,6 @@ SENTINEL_PAUSED = Scenario("sentinel-paused", "set", 11, PAUSE_PRIMARY, WAIT_FOR
 HOST_DOWN = Scenario("sentinel-host-down", "set", 11, KILL_HOST, LOSSLESS, sentinel)
 FROZEN = Scenario("sentinel-frozen", "set", 11, FREEZE, WAIT_FOR_ALL, running_sentinel)
 LOCKED = Scenario("sentinel-own-login", "set", 11, FREEZE, OWN_LOGIN, running_sentinel)
-ATTACHED = Scenario("sentinel-attached", "set", 2, system=running_sentinel)
 
 # fmt: off
 ROWS = [
@@ -160,7 +159,7 @@ ROWS = [
     Row("sentinel-unanimous-quorum", HOST_DOWN, config("quorum=3"), INVALID, "fails-over"),
     Row("sentinel-impossible-quorum", FROZEN, QUORUM_OF_FOUR, INVALID, "fails-over"),
     Row("sentinel-quorum-behind-login", LOCKED, QUORUM_OF_FOUR, INVALID, "fails-over"),
-    Row("sentinel-unknown-password", ATTACHED, Change(locked_sentinels=1), UNKNOWN, "coverage"),
+    Row("sentinel-unknown-password", FROZEN, Change(locked_sentinels=1), UNKNOWN, "coverage"),
     Row("sentinel-no-candidate", SENTINEL_PAUSED, config("replica-priority=0"),
         INVALID, "fails-over"),
 ]
