@@ -40,7 +40,6 @@ def writable_files_outside(pids: Iterable[int], folders: Iterable[str]) -> list[
 
     Their stdout and stderr do not count, and neither do deleted files.
     """
-    inside = tuple(os.path.join(os.path.realpath(folder), "") for folder in folders)
     found, outputs = set(), set()
     for pid in pids:
         for descriptor, path in open_files(pid).items():
@@ -48,7 +47,13 @@ def writable_files_outside(pids: Iterable[int], folders: Iterable[str]) -> list[
                 outputs.add(path)
             elif path.startswith("/") and _is_writable_file(f"/proc/{pid}/fd/{descriptor}"):
                 found.add(path)
-    return sorted(p for p in found - outputs if not (p.startswith(inside) or _VOLATILE.search(p)))
+    return durable_files_outside(found - outputs, folders)
+
+
+def durable_files_outside(paths: Iterable[str], folders: Iterable[str]) -> list[str]:
+    """Return the paths that are outside `folders`, and may hold data across a restart."""
+    inside = tuple(os.path.join(os.path.realpath(folder), "") for folder in folders)
+    return sorted(p for p in paths if not (p.startswith(inside) or _VOLATILE.search(p)))
 
 
 def _is_writable_file(link: str) -> bool:

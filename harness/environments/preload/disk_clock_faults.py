@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from harness.environments.open_files import writable_files_outside
+from harness.environments.open_files import durable_files_outside, writable_files_outside
 from harness.environments.preload import binaries, control, power
 from harness.environments.preload.audit import UNOBSERVED_SYNCS_REASON
 from harness.environments.preload.control import NAME, STATE_DIR, SUPERVISOR, DiskClockController
@@ -21,6 +21,7 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.random_streams import stream
 
 MILLION = 10**6
+MIN_REOPENINGS = 20  # far more than a pid file or a lock file, which each start writes
 MAX_UNTRACKED_FILES, MAX_PATH_CHARS = 3, 300  # so that they fit into a line of the history
 FILE_SYSTEM_OPTION, FILE_SYSTEMS = "file-system", ("ext4", "xfs")
 INTERCEPT_OPTION, UNSYNCED_OPTION = "intercept", "unsynced"
@@ -209,10 +210,11 @@ class Preloading:
             process: self._require_controller(process) for process in self._processes_on(nodes)
         }
         alive = [process for process in machines if await self.state(process) != "dead"]
-        untracked = sorted({path for process in alive for path in self._untracked_files(process)})
+        held_open = {path for process in alive for path in self._untracked_files(process)}
         await asyncio.gather(*(self.kill(process, drop_held=True) for process in alive))
         self._power_losses += 1
         losses = await asyncio.gather(*(self._discard_unsynced(*each) for each in machines.items()))
+        untracked = sorted(held_open.union(*(each.reopened for each in losses)))
         by_process = zip(machines, losses, strict=True)
         return LostPower(
             sum(each.bytes for each in losses),
@@ -247,7 +249,9 @@ class Preloading:
             machine.data, cache, files, None if loses_all else rng, self._harness_files
         )
         await machine.shell.run(loss.script)
-        return loss
+        reopened = (path for path, count in cache.opened_outside.items() if count >= MIN_REOPENINGS)
+        folders = machine.data, os.path.dirname(machine.library)
+        return loss._replace(reopened=tuple(durable_files_outside(reopened, folders)))
 
     # --- clocks
 

@@ -13,6 +13,7 @@ file created with O_TMPFILE has none.
     K inode: the file syncs every write
     L inode name: a hard link was created
     V old new: a directory was renamed
+    E path: a file outside the directory was opened for writing; the path is absolute
     Z kind: a call bypassed the library
     N inode size mtime name: the file existed when the journal began
     O inode size mtime name: from here on, the library accounts for the file's changes
@@ -39,7 +40,7 @@ first (auto_da_alloc); on XFS the name may end up referring to an empty file.
 from __future__ import annotations
 
 import os
-from collections import defaultdict
+from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
@@ -47,7 +48,17 @@ from harness.environments.preload.audit import Audit
 
 PAGE_BYTES: Final = 4096
 # For each kind of journal line that has file names: how many numbers precede the names.
-_NUMERIC_FIELD_COUNTS: Final = {"C": 1, "L": 1, "U": 1, "R": 2, "X": 2, "V": 0, "N": 3, "O": 3}
+_NUMERIC_FIELD_COUNTS: Final = {
+    "C": 1,
+    "L": 1,
+    "U": 1,
+    "R": 2,
+    "X": 2,
+    "V": 0,
+    "N": 3,
+    "O": 3,
+    "E": 0,
+}
 
 
 class Overwrite(NamedTuple):
@@ -120,6 +131,7 @@ class PageCache:
         names: The directory changes that are not durable yet, in order.
         is_known: Whether the recording lists the files that existed at its start.
         audit: The expected contents of the directory, for detecting unrecorded changes.
+        opened_outside: How often each file outside the directory was opened for writing.
     """
 
     files: dict[int, DurableFileState] = field(
@@ -128,6 +140,7 @@ class PageCache:
     names: list[DirectoryChange] = field(default_factory=list)
     is_known: bool = False
     audit: Audit = field(default_factory=Audit)
+    opened_outside: Counter[str] = field(default_factory=Counter)
 
     def mark_durable(self, count: int) -> None:
         """Mark the first `count` directory changes as durable."""
@@ -156,6 +169,8 @@ def replay_journal(journal: str, *, renames_write: bool = True) -> PageCache:
         if kind in "BDV":
             cache.is_known |= kind == "B"
             cache.mark_durable(len(cache.names))
+        elif kind == "E":
+            cache.opened_outside.update(names)
         elif kind in "CLRUX":
             _apply_directory_change(cache, kind, int(number), values, names, renames_write)
         elif kind in "FKSTW":

@@ -46,12 +46,14 @@ class Loss(NamedTuple):
         bytes: The number of appended or overwritten bytes lost.
         names: The number of directory changes lost.
         bypassed: Why nothing is undone, if some file operations were not recorded.
+        reopened: The files outside the data directory that were written again and again.
     """
 
     script: str
     bytes: int
     names: int
     bypassed: tuple[str, ...] = ()
+    reopened: tuple[str, ...] = ()
 
 
 def inspect_script(data: str) -> str:

@@ -58,7 +58,11 @@ int after_open(int fd, int flags, bool is_new) {
   struct stat file;
   bool writes = flags & (O_WRONLY | O_RDWR);
   set_fd_state(fd, 0);
-  if (fd < 0 || !(is_new || writes) || !is_data_file(fd, &file)) return fd;
+  if (fd < 0 || !(is_new || writes)) return fd;
+  if (!is_data_file(fd, &file)) {
+    record_outside_file(fd);
+    return fd;
+  }
   int64_t inode = file.st_ino;
   if (is_new)
     append_journal_line('C', next_sequence_number(), &inode, 1,

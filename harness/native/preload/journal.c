@@ -97,6 +97,18 @@ void record_file_state(char kind, const struct stat* file, const char* name) {
                       (int64_t[]){file->st_ino, file->st_size, modified}, 3, name, NULL);
 }
 
+// Records that a regular file outside the data directory was opened for writing, unless it is the
+// process's own output.
+void record_outside_file(int fd) {
+  char path[PATH_BYTES];
+  struct stat file;
+  int saved_errno = errno;
+  if (disk && fd > STDERR_FILENO && raw_syscall(SYS_fstat, fd, &file) == 0 &&
+      S_ISREG(file.st_mode) && file.st_nlink && read_fd_path(fd, path) > 0)
+    append_journal_line('E', next_sequence_number(), NULL, 0, path, NULL);
+  errno = saved_errno;
+}
+
 // Records that every write to the file is synchronous.
 void record_synchronous(const struct stat* file) {
   disk->synchronous = 1;

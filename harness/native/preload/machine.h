@@ -163,6 +163,7 @@ int64_t next_sequence_number(void);
 void append_journal_line(char kind, int64_t number, const int64_t* values, int count,
                          const char* name, const char* other);
 void record_file_state(char kind, const struct stat* file, const char* name);
+void record_outside_file(int fd);
 void record_synchronous(const struct stat* file);
 void record_bypass(enum Bypass kind);
 void record_all_synced(void);
