@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import harness
-from tests.support.scripted_runs import simulate
+from tests.support.scripted_runs import fault, simulate
 
 pytestmark = pytest.mark.system
 
@@ -19,10 +19,10 @@ class SetClient(harness.Client):
         elements = Store.sets.setdefault(key, [])
         Store.has_ended |= op.process >= CLIENTS  # the final reads use new processes
         is_ill = Store.has_ended and op.time / 1e9 < Store.until_s
-        defect = Store.defect if is_ill and node == Store.victim else None
+        defect = Store.defect if is_ill and node in Store.victim else None
         if defect == "silent":
             await asyncio.sleep(1000)
-        if defect == "read-only" and op.f == "add":
+        if (defect == "read-only" and op.f == "add") or Store.refuses(op, node):
             return op.completed("fail", error="read-only")
         if op.f == "read":
             wrong = {"stale": elements[:1], "unsorted": elements[::-1], "malformed": "?"}
@@ -46,7 +46,7 @@ class Store(harness.Database):
 
 class WithLeader(Store):
     async def leaders(self):
-        return ["n1"]
+        return ["n2" if Store.defect == "election" and Store.has_moved else "n1"]
 
 
 @pytest.mark.parametrize(
@@ -63,14 +63,15 @@ class WithLeader(Store):
         (WithLeader, "n3", "unsorted", 999, {}),
         (WithLeader, "n3", "stale", 999, {"copies": False}),
         (WithLeader, "n3", "stale", 50, {}),
-        (WithLeader, "n3", "silent", 999, {}),
+        (WithLeader, "n3", "silent", 999, {"copies": "unknown", "recovers": "unknown"}),
+        (WithLeader, "n3", "silent", 50, {}),
         (WithLeader, "n3", "read-only", 999, {}),
         (WithLeader, "n1", "read-only", 999, {"recovers": False}),
     ],
 )
 def test_each_node_is_held_to_what_it_promises(tmp_path, store, victim, defect, until_s, problems):
     Store.sets, Store.victim, Store.defect, Store.until_s = {}, victim, defect, until_s
-    Store.has_ended = False
+    Store.has_ended, Store.refuses = False, lambda op, node: False
     target = f"{__name__}:{store.__name__}"
     results = simulate(
         tmp_path,
@@ -84,5 +85,60 @@ def test_each_node_is_held_to_what_it_promises(tmp_path, store, victim, defect, 
     verdicts = {name: results.claims[name].valid for name in ("linearizable", "copies", "recovers")}
     assert verdicts == dict.fromkeys(verdicts, True) | problems, results.why
     assert (results.valid is True) == (not problems), results.why
-    skipped = any("n3 was not compared" in warning for warning in results.warnings)
-    assert skipped == ((store, defect) == (WithLeader, "silent"))
+
+
+def run_refusing(folder, store, refuses, defect=None, **options):
+    """Run a store that refuses some operations. A kill lasts from 1 s to 1.5 s."""
+    Store.sets, Store.victim, Store.defect, Store.until_s = {}, "", defect, 0
+    Store.has_ended, Store.has_moved, Store.refuses = False, False, refuses
+    options |= {
+        "workload": "set",
+        "time_limit_s": 8,
+        "concurrency": CLIENTS,
+        "rate": 100,
+        "seed": 1,
+    }
+    kill = fault("kill", 1, 1.5, victim="n3")
+    return simulate(folder, kill, target=f"{__name__}:{store.__name__}", **options).results
+
+
+PARTS = {
+    "an existing key": lambda op, node: op.f == "add" and op.value[0] == 0,
+    "a kind of operation": lambda op, node: op.f == "contains",
+    "a kind at one node": lambda op, node: op.f == "contains" and node == "n2",
+}
+
+
+@pytest.mark.parametrize("until_s", [30, 999])
+@pytest.mark.parametrize("is_affected", PARTS.values(), ids=PARTS)
+def test_everything_that_worked_must_work_again(tmp_path, is_affected, until_s):
+    results = run_refusing(
+        tmp_path, Store, lambda op, node: 1 < op.time / 1e9 < until_s and is_affected(op, node)
+    )
+    assert results.valid is results.claims["recovers"].valid is (until_s == 30), results.why
+
+
+def test_an_error_that_depends_on_the_argument_is_an_ordinary_reply(tmp_path):
+    results = run_refusing(tmp_path, Store, lambda op, node: op.f == "contains" and op.value[1] % 4)
+    assert results.valid is True, results.why
+
+
+@pytest.mark.parametrize(("until_s", "valid"), [(3, True), (6, False)])
+def test_the_recovery_limit_counts_from_the_last_fault(tmp_path, until_s, valid):
+    results = run_refusing(
+        tmp_path,
+        Store,
+        lambda op, node: op.f == "add" and 1 < op.time / 1e9 < until_s,
+        max_recovery_s=2,
+    )
+    assert results.claims["recovers"].valid is valid, results.why
+
+
+def test_only_the_current_leader_must_serve_if_followers_never_do(tmp_path):
+    def refuses(op, node):
+        Store.has_moved |= node == "n3"  # the examination has begun
+        return node != ("n2" if Store.has_moved else "n1")
+
+    results = run_refusing(tmp_path, WithLeader, refuses, "election")
+    assert results.valid is True, results.why
+    assert any("n1 was not compared" in warning for warning in results.warnings)

@@ -200,21 +200,26 @@ class Coverage:
             yield "the run did not complete"
 
 
-def most_common_failure(pairs: Sequence[Pair]) -> str:
-    """Describe the most common error among unsuccessful operations.
+def error_pattern(error: str) -> str:
+    """Return the same text for errors that differ only in numbers, such as ports."""
+    return _NUMBER.sub("0", error)
 
-    Errors that differ only in numbers, such as ports, count as the same error.
-    """
+
+def most_common_failure(pairs: Sequence[Pair]) -> str:
+    """Describe the most common error among unsuccessful operations."""
     reasons = [
-        "no reply before the run ended" if p.done is None else p.done.error or "unknown outcome"
+        "no reply before the run ended"
+        if p.done is None
+        else p.done.error
+        or ("a failure without a message" if p.type == "fail" else "unknown outcome")
         for p in pairs
         if p.type != "ok"
     ]
     if not reasons:
         return "no more operations were attempted; increase --time-limit or --rate"
-    by_pattern = Counter(_NUMBER.sub("0", reason) for reason in reasons)
+    by_pattern = Counter(map(error_pattern, reasons))
     pattern, count = by_pattern.most_common(1)[0]
-    example = next(reason for reason in reasons if _NUMBER.sub("0", reason) == pattern)
+    example = next(reason for reason in reasons if error_pattern(reason) == pattern)
     return f"{count:,} of {format_count(len(pairs), 'attempt')} ended with: {example}"
 
 

@@ -217,7 +217,7 @@ def _generic_checkers(
     wait_checker = WaitDurability(
         _faults_that_harm("memory", record), _faults_that_harm("slots", record)
     )
-    recovers = Recovers(spec.max_recovery_s, getattr(workload, "wrote", None))
+    recovers = Recovers(spec.max_recovery_s, getattr(workload, "wrote", None), workload.reads)
     expects_recovery = record.faults or any(
         isinstance(e.what, Settled | ServiceExamined) for e in recorded.events
     )
@@ -274,9 +274,13 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
         explained = {what for each in record.target.missing.values() for what in each}
         if "DEL" in record.target.missing and not record.faults:
             explained.add(PROBE_SUBJECTS["await_writes"])  # there was nothing to recover from
-        if examined_writes(recorded):
+        # After a failure the examination is skipped, which says nothing about the database's class.
+        skipped = any(e.error for e in recorded.events.of(Settled)) or any(
+            e.what.problems for e in recorded.events.of(ServiceExamined)
+        )
+        if skipped or examined_writes(recorded):
             explained.add(PROBE_SUBJECTS["await_writes"])
-        if recorded.events.of(ReplicasCompared) or len(record.nodes) == 1:
+        if skipped or recorded.events.of(ReplicasCompared) or len(record.nodes) == 1:
             explained.add(PROBE_SUBJECTS["compare_replicas"])
         if checks := [each for each in checks if each not in explained]:
             questions = ", or ".join(PROBE_QUESTIONS.get(each, each) for each in checks)

@@ -7,6 +7,8 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
 from harness.generators import Generator, Nothing
 from harness.history.events import Digests, EventPayload, LogEntry
 from harness.history.observations import BlindSpot
@@ -21,6 +23,8 @@ from harness.running.primaries import PrimaryTracker
 from harness.running.stall_meter import StallMeter
 from harness.running.versions import versions
 from harness.workloads.values import Values
+
+MAX_BLIND_SPOT_CHARS = 800  # a line of the history has a size limit
 
 
 class RunContext:
@@ -121,11 +125,13 @@ class RunContext:
             self.recorder.note(what, self.now(), error)
 
     def note_observations(self) -> None:
-        """Record the blind spots and the stalls. A run that ends before this cannot be valid."""
-        for spot in self._blind_spots:
-            self.recorder.note_large(spot, self.now())
-        for stalls in self.stalls.events():
-            self.note(stalls)
+        """Record the blind spots and the stalls, once, even if the run was interrupted."""
+        spots = [replace(each, what=each.what[:MAX_BLIND_SPOT_CHARS]) for each in self._blind_spots]
+        events: list[EventPayload] = [*spots, *self.stalls.events()]
+        self._blind_spots.clear()
+        for event in events:
+            self.recorder.interrupt(self.now())
+            self.recorder.note(event, self.now())
 
     def note_log(self, log: list[LogEntry], digests: list[Digests]) -> None:
         """Record the database's transaction log and the digests of its data in the history."""

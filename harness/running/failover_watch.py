@@ -125,6 +125,8 @@ class FailoverWatch:
 
     def _extend(self, index: int, until: int, status: FailoverStatus) -> None:
         wait = self.waits[index]
+        if wait.status.is_permanent and not status.is_permanent:
+            self.waits.append(wait)  # a later report, such as during healing, must not erase this
         if status == FailoverStatus():  # a blocked monitor replies only now and then
             status = replace(wait.status, is_permanent=False)
         self.waits[index] = replace(wait, until=max(wait.until, until), status=status)

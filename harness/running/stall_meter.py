@@ -45,7 +45,9 @@ class StallMeter:
         self._timer = asyncio.get_running_loop().call_later(HEARTBEAT_S, self._beat, next_due)
 
     def events(self) -> Iterator[StallsSeen]:
-        """Yield the stalls for the history; nothing if the meter was never started."""
+        """Stop, and yield the stalls. Yields nothing before `start`, or when called again."""
         if self._timer is not None:
+            self.stop()
+            self._timer = None
             for first in range(0, len(self._stalls) or 1, STALLS_PER_LINE):
                 yield StallsSeen(stalls=self._stalls[first : first + STALLS_PER_LINE])

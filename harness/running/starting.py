@@ -97,7 +97,10 @@ def _history_closer(run: RunContext) -> Callable[..., None]:
 
     def close(kind: type[BaseException] | None, *_: object) -> None:
         with contextlib.suppress(*[HistoryError] if kind is not None else []):
-            run.recorder.close()
+            try:
+                run.note_observations()
+            finally:
+                run.recorder.close()
 
     return close
 

@@ -79,7 +79,7 @@ class Bank(KeyedWorkload):
     name = "bank"
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 10, "transfer": 10}
-    independent_keys = True
+    independent_keys = any_key = True
     weaker_models = tuple(LEVELS)
     results: Results = {
         "transfer": (_Transfer, 'the request, with the "balances" of both accounts afterwards'),

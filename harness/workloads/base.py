@@ -131,6 +131,9 @@ class Workload:
         least_timeout_s: The shortest timeout that its operations tolerate.
         independent_keys: Whether every value is [key, ...] with an integer key, and keys do not
             depend on each other. --client-processes requires this.
+        any_key: Whether every value is [key, argument], any integer is a valid key, and `state_in`
+            is equal on nodes with the same data. Only then can the final examination prove that
+            writes are refused or that nodes diverge.
         weaker_models: The values of `WorkloadOptions.weaker_model` that `claims` supports. A run
             that claims another model is refused.
         used: The integer keys that need a final read, in order of first use.
@@ -143,6 +146,7 @@ class Workload:
     depends_on: frozenset[Disturbance] = frozenset()
     least_timeout_s = 0.0
     independent_keys = False
+    any_key = False
     weaker_models: Sequence[str] = ()
     forms: Mapping[str, str] = {}
 
@@ -169,7 +173,7 @@ class Workload:
 
     def state_in(self, read: Op, /) -> Any:
         """Return the part of a completed final read that is equal on nodes with the same data."""
-        return read.value[1] if self.independent_keys and is_list(read.value, 2) else read.value
+        return read.value[1] if self.any_key and is_list(read.value, 2) else read.value
 
     def keys_of(self, op: Op, /) -> Sequence[str]:
         """Return the server keys of an operation, which select its shard."""

@@ -51,7 +51,7 @@ class Counter(KeyedWorkload):
     name = "counter"
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"add": 20, "read": 5}
-    independent_keys = True
+    independent_keys = any_key = True
     results: Results = {
         "add": (tuple[int, int], "[amount, the new sum]"),
         "read": (int, "the sum, which is 0 at first"),

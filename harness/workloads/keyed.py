@@ -41,9 +41,6 @@ class KeyedWorkload(Workload):
     def final(self) -> Generator | None:
         return final_reads(sorted(self.used))
 
-    def state_in(self, read: Op) -> Any:
-        return read.value[1]
-
     def malformed(self, op: Op, value: Any) -> str | None:
         kind, description = self.results.get(op.f, (Any, "..."))
         expected = f"[{op.value[0]}, {description}]"
@@ -73,6 +70,7 @@ class ListWorkload(KeyedWorkload):
     The first key that `keys_of` returns must be the list.
     """
 
+    any_key = True
     reads = frozenset({"read"})
     results: Results = {
         "append": (tuple[int, int | None], "[element, the new length or None]"),

@@ -82,7 +82,7 @@ class Lock(KeyedWorkload):
     depends_on: frozenset[Disturbance] = frozenset({"wall-clock"})
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"acquire": 20, "release": 5}
-    independent_keys = True
+    independent_keys = any_key = True
     results: Results = {
         "acquire": (tuple[int, int | None], "[owner, the token, or None if the lock is taken]"),
         "release": (tuple[int, bool], "[owner, whether it held the lock]"),

@@ -73,6 +73,7 @@ class Queue(KeyedWorkload):
     """
 
     name = "queue"
+    any_key = True
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"push": 20, "pop": 10}
     results: Results = {

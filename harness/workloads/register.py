@@ -108,7 +108,7 @@ class Register(Workload):
     name = "register"
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 10, "write": 10, "cas": 5}
-    independent_keys = True
+    independent_keys = any_key = True
     weaker_models = REGISTER_MODELS
     # The operation name for a third of the compare-and-sets. A protocol-specific subclass may
     # override it to test a second implementation.

@@ -64,7 +64,7 @@ class Set(KeyedWorkload):
     name = "set"
     reads = frozenset({"read", "contains"})
     minimum: Mapping[str, int] = {"add": 20, "read": 5}
-    independent_keys = True
+    independent_keys = any_key = True
     results: Results = {
         "add": (tuple[int, bool], "[element, whether it was new]"),
         "contains": (tuple[int, bool], "[element, whether it is a member]"),

@@ -100,7 +100,7 @@ class TransactionWorkload(Workload):
     writes: Literal["w", "append"]
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 5, "txn": 20}
-    independent_keys = True
+    independent_keys = any_key = True
     weaker_models = tuple(LEVELS)
 
     def generator(self) -> Generator:

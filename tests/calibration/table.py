@@ -67,12 +67,13 @@ FREEZE = [fault("freeze", 2, 10.5)]
 SET = Scenario("set", "set", 2)
 REGISTER = Scenario("register", "register", 3)
 QUEUE = Scenario("queue", "queue", 3)
-LONG_RUN = Scenario("long-run", "set", 11, setup=Change("--rate 20"))
+LONG_RUN = Scenario("long-run", "set", 11, setup=Change("--rate 20 --timeout 1"))
 LEADER_SET = Scenario("leader-set", "set", 2, setup=TO_LEADER)
 LEADER_COUNTER = Scenario("leader-counter", "counter", 2, setup=TO_LEADER)
 UNCLAIMED = Scenario("unclaimed", "list-append", 6, setup=NO_CLAIM)
 SNAPSHOT = Scenario("snapshot", "list-append", 6, setup=SNAPSHOTS)
 ALL_KILLED = Scenario("all-killed", "counter", 3, KILL_ALL, TO_LEADER)
+RESTARTED = Scenario("restarted", "register", 8, KILL_ALL, TO_LEADER)
 ONE_KILLED = Scenario("one-killed", "set", 3, [fault("kill", 2, 2.5, victim="n3")])
 LEADER_KILLED = Scenario("leader-killed", "set", 12, [fault("kill", 1.5, 11.5, victim="primary")])
 LEADER_GONE = Scenario("leader-gone", "set", 20, [fault("kill", 1.5, 19.5, victim="primary")])
@@ -116,6 +117,8 @@ ROWS = [
     # The store: liveness
     Row("read-only-store", ALL_KILLED, node("ReadOnlyAfterRestart", BRIEFLY), INVALID, "recovers"),
     Row("read-only-node", ONE_KILLED, node("ReadOnlyAfterRestart", BRIEFLY), INVALID, "recovers"),
+    Row("locked-keys", RESTARTED, node("LocksOldKeysAfterRestart", BRIEFLY), INVALID, "recovers"),
+    Row("cas-never-recovers", RESTARTED, node("NoCasAfterRestart", BRIEFLY), INVALID, "recovers"),
     Row("silent-store", ALL_KILLED, node("SilentAfterRestart", BRIEFLY), INVALID, "recovers"),
     Row("silent-node", ONE_KILLED, node("SilentAfterRestart", BRIEFLY), INVALID, "recovers"),
     Row("no-leader", ALL_KILLED, node("NoElectionAfterRestart", BRIEFLY), INVALID, "recovers"),
@@ -145,6 +148,7 @@ ROWS = [
     Row("half-bypassed-partition", LEADER_ISOLATED, edit("{address},", "{listen},"),
         UNKNOWN, "coverage"),
     Row("data-outside-dir", POWER_LOSS, edit("{dir}", "{here}"), UNKNOWN, "coverage"),
+    Row("reopened-outside-dir", POWER_LOSS, node("ReopensFileOutside"), UNKNOWN, "coverage"),
     Row("timeout-not-executed", ALL_PAUSED, edit("no leader", "timed out"), INVALID, "counter"),
     Row("every-node-is-leader", LEADER_SET, edit("'leader (", "'("), UNKNOWN, "recovers"),
     Row("claim-too-strong", SNAPSHOT, edit("snapshot-isolation", "serializable"),

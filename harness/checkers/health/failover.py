@@ -43,6 +43,12 @@ class FailsOver:
         why = "no primary was down for long enough to require a failover"
         if failed_over:
             why = "the database replaced a primary automatically"
+        elif waits and (down_s := (waits[0].until - waits[0].since) / 1e9):
+            why = (
+                f"failover was not tested: {waits[0].primary} was down for {down_s:.1f} s and was "
+                "not replaced, but a failover is overdue only after "
+                f"{OVERDUE_FACTOR * waits[0].timing.expected_ms / 1000:g} s"
+            )
         passed = Verdict(valid=True, why=why)
         return min(problems, key=lambda each: each.valid is not False, default=passed)
 

@@ -20,7 +20,9 @@ MIN_HANG_NS: Final = 5 * 10**9
 MAX_GAP_NS: Final = 10**9
 # A single request can be slow, or wait for a lock, on a server that is alive.
 MIN_TIMEOUTS: Final = 3
-_TIMEOUT: Final = re.compile(r"timed?.?out|deadline", re.IGNORECASE)
+# Shorter timeouts also occur on a server that is only slow.
+MIN_WAIT_NS: Final = 10**9
+TIMEOUT: Final = re.compile(r"timed?.?out|deadline", re.IGNORECASE)
 
 
 class Silence(NamedTuple):
@@ -28,7 +30,7 @@ class Silence(NamedTuple):
 
     Attributes:
         alive_at: When the node was last known to serve.
-        is_proven: False if the driver program did not reply either, and so may be what hung.
+        is_proven: Whether a request waited for `MIN_WAIT_NS`, and the driver program was alive.
     """
 
     node: str
@@ -81,7 +83,10 @@ def _verdict_on(hang: Silence) -> Verdict:
     verdict = Verdict(valid=False, why=why, evidence=evidence)
     if hang.is_proven:
         return verdict
-    why += "; the driver program may have hung instead, because it ignored timeout_ms"
+    why += (
+        "; to rule out a slow server and a hung client, use a --timeout of at least "
+        f"{MIN_WAIT_NS / 1e9:g} s, and a driver program that applies it"
+    )
     return replace(verdict, valid=UNKNOWN, why=why)
 
 
@@ -108,7 +113,7 @@ def _unanswered_requests(recorded: Recorded) -> Iterator[Silence]:
         node = node_of[worker] = done.node or invoke.node or node_of.get(worker)
         if node is None:
             continue
-        timed_out = done.type != "ok" and _TIMEOUT.search(error)
+        timed_out = done.type != "ok" and TIMEOUT.search(error)
         if node in silences and (not timed_out or invoke.time > silences[node].until + MAX_GAP_NS):
             yield silences.pop(node)
         if not timed_out:
@@ -117,11 +122,12 @@ def _unanswered_requests(recorded: Recorded) -> Iterator[Silence]:
                 alive_at[node] = invoke.time
         elif node in alive_at:
             since = max(invoke.time, replied_at[node])
+            is_proof = done.time - invoke.time >= MIN_WAIT_NS and DRIVER_TIMED_OUT not in error
             known = silences.get(node) or Silence(node, alive_at[node], since, since, 0, False)
             silences[node] = known._replace(
                 until=done.time,
                 timeouts=known.timeouts + 1,
-                is_proven=known.is_proven or DRIVER_TIMED_OUT not in error,
+                is_proven=known.is_proven or is_proof,
             )
     yield from silences.values()
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import takewhile
 from typing import Final
 
 from msgspec.structs import replace
 
+from harness.checkers.coverage import most_common_failure
 from harness.checkers.health.stalls import MAX_STALLED_SHARE, Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Event, Settled, SlotsSeen
@@ -15,6 +17,7 @@ from harness.history.operations import Op
 from harness.history.recorded import Recorded
 
 DEFAULT_RECOVERY_LIMIT_S: Final = 60.0
+MIN_LATE_FAILURES: Final = 3  # a single write may fail on an old connection, or in a conflict
 
 
 def recovery_limit_s(max_recovery_s: float | None, relinks_ms: int) -> float:
@@ -35,13 +38,20 @@ class Recovers:
     Args:
         limit_s: The value of --max-recovery.
         wrote: Returns whether a successful operation certainly wrote.
+        reads: The read-only kinds of operation.
     """
 
     relies_on = (RECOVERY, REPLICAS, MONITORS)
 
-    def __init__(self, limit_s: float | None, wrote: Callable[[Op], bool] | None = None) -> None:
+    def __init__(
+        self,
+        limit_s: float | None,
+        wrote: Callable[[Op], bool] | None = None,
+        reads: frozenset[str] = frozenset(),
+    ) -> None:
+        self._reads = reads
         self._limit_s = limit_s
-        self._wrote = wrote or (lambda op: op.f in ("write", "txn"))
+        self._wrote = wrote or (lambda op: op.f in ("write", "txn", "add"))
 
     def check(self, recorded: Recorded, /) -> Verdict:
         settled, examined = recorded.events.of(Settled), recorded.events.of(ServiceExamined)
@@ -52,6 +62,10 @@ class Recovers:
         else:
             return Verdict(valid=UNKNOWN, why="the run ended before recovery could be checked")
         failed = next((event for event in examined if event.what.problems), None)
+        if failed is None and verdict.valid is not False and settled and examined:
+            limit_s = recovery_limit_s(self._limit_s, settled[-1].what.usual_ms)
+            late = self._check_clients_writes(recorded, limit_s)
+            return verdict if late is None else replace(late, evidence=verdict.evidence)
         if failed is None or verdict.valid is False:
             return verdict
         after_s = (failed.time - (recorded.healed_at or 0)) / 1e9
@@ -110,18 +124,45 @@ class Recovers:
 
     def _has_timely_write(self, recorded: Recorded, limit_s: float) -> bool:
         """Return whether a write began after the last fault and succeeded within the limit."""
-        deadline = (recorded.healed_at or 0) + limit_s * 1e9
-        if any(event.time <= deadline for event in examined_writes(recorded)):
+        healed, examined = last_fault_end(recorded), examined_writes(recorded)
+        if healed is None:
+            return bool(examined)
+        deadline = healed + limit_s * 1e9
+        if any(event.time <= deadline for event in examined):
             return True
-        last = [end or began for began, end in recorded.events.faults() if not began.what.skipped]
-        if not last or recorded.events.of(SlotsSeen):  # a write proves nothing about other shards
-            return False
-        healed = max(event.ended or event.time for event in last)
-        return any(
-            healed < p.invoke.time and p.done.time <= healed + limit_s * 1e9 and self._wrote(p.done)
+        # A client's write proves nothing about other shards.
+        return not recorded.events.of(SlotsSeen) and any(
+            healed < p.invoke.time and p.done.time <= deadline and self._wrote(p.done)
             for p in recorded.primary_pairs
             if p.type == "ok" and p.done is not None
         )
+
+    def _check_clients_writes(self, recorded: Recorded, limit_s: float) -> Verdict | None:
+        """Find a recovery that was already late when the clients stopped, and the probes began."""
+        if (healed := last_fault_end(recorded)) is None:
+            return None
+        writes = [
+            p
+            for p in recorded.primary_pairs
+            if p.invoke.time > healed and p.invoke.f not in self._reads
+        ]
+        failed = list(takewhile(lambda p: p.type != "ok", writes))
+        late = [p for p in failed if p.invoke.time > healed + limit_s * 1e9]
+        if len(late) < MIN_LATE_FAILURES:
+            return None
+        until = late[-1].invoke.time
+        why = (
+            f"no write succeeded for {(until - healed) / 1e9:.1f} s after the last fault, but the "
+            f"limit is {limit_s:g} s: {most_common_failure(failed)}"
+        )
+        late_ns = until - healed - limit_s * 1e9
+        return Stalls(recorded).excuse(Verdict(valid=False, why=why), healed, until, late_ns)
+
+
+def last_fault_end(recorded: Recorded) -> int | None:
+    """Return when the last fault had been healed, or None if there was no fault."""
+    last = [end or began for began, end in recorded.events.faults() if not began.what.skipped]
+    return max((event.ended or event.time for event in last), default=None)
 
 
 def examined_writes(recorded: Recorded) -> list[Event[ServiceExamined]]:

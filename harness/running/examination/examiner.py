@@ -17,7 +17,6 @@ from harness.running.context import RunContext
 from harness.running.interpreter import crashed_completion
 from harness.running.worker import Worker
 from harness.workloads.base import is_list
-from harness.workloads.keyed import KeyedWorkload
 
 # The final reads can outlast the recovery deadline. A failure must still persist for this long.
 MIN_WAIT_S: Final = 5.0
@@ -51,9 +50,9 @@ class Examiner:
         self._workers: dict[str | None, Worker] = {}
         run.recorder.flush()
         self.recorded = Recorded(read_history(run.folder.history)[0])
-        is_keyed = isinstance(run.workload, KeyedWorkload) or run.workload.independent_keys
+        # A subclass inherits `any_key`, but may generate other values.
         values = (pair.invoke.value for pair in self.recorded.pairs)
-        self.has_numbered_keys = is_keyed and all(
+        self.has_numbered_keys = run.workload.any_key and all(
             is_list(value, 2) and type(value[0]) is int for value in values
         )
         limit_s = recovery_limit_s(run.spec.max_recovery_s, run.target.features.relinks_ms)

@@ -2,7 +2,8 @@
 
 Each node is held to what it promises. If every node serves clients, the reads enter the history,
 where the workload's checks apply the claimed consistency model. A follower only has to converge,
-so its reads stay out of the history. It may also refuse reads, unless it served some in the run.
+so its reads stay out of the history. Followers may also refuse reads, if all of them do so and none
+served any in the run.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.history.events import Difference, ReplicasCompared
-from harness.history.observations import FOLLOWER_READS, BlindSpot
+from harness.history.observations import FOLLOWER_READS, REPLICAS, BlindSpot
 from harness.history.operations import Op
 from harness.history.sentences import join_with_and
 from harness.running.context import RunContext
@@ -29,7 +30,7 @@ from harness.topology import Shard
 
 MAX_DIFFERENCES: Final = 5  # a line of the history has a size limit
 EXCERPT_CHARS: Final = 60
-# A follower that has served no read is taken not to serve reads after this many attempts.
+# Followers that have served no read are taken not to serve reads after this many attempts.
 FOLLOWER_ATTEMPTS: Final = 3
 
 
@@ -74,10 +75,12 @@ def _final_reads(run: RunContext, examiner: Examiner) -> list[Op]:
     """Return the distinct final operations that only read, so that a drain is never repeated."""
     first = examiner.recorded.final_index
     final = [] if first is None else examiner.recorded.history[first:]
+    # A kind of read that never succeeded is more likely missing in the client than refused.
+    kinds = {p.invoke.f for p in examiner.recorded.pairs if p.type == "ok"} & {*run.workload.reads}
     distinct = {
         (op.f, repr(op.value)): op
         for op in final
-        if op.type == "invoke" and op.f in run.workload.reads and op.node is None
+        if op.type == "invoke" and op.f in kinds and op.node is None
     }
     return list(distinct.values())
 
@@ -100,43 +103,60 @@ class _ShardReader:
     def __init__(
         self, run: RunContext, examiner: Examiner, shard: Shard, reads: Sequence[Op]
     ) -> None:
-        self._run, self._examiner, self._primary = run, examiner, shard.primary
+        self._run, self._examiner, self._shard = run, examiner, shard
         self._reads = [_Read(op) for op in reads]
-        # The leader comes last, because checks take a key's last read as its final value.
-        self._nodes = sorted(shard.nodes, key=lambda node: node == shard.primary)
         self._is_recorded = all_nodes_serve(run)
-        by_name = (p for p in examiner.recorded.pairs if p.invoke.node and p.type == "ok")
-        self._serving = {shard.primary, *(p.outcome.node for p in by_name)}
-        self._serving.update(shard.nodes if self._is_recorded else ())
+        by_name = (
+            p.outcome.node for p in examiner.recorded.pairs if p.invoke.node and p.type == "ok"
+        )
+        self._serving = set(shard.nodes if self._is_recorded else by_name)  # in any role
+        self._primary = shard.primary
+        self._leaders: set[str | None] = set()  # in any round
+        self._nodes = list(shard.nodes)  # those that the last round compared
         self._errors: dict[str, str] = {}  # by node, in the last round
         self._rounds = 0
 
     async def examine(self, *, compares: bool) -> None:
-        # With one node, the workload's own final reads are the first round.
-        pending, since = self._reads if self._nodes[1:] else self._unanswered(), self._run.now()
+        if not self._nodes[1:]:  # the workload's own final reads were the first round
+            self._reads = self._unanswered()
+        pending, since = self._reads, self._run.now()
         async for _ in self._examiner.rounds(brief=not self._examiner.has_numbered_keys):
-            self._rounds += 1
-            self._errors.clear()
-            for node in self._nodes:
-                await self._read_at(node, pending)
-            if self._rounds == FOLLOWER_ATTEMPTS:
-                self._drop_refusing_followers()
-            if not (pending := [each for each in pending if not each.agrees_at(self._nodes)]):
+            await self._read_everywhere(pending)
+            if not (pending := [each for each in self._reads if not each.agrees_at(self._nodes)]):
                 break
-        self._drop_refusing_followers()
-        problems = {
-            node: f"{node} still did not answer reads: {error}"
-            for node, error in self._errors.items()
-        }
+        problems = {}
+        for node, error in self._errors.items():
+            if node not in self._nodes:
+                what = f"{node} was not compared, because it serves no reads: {error}"
+                self._run.note(BlindSpot(observation=FOLLOWER_READS, what=what, where=node))
+            elif pending and node in {*self._serving, self._primary}:
+                problems[node] = f"{node} still did not answer reads: {error}"
+            elif pending:
+                what = f"{node} could not be compared, although followers serve reads: {error}"
+                self._run.note(BlindSpot(observation=REPLICAS, what=what, where=node))
         self._examiner.conclude("reads", problems)
         if compares and self._nodes[1:]:
             self._run.note(replace(self._comparison(pending), since=since))
 
-    def _drop_refusing_followers(self) -> None:
-        for node in [node for node in self._errors if node not in self._serving]:
-            what = f"{node} was not compared, because it serves no reads: {self._errors.pop(node)}"
-            self._run.note(BlindSpot(observation=FOLLOWER_READS, what=what, where=node))
-            self._nodes.remove(node)
+    async def _read_everywhere(self, reads: Sequence[_Read]) -> None:
+        """Perform one round. An election may have replaced the leader since the previous round."""
+        shard = self._run.target.topology().shard_named(self._shard.name) or self._shard
+        self._primary = shard.primary or self._primary
+        self._leaders.add(self._primary)
+        self._rounds += 1
+        self._errors.clear()
+        # The leader comes last, because checks take a key's last read as its final value.
+        self._nodes = sorted(shard.nodes, key=lambda node: node == self._primary)
+        for node in self._nodes:
+            await self._read_at(node, reads)
+        if self._primary and self._rounds >= FOLLOWER_ATTEMPTS and self._only_leaders_serve():
+            self._nodes = [self._primary]
+
+    def _only_leaders_serve(self) -> bool:
+        answered = {node for each in self._reads for node in each.states}
+        followers = self._nodes[:-1]
+        refuse = all(node in self._errors and node not in self._serving for node in followers)
+        return refuse and answered <= self._leaders
 
     def _unanswered(self) -> list[_Read]:
         by_index = self._examiner.recorded.by_index
@@ -158,7 +178,6 @@ class _ShardReader:
             if done.type != "ok":
                 self._errors[node] = done.error or f"the outcome was {done.type}"
                 return
-            self._serving.add(node)
             read.states[node] = run.workload.state_in(done)
 
     def _comparison(self, pending: Sequence[_Read]) -> ReplicasCompared:
@@ -166,7 +185,7 @@ class _ShardReader:
         answered = [node for node in self._nodes if node not in self._errors]
         differences = [each for read in pending for each in self._differences(read, answered)]
         error = None
-        if silent := [node for node in self._nodes if node in self._errors]:
+        if pending and (silent := [node for node in self._nodes if node in self._errors]):
             error = f"{join_with_and(silent)} did not answer the final reads"
         if differences and not self._examiner.has_numbered_keys:
             first, differences = differences[0], []

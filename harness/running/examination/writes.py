@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness.checkers.health.recovery import last_fault_end
 from harness.history.operations import Op
 from harness.running.context import RunContext
 from harness.running.examination.examiner import (
@@ -20,6 +21,7 @@ from harness.running.examination.examiner import (
     all_nodes_serve,
     can_examine,
 )
+from harness.running.examination.stuck_operations import retry_stuck_operations
 from harness.topology import SLOTS, Shard
 
 MAX_KEYS_TRIED: Final = 4 * SLOTS  # in the search for a key that a given shard serves
@@ -30,7 +32,9 @@ async def examine_writes(run: RunContext) -> None:
     # The target's own probe, such as a DEL, may succeed where the workload's writes do not. It
     # suffices in a simulation, where further messages would change the trace of every seed.
     has_probe = "await_writes" not in run.probes.unchecked()
-    if (has_probe and run.env.simulated) or not await can_examine(run):
+    if has_probe and (run.env.simulated or not run.workload.any_key):
+        return
+    if not await can_examine(run):
         return
     run.begin("examine-writes", "checking that writes succeed")
     async with contextlib.aclosing(Examiner(run)) as examiner:
@@ -44,11 +48,17 @@ async def examine_writes(run: RunContext) -> None:
         last_key = max(p.invoke.value[0] for p in writes) if is_proof else 0
         writer = _Writer(run, examiner, succeeded, itertools.count(last_key + 1))
         problems = await writer.write_everywhere()
+        if is_proof and not (problems or has_probe):
+            problems = await retry_stuck_operations(run, examiner)
         if is_proof or not problems:
             examiner.conclude("writes", problems)
+            return
         # A repeated write may be refused as a duplicate. That is no concern if writes still worked.
-        elif writes[-1].type != "ok":
-            for where, problem in problems.items():
+        healed = last_fault_end(examiner.recorded) or 0
+        for where, problem in problems.items():
+            recent = [p.done for p in writes if p.done and p.invoke.time >= healed]
+            there = [done for done in recent if done.node == where or not all_nodes_serve(run)]
+            if not there or there[-1].type != "ok":
                 examiner.note_blind_spot(where, problem)
 
 

@@ -52,6 +52,13 @@ class NeverSyncs(Node):
         pass
 
 
+class ReopensFileOutside(Node):
+    def sync(self):
+        super().sync()
+        with open(f"../{self.name}.index", "a") as file:
+            print(len(self.log), file=file)
+
+
 class LosesHalfOfItsLog(Node):
     def load(self, path):
         super().load(path)
@@ -151,6 +158,16 @@ class ReadOnlyAfterRestart(Node):
             reply({"type": "fail", "error": "the node is read-only"})
         else:
             super().request(op, reply)
+
+
+class LocksOldKeysAfterRestart(ReadOnlyAfterRestart):
+    def request(self, op, reply):
+        (ReadOnlyAfterRestart if op["key"] in self.data else Node).request(self, op, reply)
+
+
+class NoCasAfterRestart(ReadOnlyAfterRestart):
+    def request(self, op, reply):
+        (ReadOnlyAfterRestart if op["f"] == "cas" else Node).request(self, op, reply)
 
 
 class SilentAfterRestart(Node):

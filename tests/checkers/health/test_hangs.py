@@ -37,6 +37,7 @@ CASES = {
     "before a fault": (HANG, pause(9, 10), False),
     "a stalled harness": (HANG, [(20, stalls((4, 9)))], UNKNOWN),
     "a stall at another time": (HANG, [(20, stalls((11, 19)))], False),
+    "short timeouts": ([(t, t + 0.5, "n1", "timeout") for t in range(3, 10)], [], UNKNOWN),
     "a silent driver": (failures(range(3, 10), DRIVER_TIMED_OUT), [], UNKNOWN),
 }
 
