@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
 from harness.db import Database, Features
+from harness.history.elections import FailoverStatus
 from harness.nemesis.grudges import blocked_links, one_way, split
 from harness.nemesis.system import System
 from harness.running.failover_watch import Connectivity, FailoverWatch
@@ -57,3 +60,16 @@ def test_wait_lasts_until_another_node_leads():
 
 def test_loss_of_the_majority_restarts_the_wait():
     assert waits(("n1", "n1"), ("", "n1 n2"), ("", "n1"), ("", "n1")) == [(0, 0), (2, 3)]
+
+
+def test_a_later_report_does_not_erase_a_permanent_reason():
+    group, times = Group(), itertools.count()
+    permanent = FailoverStatus(reason="NOQUORUM", is_permanent=True)
+    group._leaders = ["n1"]
+    group.failover_status = mock.AsyncMock(side_effect=[permanent, permanent, FailoverStatus()])
+    watch = FailoverWatch(System(group.env, group, down={"n1"}), lambda: next(times))
+    for _ in range(3):
+        asyncio.run(watch.sample())
+    whole, obstructed = watch.waits
+    assert (whole.status.is_permanent, obstructed.status) == (False, permanent)
+    assert obstructed.since < obstructed.until < whole.until

@@ -54,7 +54,7 @@ def routing_of(spec: Spec, database: Database) -> Literal["stubborn", "following
     else:
         # Linearizability is checked by default. Redis has stale primaries by design, though, and
         # clients that stay on them would inflate the loss that --max-loss measures.
-        is_redis = database.protocol == "redis" and database.options.description is None
+        is_redis = database.protocol == "redis" and spec.database is None
         is_linearizable = not is_redis and spec.max_loss_s is None
     return "stubborn" if is_linearizable or "fenced" in features.promises else "following"
 

@@ -137,7 +137,7 @@ def test_other_files_in_a_run_folder_are_not_treated_as_histories(
     assert "history.jsonl: No such file" in capsys.readouterr().err
 
 
-@pytest.mark.slow
+@pytest.mark.system
 def test_running_out_of_memory_does_not_stop_the_check_of_other_files(folder: Path) -> None:
     """The process has an address space limit, which causes a MemoryError in Python."""
     Path("big.jsonl").write_text(jsonl(*((0, "ok", "write", f"{i:06000}") for i in range(10_000))))

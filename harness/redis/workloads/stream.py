@@ -150,6 +150,7 @@ class Stream(RedisQueue):
     """
 
     name = "stream"
+    any_key = False  # consumer groups may differ between nodes by design
     reads = RedisQueue.reads | {"look", "next"}
     required_commands = (
         "XADD XREAD XREADGROUP XGROUP|CREATE XACK XCLAIM XPENDING XRANGE XINFO|GROUPS"

@@ -36,6 +36,8 @@ FOLLOWER_ATTEMPTS: Final = 3
 
 async def examine_nodes(run: RunContext) -> None:
     """Require a single leader, and compare the nodes, unless the target's own probes do that."""
+    if run.target.protocol and not run.workload.any_key:
+        return  # the final reads of a protocol's own workloads include clocks and idle times
     compares = "compare_replicas" in run.probes.unchecked()
     if not (compares or all_nodes_serve(run)) or not await can_examine(run):
         return
@@ -177,6 +179,9 @@ class _ShardReader:
                 run.recorder(replace(done, index=run.recorder.index, time=run.now()))
             if done.type != "ok":
                 self._errors[node] = done.error or f"the outcome was {done.type}"
+                return
+            if op.node is not None and done.node != node:
+                self._errors[node] = f"it redirected the read to {done.node}"
                 return
             read.states[node] = run.workload.state_in(done)
 

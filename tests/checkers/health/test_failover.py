@@ -71,15 +71,3 @@ def test_overload_makes_a_missed_deadline_unknown():
     verdict = check(30, [(99, StallsSeen(stalls=[Stall(S, 9 * S)]))])
     assert verdict.valid == UNKNOWN
     assert "overloaded" in verdict.why
-
-
-def test_a_later_report_does_not_erase_a_permanent_reason():
-    group, times = Group(), itertools.count()
-    group._leaders = ["n1"]
-    group.failover_status = mock.AsyncMock(side_effect=[PERMANENT, PERMANENT, SILENT])
-    watch = FailoverWatch(System(group.env, group, down={"n1"}), lambda: next(times))
-    for _ in range(3):
-        asyncio.run(watch.sample())
-    whole, obstructed = watch.waits
-    assert (whole.status.is_permanent, obstructed.status) == (False, PERMANENT)
-    assert obstructed.since < obstructed.until < whole.until

@@ -55,13 +55,16 @@ def test_patterns_match_as_in_redis(pattern, channel, matches):
 def test_the_busiest_queues_are_kept_and_the_others_are_counted(tmp_path):
     run = Scenario(tmp_path)
     connection = run.connect(0)
-    run.calls([0.1, 0.2], connection, "LPOP jobs", NULL)
-    for number in range(3 * MAX_QUEUES):
-        run.call(1 + number / 100, connection, f"LPOP reply:{number}", NULL)
+    run.calls([0.1, 0.2, 0.3], connection, "LPOP jobs", NULL)
+    for number in range(3 * MAX_QUEUES):  # a queue counts from its second attempt on
+        run.calls(
+            [1 + number / 100, 1.005 + number / 100], connection, f"LPOP reply:{number}", NULL
+        )
     activity = run.activity()
     assert (len(activity.queues), activity.queues[0].key) == (MAX_QUEUES, "jobs")
     assert activity.omitted == {"queues": 2 * MAX_QUEUES + 1}
-    assert "1,001 queues over the size limit" in run.verdicts(20)["stalled"].evidence["possible"][0]
+    (spot,) = run.recording().blind_spots
+    assert spot.what.startswith("1,001 of the application's queues exceeded a size limit")
 
 
 def test_malformed_commands_are_summarized_without_their_values(tmp_path):
