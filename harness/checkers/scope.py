@@ -238,7 +238,8 @@ def _missed_by(began: FaultBegan, ended: FaultEnded) -> Iterator[tuple[str, str]
     for link in ended.effect.get("direct_links", ())[:1]:  # one remedy applies to all links
         what = (
             f"traffic bypassed the fault {ended.fault}, because {describe_direct_link(link)}: "
-            "make peers connect to {address} instead of {listen}, or use --env netns"
+            "make peers connect to {address} instead of {listen} (or {NAME_address} for a named "
+            "port), or use --env netns"
         )
         yield link, what
 

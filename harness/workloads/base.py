@@ -175,6 +175,13 @@ class Workload:
         """Return the part of a completed final read that is equal on nodes with the same data."""
         return read.value[1] if self.any_key and is_list(read.value, 2) else read.value
 
+    def follow_up(self, write: Op, /) -> Op | None:
+        """Return a conditional write that must succeed directly after a write to an unused key.
+
+        Checks ignore a conditional write that fails, so only this shows that it can still succeed.
+        """
+        return None
+
     def keys_of(self, op: Op, /) -> Sequence[str]:
         """Return the server keys of an operation, which select its shard."""
         return ()

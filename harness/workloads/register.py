@@ -132,6 +132,12 @@ class Register(Workload):
             return register_claims(model)
         return {"linearizable": Linearizable(CasRegister())}
 
+    def follow_up(self, write: Op) -> Op | None:
+        key, value = write.value
+        if write.f != "write" or type(value) is not int:  # a subclass generated it
+            return None
+        return replace(write, f="cas", value=[key, [value, value + 1]])
+
     def keys_of(self, op: Op) -> list[str]:
         return [f"{self.options.prefix}r{op.value[0]}"]
 

@@ -119,6 +119,8 @@ ROWS = [
     Row("read-only-node", ONE_KILLED, node("ReadOnlyAfterRestart", BRIEFLY), INVALID, "recovers"),
     Row("locked-keys", RESTARTED, node("LocksOldKeysAfterRestart", BRIEFLY), INVALID, "recovers"),
     Row("cas-never-recovers", RESTARTED, node("NoCasAfterRestart", BRIEFLY), INVALID, "recovers"),
+    Row("cas-never-matches", RESTARTED, node("CasMismatchesAfterRestart", BRIEFLY),
+        INVALID, "recovers"),
     Row("silent-store", ALL_KILLED, node("SilentAfterRestart", BRIEFLY), INVALID, "recovers"),
     Row("silent-node", ONE_KILLED, node("SilentAfterRestart", BRIEFLY), INVALID, "recovers"),
     Row("no-leader", ALL_KILLED, node("NoElectionAfterRestart", BRIEFLY), INVALID, "recovers"),

@@ -41,6 +41,7 @@ class Examiner:
 
     Attributes:
         recorded: The history before the examination.
+        succeeded: The kinds of operation that succeeded in that history.
         has_numbered_keys: Whether the workload's values are [key, …], where any integer is a valid
             key. The harness does not understand other values, so they cannot prove a violation.
     """
@@ -50,6 +51,7 @@ class Examiner:
         self._workers: dict[str | None, Worker] = {}
         run.recorder.flush()
         self.recorded = Recorded(read_history(run.folder.history)[0])
+        self.succeeded = {pair.invoke.f for pair in self.recorded.pairs if pair.type == "ok"}
         # A subclass inherits `any_key`, but may generate other values.
         values = (pair.invoke.value for pair in self.recorded.pairs)
         self.has_numbered_keys = run.workload.any_key and all(

@@ -78,7 +78,7 @@ def _final_reads(run: RunContext, examiner: Examiner) -> list[Op]:
     first = examiner.recorded.final_index
     final = [] if first is None else examiner.recorded.history[first:]
     # A kind of read that never succeeded is more likely missing in the client than refused.
-    kinds = {p.invoke.f for p in examiner.recorded.pairs if p.type == "ok"} & {*run.workload.reads}
+    kinds = examiner.succeeded.intersection(run.workload.reads)
     distinct = {
         (op.f, repr(op.value)): op
         for op in final

@@ -107,9 +107,18 @@ class _Writer:
                 continue  # the workload has no keys in this shard
             done = await self._examiner.invoke(op, node)
             if done.type == "ok" and _wrote(self._run, done):
-                return None
+                return await self._follow_up(op, node)
             error = error or done.error or f"{op.f} had no confirmed effect"
         return error
+
+    async def _follow_up(self, write: Op, node: str | None) -> str | None:
+        op = self._run.workload.follow_up(write) if self._examiner.has_numbered_keys else None
+        if op is None or op.f not in self._examiner.succeeded:
+            return None
+        done = await self._examiner.invoke(op, node)
+        if done.type == "ok":
+            return None
+        return f"a {op.f} whose condition held did not succeed ({done.error or done.type})"
 
     def _on_unused_key(self, example: Op, shard: Shard) -> Op | None:
         workload, topology = self._run.workload, self._run.target.topology()

@@ -170,6 +170,14 @@ class NoCasAfterRestart(ReadOnlyAfterRestart):
         (ReadOnlyAfterRestart if op["f"] == "cas" else Node).request(self, op, reply)
 
 
+class CasMismatchesAfterRestart(Node):
+    def request(self, op, reply):
+        if self.starts > 1 and op["f"] == "cas":
+            reply({"type": "fail"})
+        else:
+            super().request(op, reply)
+
+
 class SilentAfterRestart(Node):
     """Still replicates and reports its role, but ignores operations."""
 
