@@ -80,9 +80,12 @@ def _resolved_spec(run: RunContext) -> ResolvedSpec:
 
 
 def watches_failovers(run: RunContext) -> bool:
-    """Return whether the check `fails-over` applies. Its polling would change a simulated trace."""
+    """Return whether the check `fails-over` applies.
+
+    Its polling would change a simulated trace, and a script records no primaries.
+    """
     target = run.target
-    if run.env.simulated or target.leaderless:
+    if run.env.simulated or target.leaderless or isinstance(run.workload, Scripted):
         return False
     return any(target.failover_policy(s) for s in target.topology().shards if len(s.nodes) > 1)
 
