@@ -37,6 +37,7 @@ from tests.conftest import require_server_binary
 from tests.support.exploration import soak
 from tests.support.external_servers import certificate
 from tests.support.fault_plans import LOSSY_FAILOVER
+from tests.support.scripted_runs import fault
 
 pytestmark = pytest.mark.real
 
@@ -77,7 +78,9 @@ def test_without_faults_every_workload_is_valid(
 def test_wait_with_partition_and_failover_finds_the_anomaly(
     nothing_left: Path, any_server: Path
 ) -> None:
-    results, _ = run_and_check(nothing_left, workload="wait", plan=LOSSY_FAILOVER, time_limit_s=4,
+    # The workload retires a key at 2 s. After a later failover, no write can hide that key's loss.
+    plan = Plan(faults=(fault("partition-primary", 0.5, 3), fault("failover", 2.2, 3)))
+    results, _ = run_and_check(nothing_left, workload="wait", plan=plan, time_limit_s=4,
                      binary=str(any_server))  # fmt: skip
     assert results.valid is False, results.why
     assert results.exit_code == 1

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from selenium.webdriver import Chrome, Keys
 from selenium.webdriver.common.by import By
-from selenium.webdriver.support.ui import Select
+from selenium.webdriver.support.ui import Select, WebDriverWait
 
 from harness.checkers.linearizability.checker import check
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -84,6 +84,7 @@ def test_the_table_works_by_keyboard(browser: Chrome, tmp_path: Path) -> None:
     part = browser.find_element(By.CSS_SELECTOR, "#history-2 .list-part")
     assert not part.text, "the details are hidden until the row is expanded"
     browser.find_element(By.CSS_SELECTOR, "#history-2 summary").send_keys(Keys.ENTER)
+    WebDriverWait(browser, 10).until(lambda _: part.text)  # the toggle event is asynchronous
     assert "read 9" in part.text
 
 
