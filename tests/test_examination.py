@@ -142,3 +142,10 @@ def test_only_the_current_leader_must_serve_if_followers_never_do(tmp_path):
     results = run_refusing(tmp_path, WithLeader, refuses, "election")
     assert results.valid is True, results.why
     assert any("n1 was not compared" in warning for warning in results.warnings)
+
+
+def test_an_error_that_a_write_once_recovered_from_is_still_retried(tmp_path):
+    def refuses(op, node):
+        return op.f == "add" and op.value[0] == 0 and not 0.5 < op.time / 1e9 < 1
+
+    assert run_refusing(tmp_path, Store, refuses).claims["recovers"].valid is False

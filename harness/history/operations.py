@@ -73,6 +73,11 @@ DRIVER_TIMED_OUT = "timeout: the driver program did not reply"  # begins the err
 _WRONG_REPLY = "wrong reply: "
 
 
+def is_client_error(error: str) -> bool:
+    """Return whether the client or its driver failed, so that the database may not be at fault."""
+    return CRASHED in error or DRIVER_FAILED in error
+
+
 def wrong_reply(error: str) -> str:
     """Mark an error as a reply that no correct server sends, which is a violation."""
     return _WRONG_REPLY + error

@@ -263,28 +263,34 @@ def _generic_checkers(
     }
 
 
+def _missing_probes(recorded: Recorded, record: RunRecord) -> Iterator[str]:
+    """Yield a warning about what neither the target's probes nor the final examination checked."""
+    if record.asked is None:
+        return
+    checks = [PROBE_SUBJECTS.get(probe, probe) for probe in record.asked.unchecked]
+    explained = {what for each in record.target.missing.values() for what in each}
+    if "DEL" in record.target.missing and not record.faults:
+        explained.add(PROBE_SUBJECTS["await_writes"])  # there was nothing to recover from
+    # After a failure the examination is skipped, which says nothing about the database's class.
+    skipped = any(e.error for e in recorded.events.of(Settled)) or any(
+        e.what.problems for e in recorded.events.of(ServiceExamined)
+    )
+    if skipped or examined_writes(recorded):
+        explained.add(PROBE_SUBJECTS["await_writes"])
+    if skipped or recorded.events.of(ReplicasCompared) or len(record.nodes) == 1:
+        explained.add(PROBE_SUBJECTS["compare_replicas"])
+    if checks := [each for each in checks if each not in explained]:
+        questions = ", or ".join(PROBE_QUESTIONS.get(each, each) for each in checks)
+        yield f"for this database, the harness cannot check {questions}"
+
+
 def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None) -> Iterator[str]:
     """Yield the caveats to print with the verdict. `bug_hits` counts the triggers of `--bug`."""
     spec = record.spec
     if record.target.stand_in:
         yield record.target.stand_in
     yield from record.omissions
-    if record.asked is not None and record.asked.unchecked:
-        checks = [PROBE_SUBJECTS.get(probe, probe) for probe in record.asked.unchecked]
-        explained = {what for each in record.target.missing.values() for what in each}
-        if "DEL" in record.target.missing and not record.faults:
-            explained.add(PROBE_SUBJECTS["await_writes"])  # there was nothing to recover from
-        # After a failure the examination is skipped, which says nothing about the database's class.
-        skipped = any(e.error for e in recorded.events.of(Settled)) or any(
-            e.what.problems for e in recorded.events.of(ServiceExamined)
-        )
-        if skipped or examined_writes(recorded):
-            explained.add(PROBE_SUBJECTS["await_writes"])
-        if skipped or recorded.events.of(ReplicasCompared) or len(record.nodes) == 1:
-            explained.add(PROBE_SUBJECTS["compare_replicas"])
-        if checks := [each for each in checks if each not in explained]:
-            questions = ", or ".join(PROBE_QUESTIONS.get(each, each) for each in checks)
-            yield f"for this database, the harness cannot check {questions}"
+    yield from _missing_probes(recorded, record)
     errors = (pair.done.error for pair in recorded.pairs if pair.done is not None)
     if crashes := [error[error.index(CRASHED) :] for error in errors if error and CRASHED in error]:
         yield f"the outcome of {format_count(len(crashes), 'operation')} is unknown: {crashes[0]}"

@@ -13,11 +13,11 @@ from harness.checkers.health.stalls import MAX_STALLED_SHARE, Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Event, Settled, SlotsSeen
 from harness.history.observations import MONITORS, RECOVERY, REPLICAS, ServiceExamined
-from harness.history.operations import Op
+from harness.history.operations import Op, is_client_error
 from harness.history.recorded import Recorded
 
 DEFAULT_RECOVERY_LIMIT_S: Final = 60.0
-MIN_LATE_FAILURES: Final = 3  # a single write may fail on an old connection, or in a conflict
+MIN_LATE_FAILURES: Final = 3  # a single write may fail in a conflict
 
 
 def recovery_limit_s(max_recovery_s: float | None, relinks_ms: int) -> float:
@@ -50,6 +50,7 @@ class Recovers:
         reads: frozenset[str] = frozenset(),
     ) -> None:
         self._reads = reads
+        self._is_no_op: Callable[[Op], bool] = lambda op: not may_have_written(op, wrote)
         self._limit_s = limit_s
         self._wrote = wrote or (lambda op: op.f in ("write", "txn", "add"))
 
@@ -146,9 +147,12 @@ class Recovers:
             for p in recorded.primary_pairs
             if p.invoke.time > healed and p.invoke.f not in self._reads
         ]
-        failed = list(takewhile(lambda p: p.type != "ok", writes))
+        early = takewhile(lambda p: p.type != "ok" or self._is_no_op(p.outcome), writes)
+        failed = [p for p in early if p.done and p.done.error and not is_client_error(p.done.error)]
         late = [p for p in failed if p.invoke.time > healed + limit_s * 1e9]
-        if len(late) < MIN_LATE_FAILURES:
+        # Each worker may fail once on a connection that the fault has broken.
+        workers = recorded.record.spec.concurrency if recorded.record else 1
+        if len(late) - len({int(p.invoke.process) % workers for p in late}) < MIN_LATE_FAILURES:
             return None
         until = late[-1].invoke.time
         why = (
@@ -157,6 +161,16 @@ class Recovers:
         )
         late_ns = until - healed - limit_s * 1e9
         return Stalls(recorded).excuse(Verdict(valid=False, why=why), healed, until, late_ns)
+
+
+def may_have_written(done: Op, wrote: Callable[[Op], bool | None] | None) -> bool:
+    """Return False for a successful write that had no effect, given the workload's `wrote`."""
+    if wrote is not None:
+        return wrote(done) is not False
+    match done.value:
+        case [_, [expected, _, found]] if done.f.startswith("cas"):
+            return bool(expected == found)
+    return True
 
 
 def last_fault_end(recorded: Recorded) -> int | None:

@@ -97,14 +97,21 @@ void record_file_state(char kind, const struct stat* file, const char* name) {
                       (int64_t[]){file->st_ino, file->st_size, modified}, 3, name, NULL);
 }
 
+static bool is_open_as(int fd, const struct stat* file) {
+  struct stat other;
+  return raw_syscall(SYS_fstat, fd, &other) == 0 && other.st_dev == file->st_dev &&
+         other.st_ino == file->st_ino;
+}
+
 // Records that a regular file outside the data directory was opened for writing, unless it is the
 // process's own output.
 void record_outside_file(int fd) {
   char path[PATH_BYTES];
   struct stat file;
   int saved_errno = errno;
-  if (disk && fd > STDERR_FILENO && raw_syscall(SYS_fstat, fd, &file) == 0 &&
-      S_ISREG(file.st_mode) && file.st_nlink && read_fd_path(fd, path) > 0)
+  if (disk && raw_syscall(SYS_fstat, fd, &file) == 0 && S_ISREG(file.st_mode) && file.st_nlink &&
+      !is_open_as(STDOUT_FILENO, &file) && !is_open_as(STDERR_FILENO, &file) &&
+      read_fd_path(fd, path) > 0)
     append_journal_line('E', next_sequence_number(), NULL, 0, path, NULL);
   errno = saved_errno;
 }

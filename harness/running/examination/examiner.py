@@ -11,7 +11,7 @@ from harness.checkers.health.recovery import recovery_limit_s
 from harness.generators import seconds
 from harness.history.files import read_history
 from harness.history.observations import RECOVERY, BlindSpot, Service, ServiceExamined
-from harness.history.operations import CRASHED, DRIVER_FAILED, Op
+from harness.history.operations import Op, is_client_error
 from harness.history.recorded import Recorded
 from harness.running.context import RunContext
 from harness.running.interpreter import crashed_completion
@@ -91,7 +91,7 @@ class Examiner:
         """Record the result of the last rounds, given the remaining problems by node or shard."""
         proven = []
         for where, what in problems.items():
-            if CRASHED in what or DRIVER_FAILED in what:  # the node may have replied correctly
+            if is_client_error(what):
                 self.note_blind_spot(where, what)
             else:
                 proven.append(what[:MAX_PROBLEM_CHARS])

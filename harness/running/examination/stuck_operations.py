@@ -15,11 +15,14 @@ from msgspec.structs import replace
 
 from harness.checkers.coverage import error_pattern
 from harness.checkers.health.hangs import TIMEOUT
-from harness.history.operations import Op, Pair
+from harness.history.operations import Op, Pair, is_client_error
 from harness.running.context import RunContext
 from harness.running.examination.examiner import Examiner, all_nodes_serve
 
 MIN_FAILURES: Final = 5  # a rarer error may be ordinary, although no success followed it
+# Without concurrent operations, these kinds have no reason to fail, so none of their errors is
+# ordinary.
+UNCONDITIONAL: Final = frozenset({"write", "add", "append", "txn"})
 
 
 class _Route(NamedTuple):
@@ -49,7 +52,7 @@ async def retry_stuck_operations(run: RunContext, examiner: Examiner) -> dict[st
         for route, last in list(stuck.items()):
             op = replace(last, type="invoke", time=run.now(), node=None, error=None)
             done = await examiner.invoke(op, route.node)
-            if done.type != "ok" and _Failure.of(done) == _Failure.of(last):
+            if _is_still_failing(done, last):
                 node = done.node or "the database"
                 what = f"{node} still failed each {route.f} on key {route.key}: {done.error}"
                 problems = {node: what}
@@ -58,6 +61,13 @@ async def retry_stuck_operations(run: RunContext, examiner: Examiner) -> dict[st
         else:
             return {}
     return problems
+
+
+def _is_still_failing(done: Op, last: Op) -> bool:
+    """Return False after a success, or after another reply, such as the refusal of a duplicate."""
+    error = done.error or ""
+    is_reply = done.node is not None and not TIMEOUT.search(error) and not is_client_error(error)
+    return done.type != "ok" and (not is_reply or _Failure.of(done) == _Failure.of(last))
 
 
 def _last_failures(pairs: Sequence[Pair], *, by_node: bool) -> dict[_Route, Op]:
@@ -79,7 +89,7 @@ def _last_failures(pairs: Sequence[Pair], *, by_node: bool) -> dict[_Route, Op]:
         failure
         for failure, count in counts.items()
         if count >= MIN_FAILURES and failure.f in succeeded
-        if failure not in ordinary or TIMEOUT.search(failure.pattern)
+        if failure not in ordinary or failure.f in UNCONDITIONAL or TIMEOUT.search(failure.pattern)
     }
     return {
         route: ops[-1] for route, ops in since_success.items() if _Failure.of(ops[-1]) in unusual

@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.checkers.health.recovery import last_fault_end
+from harness.checkers.health.recovery import last_fault_end, may_have_written
 from harness.history.operations import Op
 from harness.running.context import RunContext
 from harness.running.examination.examiner import (
@@ -43,10 +43,14 @@ async def examine_writes(run: RunContext) -> None:
             return
         writes = [p for p in examiner.recorded.pairs if p.invoke.f not in run.workload.reads]
         succeeded = [p.invoke for p in writes if p.type == "ok" and _wrote(run, p.outcome)]
+        succeeded = [op for op in succeeded if not op.f.startswith("cas")]  # needs an existing key
         if not succeeded:
             return
-        last_key = max(p.invoke.value[0] for p in writes) if is_proof else 0
-        writer = _Writer(run, examiner, succeeded, itertools.count(last_key + 1))
+        # The lowest numbers are ordinary keys, whereas high ones can have a special meaning.
+        used = {p.invoke.value[0] for p in writes} if is_proof else set()
+        unused = (key for key in itertools.count() if key not in used)
+        succeeded.sort(key=lambda op: op.value[0] if is_proof else 0)
+        writer = _Writer(run, examiner, succeeded, unused)
         problems = await writer.write_everywhere()
         if is_proof and not (problems or has_probe):
             problems = await retry_stuck_operations(run, examiner)
@@ -63,10 +67,7 @@ async def examine_writes(run: RunContext) -> None:
 
 
 def _wrote(run: RunContext, done: Op) -> bool:
-    """Return False for a successful operation that may have changed nothing, such as a cas."""
-    if hasattr(run.workload, "wrote"):
-        return run.workload.wrote(done) is not False
-    return not done.f.startswith("cas")
+    return may_have_written(done, getattr(run.workload, "wrote", None))
 
 
 class _Writer:
@@ -116,9 +117,9 @@ class _Writer:
         if op is None or op.f not in self._examiner.succeeded:
             return None
         done = await self._examiner.invoke(op, node)
-        if done.type == "ok":
+        if done.type == "ok" and _wrote(self._run, done):
             return None
-        return f"a {op.f} whose condition held did not succeed ({done.error or done.type})"
+        return f"a {op.f} whose condition held did not succeed ({done.error or 'no match'})"
 
     def _on_unused_key(self, example: Op, shard: Shard) -> Op | None:
         workload, topology = self._run.workload, self._run.target.topology()
