@@ -21,7 +21,8 @@ MAX_GAP_NS: Final = 10**9
 # A single request can be slow, or wait for a lock, on a server that is alive.
 MIN_TIMEOUTS: Final = 3
 # Shorter timeouts also occur on a server that is only slow.
-MIN_WAIT_NS: Final = 10**9
+MIN_TIMEOUT_S: Final = 1
+MIN_WAIT_NS: Final = MIN_TIMEOUT_S * 750_000_000  # a driver gets only four fifths of the timeout
 TIMEOUT: Final = re.compile(r"timed?.?out|deadline", re.IGNORECASE)
 
 
@@ -85,7 +86,7 @@ def _verdict_on(hang: Silence) -> Verdict:
         return verdict
     why += (
         "; to rule out a slow server and a hung client, use a --timeout of at least "
-        f"{MIN_WAIT_NS / 1e9:g} s, and a driver program that applies it"
+        f"{MIN_TIMEOUT_S} s, and a driver program that applies it"
     )
     return replace(verdict, valid=UNKNOWN, why=why)
 
