@@ -14,6 +14,7 @@ from harness.history.events import Digests, EventPayload, LogEntry
 from harness.history.observations import BlindSpot
 from harness.history.operations import NEMESIS, Op
 from harness.history.recorder import Recorder
+from harness.host import Address
 from harness.nemesis.nemesis import ELECTION_WAIT_S, Nemesis
 from harness.results import Run
 from harness.running.assembly import RunParts
@@ -37,6 +38,7 @@ class RunContext:
         is_healed: Whether the faults have been healed for the rest of the run.
         recovery_failed: Whether the database has already failed to recover.
         began_with_several_leaders: Whether a shard had two leaders before any fault.
+        first_addresses: The addresses of existing servers before any fault, by process.
         stalls: Measures the harness's scheduling delay from the history's time zero on.
         tried: The number of test writes sent to each node while waiting for recovery.
         probes: The queries that inspect the database outside the workload.
@@ -57,6 +59,7 @@ class RunContext:
         self.keys = parts.system.keys
         self.owns_keys = True
         self.is_healed = self.recovery_failed = self.began_with_several_leaders = False
+        self.first_addresses: dict[str, Address] = {}
         self.stalls = StallMeter(self.now)
         self._blind_spots: dict[BlindSpot, None] = {}
         self.tried: Counter[str] = Counter()

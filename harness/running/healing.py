@@ -74,11 +74,21 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
         return Settled(unfinished=True), why
     timeout_s = recovery_limit_s(run.spec.max_recovery_s, run.target.features.relinks_ms)
     settled, error = await await_recovery(run, began_at, timeout_s, run.tried)
-    left = ", ".join(ended.fault for ended in run.nemesis.faults_to_heal())
-    if left and error is not None:
+    if error is not None and (left := _left_unhealed(run)):
         settled = msgspec.structs.replace(settled, unfinished=True)
-        error = f"{left} could not be healed, and {error}"
+        error = f"{left}, and {error}"
     return settled, error
+
+
+def _left_unhealed(run: RunContext) -> str:
+    """Describe what the harness did not undo, which excuses a failed recovery; "" if nothing."""
+    if faults := [ended.fault for ended in run.nemesis.faults_to_heal()]:
+        return f"{', '.join(faults)} could not be healed"
+    # Docker may swap the addresses of containers that were down at the same time.
+    moved = [
+        name for name, at in run.first_addresses.items() if run.env.control_address(name) != at
+    ]
+    return f"a restart changed the address of {', '.join(moved)}" if moved else ""
 
 
 async def await_recovery(

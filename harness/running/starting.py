@@ -7,7 +7,7 @@ import re
 import shutil
 from collections.abc import Callable, Mapping
 
-from harness.environments.protocol import CanCutClients, CanPartition, CanStart, Preloads
+from harness.environments.protocol import CanCutClients, CanPartition, CanRevive, CanStart, Preloads
 from harness.environments.shielded import shielded
 from harness.errors import EnvironmentFailed, HistoryError, Unreachable, UsageError
 from harness.history.events import encode_invocation as invocation_of
@@ -109,6 +109,8 @@ async def prepare(run: RunContext) -> None:
     """Check that the server has the features that the workload and --write-concern need."""
     run.undo.push_async_callback(_close_clients_and_clean_up, run)
     run.began_with_several_leaders = any(each.rival for each in run.target.topology().shards)
+    if isinstance(run.env, CanRevive) and not isinstance(run.env, CanStart):
+        run.first_addresses = {name: run.env.control_address(name) for name in run.env.processes}
     workload = run.workload
     shard = run.target.topology().shards[0]  # the nodes of all shards run the same version
     if isinstance(workload, PreparesOnServer):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from unittest import mock
+
 import pytest
 
 from harness.checkers.health.recovery import Recovers
@@ -9,6 +11,7 @@ from harness.checkers.verdict import UNKNOWN
 from harness.history.events import Settled, operations
 from harness.history.operations import History
 from harness.history.recorded import Recorded
+from harness.running.healing import _left_unhealed
 
 
 def check_recovery(settled: Settled | None, error: str | None = None):
@@ -46,3 +49,10 @@ def test_default_recovery_limit_of_external_servers_follows_their_settings() -> 
     recorded = Recorded(History(settled))
     assert Recovers(None).check(recorded).valid is True
     assert Recovers(60.0).check(recorded).valid is False
+
+
+def test_an_address_that_a_restart_changed_excuses_a_failed_recovery() -> None:
+    run = mock.Mock(first_addresses={"n1": ("a", 1)}, **{"nemesis.faults_to_heal.return_value": []})
+    for host, excuse in (("a", ""), ("b", "a restart changed the address of n1")):
+        run.env.control_address.return_value = host, 1
+        assert _left_unhealed(run) == excuse
