@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
+
+import msgspec
 
 from harness.history.faults import HEALED_IMMEDIATELY, definition
 from harness.history.wording import format_details
@@ -58,6 +61,57 @@ def describe_fault_effect(details: Mapping[str, Any]) -> str:
         if name not in (*_EFFECT_FORMATTERS, *_ALREADY_DESCRIBED)
     }
     return ", ".join(each for each in (*known, format_details(others)) if each)
+
+
+# --- values
+
+MAX_VALUE_CHARS: Final = 60
+MAX_LISTED_VALUES: Final = 6
+MAX_VALUE_DEPTH: Final = 4
+# A string needs no quotes if it cannot be mistaken for another type, or for several values.
+_PLAIN_WORD: Final = r"(?!(?i:nil|null|none|nothing|true|false|inf|nan)\Z)[A-Za-z][\w:./-]*"
+
+
+def format_value(value: Any, max_chars: int = MAX_VALUE_CHARS, depth: int = MAX_VALUE_DEPTH) -> str:
+    """Format a value of a history so that its type shows: `4`, `"4"`, `nil`, `[1, 2]`, `{a: 1}`.
+
+    Args:
+        max_chars: A longer string or number is abbreviated in the middle, as a long collection is.
+        depth: The number of levels of nested collections to show.
+    """
+    if value is None or isinstance(value, bool):
+        return "nil" if value is None else str(value).lower()
+    if isinstance(value, list | tuple | dict | set | frozenset):
+        return _format_collection(value, max_chars, depth - 1) if depth else "…"
+    text = str(value)
+    if isinstance(value, str) and not re.fullmatch(_PLAIN_WORD, text):
+        text = msgspec.json.encode(text.encode(errors="backslashreplace").decode()).decode()
+    half = max(1, (max_chars - 1) // 2)
+    return text if len(text) <= max_chars else f"{text[:half]}…{text[-half:]}"
+
+
+def _format_collection(value: Any, max_chars: int, depth: int) -> str:
+    is_map = isinstance(value, dict) or is_frozen_map(value)
+    items = list(dict(value).items() if is_map else value)
+    if isinstance(value, set | frozenset):
+        items.sort(key=repr)
+    shown = items if len(items) <= MAX_LISTED_VALUES else [*items[:2], *items[-2:]]
+    texts = [
+        ": ".join(format_value(part, max_chars, depth) for part in (item if is_map else [item]))
+        for item in shown
+    ]
+    if omitted := len(items) - len(shown):
+        texts.insert(2, f"… {omitted:,} more …")
+    return f"{{{', '.join(texts)}}}" if is_map else f"[{', '.join(texts)}]"
+
+
+def is_frozen_map(value: Any) -> bool:
+    """Return whether a value has the form in which checkers store a map: sorted, named pairs."""
+    if not isinstance(value, tuple) or not all(
+        isinstance(item, tuple) and len(item) == 2 and isinstance(item[0], str) for item in value
+    ):
+        return False
+    return bool(value) and [name for name, _ in value] == sorted(dict(value))
 
 
 # --- parts of sentences
