@@ -49,8 +49,9 @@ if(HARNESS_STRICT)
     $<$<CXX_COMPILER_ID:GNU>:-Wno-restrict>)
 endif()
 install(TARGETS _core LIBRARY DESTINATION harness/native)
-# Reports quote the sections of these pages that their findings cite (harness/report/guide.py).
-install(FILES docs/client-failures.md docs/drivers.md docs/results.md DESTINATION harness/docs)
+# Messages cite the pages of the manual (harness/manual.py), and reports quote them.
+install(DIRECTORY docs/ DESTINATION harness/docs FILES_MATCHING
+  PATTERN "*.md" PATTERN "*.svg" PATTERN "*.json" PATTERN "_*" EXCLUDE)
 
 # Disks and clocks of real processes: harness/native/preload/machine.h. It names no C library and no
 # version of one, so that glibc and musl load the same file.

@@ -181,3 +181,8 @@ def _command_with_fault(record: RunRecord, kind: str) -> str:
         return ""
     argv[argv.index("--nemesis") + 1] = format_nemesis(kind, record.spec.fault_parameters)
     return shlex.join(argv)
+
+
+def next_step(record: RunRecord, results: Results) -> Advice | None:
+    """Return the step to print with the verdict, if there is one."""
+    return next(_another_seed_advice(record), None) if results.valid is True else None
