@@ -124,6 +124,8 @@ class Features:
         ping_request: Bytes to which any running node replies; used to verify that a pause worked.
 
         hands_over: In a manual failover, the old primary transfers leadership itself.
+        manual_failover: Completes "failover is …" in comparisons of targets. The default is
+            "a planned handover" with `hands_over`, and otherwise "forced".
         failover_ms: About how long a primary must be unreachable before it is replaced
             automatically; 0 if it never is, or if the time is unknown.
         lease_ms: The duration of the primary's lease; None without leases.
@@ -169,6 +171,7 @@ class Features:
     ping_request: bytes = b""
 
     hands_over: bool = False
+    manual_failover: str = ""
     failover_ms: int = 0
     lease_ms: int | None = None
     takeover_ms: int = 0

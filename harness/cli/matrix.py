@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
+from itertools import zip_longest
 from pathlib import Path
 
 import click
@@ -24,6 +25,7 @@ from harness.cli.run import command as run_options
 from harness.errors import UsageError
 from harness.history.sentences import format_count
 from harness.printing import Styled, display_path, echo
+from harness.report.comparison import Comparison, comparisons
 from harness.report.overview import group_failures, table, write_overview
 from harness.results import Run, plan_run
 from harness.results.listing import Entry, entries
@@ -53,8 +55,9 @@ MATRIX_OPTIONS = frozenset(
         **OUTPUT_GROUPS,
     },
     examples={
-        "Compare two targets under the same fault": (
-            "harness matrix --target redis --target memorydb --nemesis partition"
+        "Compare two targets under the same faults": (
+            "harness matrix --target redis --target memorydb --workload replica-reads "
+            "--nemesis partition,failover"
         ),
         "Try five seeds, with ten seconds per run": (
             "harness matrix --workload set --nemesis kill --runs 5 -- --time-limit 10"
@@ -137,9 +140,10 @@ def command(
 ) -> int:
     """Run every combination of targets, workloads, faults and seeds.
 
-    Prints a table of the verdicts and writes an overview page. RUN_OPTIONS are options of `harness
-    run` that apply to every run. FILE is a test file, as for `harness run`; its table [matrix]
-    lists the alternatives. The exit code is that of the worst run.
+    Prints a table of the verdicts, puts the results of several targets side by side, and writes an
+    overview page. RUN_OPTIONS are options of `harness run` that apply to every run. FILE is a test
+    file, as for `harness run`; its table [matrix] lists the alternatives. The exit code is that of
+    the worst run.
     """
     if options and not options[0].startswith("-"):
         options = options[1:]  # the test file, which has already been translated into options
@@ -164,10 +168,13 @@ def command(
     # With --resume, an interrupted run is repeated in a new folder. Skip its old folder, whose
     # verdict is still `running`.
     found = [each for each in entries(folder) if each.verdict != "running"]
-    write_overview(folder / "index.html", found, title=f"{len(state.runs)} runs")
+    compared = comparisons(found, folder, [cell.target for cell in state.cells])
+    write_overview(folder / "index.html", found, title=f"{len(state.runs)} runs", compared=compared)
     if _uses_terminal_layout(outputs):
-        _print_for_terminal(found, folder, outputs)
+        _print_for_terminal(found, compared, folder, outputs)
     elif outputs.form != "json":
+        if outputs.form != "line":
+            _print_comparisons(compared, folder)
         _print_plain(found, folder)
     return worst_code(codes)
 
@@ -260,8 +267,30 @@ def _report_and_rerun_links(entry: Entry, folder: Path) -> dict[str, str]:
     return {name: paths[name] for name in ("report", "again")}
 
 
-def _print_for_terminal(found: Sequence[Entry], folder: Path, outputs: Outputs) -> None:
-    """Print the table, the first run of each kind of failure, and the verdict last."""
+def _print_comparisons(compared: Sequence[Comparison], folder: Path) -> None:
+    """Print the targets side by side, with the caveats and the reports of the failures."""
+    for each in compared:
+        rows = [
+            ["", *(column.run.target for column in each.columns)],
+            ["Verdict", *(column.verdict for column in each.columns)],
+        ]
+        for label in each.labels:
+            clauses = (column.text(label).split("; ") for column in each.columns)
+            rows += map(list, zip_longest([label], *clauses, fillvalue=""))
+        echo()
+        echo(Styled(each.title, bold=True))
+        for line in screen.table_lines(rows):
+            echo(line)
+        for remark in each.remarks:
+            screen.echo_prose(remark)
+        for run in (column.run for column in each.columns if column.run.verdict == "invalid"):
+            echo(f"Counterexample for {run.target}: {display_path(Run(folder / run.path).report)}")
+
+
+def _print_for_terminal(
+    found: Sequence[Entry], compared: Sequence[Comparison], folder: Path, outputs: Outputs
+) -> None:
+    """Print the table, the first run of each kind of failure, the comparisons and the verdict."""
     echo()
     rows = table(found)
     fits, counts_column = (
@@ -279,6 +308,7 @@ def _print_for_terminal(found: Sequence[Entry], folder: Path, outputs: Outputs) 
         screen.show([()], screen.paragraph(label, heading, group.why))
         for name, text in _report_and_rerun_links(first, folder).items():
             screen.show(screen.copyable_line(name, text))
+    _print_comparisons(compared, folder)
     screen.show([()], screen.copyable_line("all runs", display_path(folder / "index.html")))
     errors = sum(each.verdict == "error" for each in found)
     outputs.close(format_count(len(found), "run"), errors=errors)

@@ -145,6 +145,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
         protocol: The protocol plug-in, such as `redis`, that turned the workload's operations into
             commands; empty if the target's own `Client` did.
         fails_over: Whether the run watches for the automatic failovers that the target promises.
+        manual_failover: How the fault `failover` replaces the primary; see `Features`.
     """
 
     classes: dict[str, str] = {}
@@ -159,6 +160,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     # implement; see `Probes.unchecked`.
     unchecked: list[str] = []
     fails_over: bool = False
+    manual_failover: str = ""
 
 
 class DiscoveredServers(msgspec.Struct, frozen=True, kw_only=True):

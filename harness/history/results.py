@@ -161,6 +161,23 @@ def describe_result(result: str) -> str:
     return "passed (ran until --for ended)" if result == "stopped" else result
 
 
+class PrincipalResult(msgspec.Struct, frozen=True, kw_only=True):
+    """A result in a few words, such as `Primary reads: linearizable`.
+
+    Attributes:
+        valid: The worst result of `checks`, including those that only measure.
+        checks: The ids of the checks that `text` summarizes.
+    """
+
+    label: str
+    text: str
+    valid: Valid = True
+    checks: list[str] = []
+
+    def __str__(self) -> str:
+        return f"{self.label}: {self.text}"
+
+
 class Results(msgspec.Struct, kw_only=True):
     """The content of results.json.
 
@@ -175,9 +192,13 @@ class Results(msgspec.Struct, kw_only=True):
             one; None in earlier releases.
         violations: The violations, most severe first. A check may list only a sample.
         application: None for a built-in workload without a driver, and in earlier releases.
+        principal: The results that the workload exists for; empty in earlier releases.
+        measurements: The other figures by which targets are compared, such as latency.
+        guarantees: What the target guarantees under the faults that relate to a failure.
     """
 
     valid: Valid
+    principal: list[PrincipalResult] = []
     why: str
     expect: str
     claims: dict[str, Verdict]
@@ -188,6 +209,8 @@ class Results(msgspec.Struct, kw_only=True):
     headline: str | None = None
     violations: list[ViolationRecord] = []
     application: ApplicationResult | None = None
+    measurements: list[PrincipalResult] = []
+    guarantees: list[str] = []
 
     @property
     def required_checks(self) -> dict[str, Verdict]:

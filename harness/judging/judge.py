@@ -40,7 +40,7 @@ from harness.checkers.scope import (
     unaffected_clocks,
     untested,
 )
-from harness.checkers.verdict import UNKNOWN, Checker, Valid, Verdict, worst
+from harness.checkers.verdict import UNKNOWN, Checker, Verdict, worst
 from harness.environments.nodes import node_names
 from harness.history.application_events import UnrecordedTrafficSeen
 from harness.history.attempts import ReportsAttempts
@@ -63,6 +63,7 @@ from harness.judging.application_result import with_application_result
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
+from harness.judging.principal import with_principal_results
 from harness.spec import ALL, Spec
 from harness.violations.titles import title
 from harness.workloads.base import Scripted, Workload
@@ -141,13 +142,14 @@ def judge(
         why = f"the faults may have exceeded the target's fault tolerance: {why}"
     bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
     caveats = _scope_caveats(checked, scope, recorded, record, workload)
-    caveats += _guarantee_notes(guarantees, valid)
     notes = [*warnings, *unobserved, *caveats, *_verdict_caveats(recorded, record, bug_hits)]
     results = Results(
         valid=valid, why=why, expect=spec.expect, claims=claims, warnings=notes, bug_hits=bug_hits,
         by_settings=by_settings, tested=scope,
     )  # fmt: skip
     results = with_headlines(results, recorded)
+    results = with_principal_results(results, workload, workload_checkers, recorded)
+    results.guarantees = _related_guarantees(guarantees, results, recorded)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     return with_application_result(results, spec)
 
@@ -199,13 +201,37 @@ def _true_time_checker(
     )
 
 
-def _guarantee_notes(guarantees: Mapping[str, Promise], valid: Valid) -> Iterator[str]:
-    """Yield the target's guarantees under the injected faults, unless the run is valid."""
+def _related_guarantees(
+    guarantees: Mapping[str, Promise], results: Results, recorded: Recorded
+) -> list[str]:
+    """Return the target's guarantees that put a failed or inconclusive run in context."""
+    if results.valid is True:
+        return []
+    related = _faults_of_worst_violation(results, recorded)
+    kinds: dict[Promise, list[str]] = {}
     for kind, guarantee in guarantees.items():
-        if guarantee.binds and valid is False:
-            yield f"the target's guarantee under {kind} faults is: {guarantee.says}"
-        elif not guarantee.binds and valid is not True:
-            yield f"the target guarantees nothing under {kind} faults: {guarantee.says}"
+        if kind in related if results.valid is False else not guarantee.binds:
+            kinds.setdefault(guarantee, []).append(kind)
+    return [
+        f"Under {join_with_and(names)} faults{'' if each.binds else ', nothing is guaranteed'}: "
+        f"{each.says}"
+        for each, names in kinds.items()
+    ]
+
+
+def _faults_of_worst_violation(results: Results, recorded: Recorded) -> set[str]:
+    """Return the kinds of fault during the counterexample or, if there are none, before it."""
+    if not results.violations:
+        return set()
+    first = results.violations[0]
+    begin, end = first.start_ns or 0, first.end_ns or recorded.ended_at
+    before, during = set(), set()
+    for began, healed in recorded.events.faults():
+        if began.happened and began.time <= end:
+            before.add(began.what.fault)
+            if healed is None or (healed.ended or healed.time) >= begin:
+                during.add(began.what.fault)
+    return during or before
 
 
 def _generic_checkers(

@@ -23,6 +23,7 @@ from harness.history.names import key_names
 from harness.history.operations import Op
 from harness.history.record import ApplicationResult, Results, RunRecord, Scope, Verdict
 from harness.history.recorded import Recorded
+from harness.history.results import PrincipalResult
 from harness.judging.application_result import (
     SHARED_CHECKS,
     check_result,
@@ -43,6 +44,7 @@ from harness.report.guide import GuideSection, read_section
 from harness.report.logs import Logs, logs
 from harness.report.operation_columns import Operations, operations
 from harness.report.scope import lines
+from harness.report.staleness import StalenessPlot, staleness_plot
 from harness.report.timeline import Timeline, timeline
 from harness.report.timeline_lanes import Axis, axis
 from harness.verdicts import VERDICT_NAMES
@@ -94,6 +96,7 @@ class Document(msgspec.Struct, kw_only=True):
         application_checks: The checks of the application, the worst result first. `claims` also
             lists them.
         guides: The sections of the manual that those checks cite, by reference.
+        principal, guarantees: See `Results`.
     """
 
     record: RunRecord
@@ -123,10 +126,13 @@ class Document(msgspec.Struct, kw_only=True):
     application: ApplicationResult | None = None
     application_checks: list[ClaimRow] = []
     guides: dict[str, GuideSection] = {}
+    principal: list[PrincipalResult] = []
+    guarantees: list[str] = []
+    staleness: StalenessPlot | None = None
 
     def embedded(self) -> Document:
         """Return the copy to embed in the HTML page, without data that its script ignores."""
-        return msgspec.structs.replace(self, series={})
+        return msgspec.structs.replace(self, series={}, staleness=None)
 
 
 def document(
@@ -156,6 +162,9 @@ def document(
         timeline=timeline(recorded, when),
         extent=summarize_impact(results),
         why=results.why,
+        principal=results.principal,
+        guarantees=results.guarantees,
+        staleness=staleness_plot(results, recorded),
         expect=results.expect,
         warnings=_warnings(record, results),
         claims=[

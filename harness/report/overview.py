@@ -10,9 +10,10 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from harness.judging.application_result import format_result_counts
+from harness.report.comparison import Comparison
 from harness.report.template import TEMPLATES, rendered
 from harness.results import write_whole
-from harness.results.listing import Entry
+from harness.results.listing import VERDICTS, Entry
 
 FIGURES = (
     ("ops/s", "ops_per_s", "{:.0f}"),
@@ -20,7 +21,6 @@ FIGURES = (
     ("available", "available", "{:.1%}"),
     ("lost", "lost", "{}"),
 )
-VERDICTS = ("error", "invalid", "unknown", "running", "valid")  # the worst first
 NO_VERDICT = {"running": "without a verdict", "error": "did not run"}
 
 
@@ -106,7 +106,8 @@ def failure_signature(run: Entry) -> str:
     parts = [] if run.verdict == "valid" else [how]
     if run.application_checks:
         parts.append(f"{run.subject} {run.application} ({', '.join(run.application_checks)})")
-    return f"{run.target} {run.workload}: {'; '.join(parts) or f'{run.subject} {run.application}'}"
+    test = f"{run.target} {run.workload}" + (f" with --bug {run.bug}" if run.bug else "")
+    return f"{test}: {'; '.join(parts) or f'{run.subject} {run.application}'}"
 
 
 def group_failures(entries: Sequence[Entry]) -> list[FailureGroup]:
@@ -249,11 +250,14 @@ def table(found: Sequence[Entry]) -> list[str]:
     ]
 
 
-def write_overview(path: Path, found: Sequence[Entry], *, title: str) -> None:
+def write_overview(
+    path: Path, found: Sequence[Entry], *, title: str, compared: Sequence[Comparison] = ()
+) -> None:
     """Write the overview page next to the runs' folders. Raises `HistoryError`."""
     page = rendered(
         TEMPLATES / "overview.html.j2",
         title=title,
+        compared=compared,
         worst=_worst_verdict(found),
         tests=tests(found),
         groups=group_failures(found),

@@ -4,11 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from harness.errors import UsageError
 from harness.history.record import ApplicationResult
+from harness.history.results import PrincipalResult
 from harness.printing import escape_unprintable
+
+if TYPE_CHECKING:
+    from harness.report.advice import Advice
 
 MAX_CELL_CHARS = 300
 
@@ -22,6 +26,7 @@ class Row(NamedTuple):
         again: The command that reproduces the run; empty if there is none.
         passes: Whether the job passes regardless of the verdict, as for a known failure.
         findings: The details of the application's result.
+        next: What a valid run did not exercise.
     """
 
     name: str
@@ -33,6 +38,8 @@ class Row(NamedTuple):
     passes: bool = False
     application: ApplicationResult | None = None
     findings: Sequence[str] = ()
+    principal: Sequence[PrincipalResult] = ()
+    next: Advice | None = None
 
 
 def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: bool = True) -> None:
@@ -55,7 +62,11 @@ def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: b
     seed = "" if row.seed is None else str(row.seed)
     # The headline of a run with an application has two sentences.
     why = _format_cell("; ".join([*notes, row.why]), 1 if application is None else 2)
+    why += "".join(f"<br>{_format_cell(str(each))}" for each in row.principal)
     why += "".join(f"<br>{_format_cell(finding, 2)}" for finding in row.findings)
+    if row.next is not None:
+        why += f"<br>Next: {_format_cell(row.next.text)}"
+        why += f" <code>{_escape_markdown(row.next.command)}</code>" if row.next.command else ""
     if row.again:
         why += f"<br>Reproduce: <code>{_escape_markdown(row.again)}</code>"
     lines.append(

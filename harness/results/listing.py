@@ -24,6 +24,7 @@ MAX_DEPTH = 4  # folder levels that are searched for runs
 # folder.
 FAILED_RUNS_FILE = "failed.json"
 Verdict = Literal["valid", "invalid", "unknown", "running", "error"]
+VERDICTS = ("error", "invalid", "unknown", "running", "valid")  # the worst first
 
 
 class Entry(msgspec.Struct, frozen=True, kw_only=True):
@@ -44,6 +45,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         subject: `application` or `client library`.
         application_checks: The checks that made that result `failed` or `unknown`.
         application_required: That result also decided the exit code.
+        bug: The deliberate bug that --bug enabled, if any.
     """
 
     path: str
@@ -68,6 +70,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     subject: str = "application"
     application_checks: list[str] = []
     application_required: bool = False
+    bug: str = ""
 
     @property
     def passed(self) -> bool:
@@ -87,6 +90,7 @@ class _SpecFields(msgspec.Struct):
     nemesis: str
     seed: int
     plan: str | None = None
+    bug: str | None = None
     program: str | None = None
     database: Description | None = None
     fault_parameters: dict[str, dict[str, str]] = {}
@@ -215,7 +219,7 @@ def entry(path: Path, root: Path) -> Entry | None:
         target=system_name(spec.target, spec.program, spec.database),
         version=record.target.version, workload=spec.workload,
         nemesis=nemesis if spec.plan is None else "plan",
-        seed=spec.seed, started=record.started, verdict="running",
+        seed=spec.seed, started=record.started, verdict="running", bug=spec.bug or "",
     )  # fmt: skip
     return summary if results is None else _with_results(summary, results)
 

@@ -77,6 +77,12 @@ class Bank(KeyedWorkload):
     """
 
     name = "bank"
+    principal: Mapping[str, str] = {
+        "linearizable": "Transfers",
+        "consistency": "Transfers",
+        "transfers": "Balances",
+        "loss": "Lost writes",
+    }
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 10, "transfer": 10}
     independent_keys = any_key = True

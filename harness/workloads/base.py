@@ -124,6 +124,9 @@ class Workload:
 
     Attributes:
         name: The workload's name, under which `Database.clients` lists its client.
+        principal: The two or three results that the workload exists for, as a label for each
+            check's id. Checks with the same label form one result, and checks that a run lacks are
+            left out. The default is the first three checks of `claims`.
         reads: The kinds of operation that never write, so that any error means `fail`.
         minimum: The successful operations of each kind that a valid verdict requires.
         depends_on: The kinds of disturbance, such as `links` or `disks`, that can affect the
@@ -141,6 +144,7 @@ class Workload:
     """
 
     name = ""
+    principal: Mapping[str, str] = {}
     reads: frozenset[str] = frozenset()
     minimum: Mapping[str, int] = {}
     depends_on: frozenset[Disturbance] = frozenset()

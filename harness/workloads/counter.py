@@ -49,6 +49,10 @@ class Counter(KeyedWorkload):
     """
 
     name = "counter"
+    principal: Mapping[str, str] = {
+        "counter": "Counter totals",
+        "linearizable": "Reads and increments",
+    }
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"add": 20, "read": 5}
     independent_keys = any_key = True

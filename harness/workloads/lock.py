@@ -79,6 +79,11 @@ class Lock(KeyedWorkload):
     """
 
     name = "lock"
+    principal: Mapping[str, str] = {
+        "exclusive": "Mutual exclusion",
+        "fencing": "Order of fencing tokens",
+        "linearizable": "Lock operations",
+    }
     depends_on: frozenset[Disturbance] = frozenset({"wall-clock"})
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"acquire": 20, "release": 5}

@@ -73,6 +73,10 @@ class Queue(KeyedWorkload):
     """
 
     name = "queue"
+    principal: Mapping[str, str] = {
+        "queue": "Delivery once and in order",
+        "linearizable": "Queue operations",
+    }
     any_key = True
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"push": 20, "pop": 10}

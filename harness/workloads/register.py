@@ -106,6 +106,11 @@ class Register(Workload):
     """Checks that the operations on each key are linearizable."""
 
     name = "register"
+    principal: Mapping[str, str] = {
+        "linearizable": "Reads and writes",
+        "consistency": "Reads and writes",
+        "availability": "Availability",
+    }
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 10, "write": 10, "cas": 5}
     independent_keys = any_key = True

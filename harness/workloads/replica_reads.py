@@ -136,6 +136,12 @@ class ReplicaReads(ListWorkload):
     """
 
     name = "replica-reads"
+    principal: Mapping[str, str] = {
+        "linearizable": "Primary reads",
+        "staleness": "Replica reads",
+        "converged": "Replica reads",
+        "loss": "Lost writes",
+    }
     minimum: Mapping[str, int] = {"read": 20, "append": 10}
 
     def generator(self) -> Generator:

@@ -90,6 +90,11 @@ class Sessions(ListWorkload):
     """
 
     name = "sessions"
+    principal: Mapping[str, str] = {
+        "linearizable": "Primary reads",
+        "sessions": "Sessions on one node",
+        "loss": "Lost writes",
+    }
     minimum: Mapping[str, int] = {"read": 5, "append": 10}
 
     def generator(self) -> Generator:

@@ -62,6 +62,11 @@ class Set(KeyedWorkload):
     """
 
     name = "set"
+    principal: Mapping[str, str] = {
+        "loss": "Lost writes",
+        "set": "Set contents",
+        "linearizable": "Reads and additions",
+    }
     reads = frozenset({"read", "contains"})
     minimum: Mapping[str, int] = {"add": 20, "read": 5}
     independent_keys = any_key = True

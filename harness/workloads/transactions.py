@@ -98,6 +98,12 @@ class TransactionWorkload(Workload):
     """
 
     writes: Literal["w", "append"]
+    principal: Mapping[str, str] = {
+        "linearizable": "Transactions",
+        "consistency": "Transactions",
+        "isolation": "Strongest isolation level",
+        "loss": "Lost writes",
+    }
     reads = frozenset({"read"})
     minimum: Mapping[str, int] = {"read": 5, "txn": 20}
     independent_keys = any_key = True

@@ -229,6 +229,10 @@ class Sentinel(Vanilla):
         return self._primary_name
 
     @property
+    def manual_failover(self) -> str:
+        return "a planned handover" if self._failover_args else "forced"
+
+    @property
     def failover_ms(self) -> int:
         """The expected failover time: failure detection, plus about 2 s to vote and promote."""
         return self._sentinel_options["down-after-milliseconds"] + ELECTION_MS

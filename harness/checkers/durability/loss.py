@@ -75,7 +75,8 @@ class LossInSeconds:
         lost = [write for write in writes if write.effects[0] not in retained]
         if not lost:
             why = f"none of {format_count(len(writes), 'acknowledged write')} is lost"
-            return Verdict(valid=bool(writes) or UNKNOWN, judged=judged, why=why)
+            counts = {"lost": 0, "acknowledged": len(writes)}
+            return Verdict(valid=bool(writes) or UNKNOWN, judged=judged, why=why, evidence=counts)
         findings = Findings(recorded)
         terms = _PrimaryTerms(
             recorded, ledger, ledger.where(lambda write: write.effects[0] in retained)

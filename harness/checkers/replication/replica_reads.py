@@ -400,6 +400,39 @@ def final_elements(recorded: Recorded) -> dict[Hashable, set[Any]] | None:
     return values_by_key
 
 
+class ReadStaleness(NamedTuple):
+    """How far a replica's read, invoked at `time`, lagged behind; see `Staleness`."""
+
+    node: str
+    time: int
+    ms: float
+    versions: int
+
+
+def measure_staleness(recorded: Recorded) -> tuple[list[ReadStaleness], int]:
+    """Return the staleness of each replica read, and the number of lost appends it ignores."""
+    acknowledged: dict[Hashable, list[tuple[int, Any]]] = {}
+    final_values = final_elements(recorded)
+    lost = 0
+    for p in recorded.pairs:
+        if p.invoke.f == "append" and p.type == "ok":
+            assert p.done is not None
+            key, (value, _) = p.done.value
+            if final_values is not None and value not in final_values.get(key, ()):
+                lost += 1
+                continue
+            acknowledged.setdefault(key, []).append((p.done.time, value))
+    reads = []
+    for r in recorded.node_reads:
+        if r.role == "primary":
+            continue
+        seen = set(r.value)
+        missed = [t for t, v in acknowledged.get(r.key, ()) if t < r.called and v not in seen]
+        ms = (r.called - min(missed, default=r.called)) / 1e6
+        reads.append(ReadStaleness(r.node, r.called, ms, len(missed)))
+    return reads, lost
+
+
 class Staleness:
     """Measures how far replica reads lag behind acknowledged appends, in ms and in versions.
 
@@ -409,29 +442,16 @@ class Staleness:
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        acknowledged: dict[Hashable, list[tuple[int, Any]]] = {}
-        final_values = final_elements(recorded)
-        lost = 0
-        for p in recorded.pairs:
-            if p.invoke.f == "append" and p.type == "ok":
-                assert p.done is not None
-                key, (value, _) = p.done.value
-                if final_values is not None and value not in final_values.get(key, ()):
-                    lost += 1
-                    continue
-                acknowledged.setdefault(key, []).append((p.done.time, value))
+        reads, lost = measure_staleness(recorded)
         ms: dict[str, list[float]] = {}
         versions: dict[str, list[int]] = {}
-        for r in recorded.node_reads:
-            if r.role == "primary":
-                continue
-            seen = set(r.value)
-            missed = [t for t, v in acknowledged.get(r.key, ()) if t < r.called and v not in seen]
-            ms.setdefault(r.node, []).append((r.called - min(missed)) / 1e6 if missed else 0.0)
-            versions.setdefault(r.node, []).append(len(missed))
+        for read in reads:
+            ms.setdefault(read.node, []).append(read.ms)
+            versions.setdefault(read.node, []).append(read.versions)
         evidence = {
             node: {
                 "reads": len(ms[node]),
+                "stale": sum(each > 0 for each in ms[node]),
                 "ms": quantiles(ms[node]),
                 "versions": quantiles(versions[node]),
             }

@@ -19,7 +19,13 @@ import msgspec
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.output import screen
 from harness.cli.output.screen import VERBOSE_OPTION, closing_block, copyable_line
-from harness.cli.output.verdict import colour_of, links, print_brief_verdict, print_verdict
+from harness.cli.output.verdict import (
+    colour_of,
+    links,
+    print_brief_verdict,
+    print_verdict,
+    suggested_step,
+)
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.record import Results, RunRecord
 from harness.history.sentences import format_count, join_with_and
@@ -224,6 +230,8 @@ class Outputs:
             run.name, spec.seed, VERDICT_NAMES[results.valid], outcome.headline, report,
             again="" if is_clean else record.command, passes=outcome.code == PASSED,
             application=application, findings=_application_findings(results),
+            principal=results.principal,
+            next=suggested_step(results, record) if self.summary else None,
         )  # fmt: skip
         self._append_summary_row(
             row, [*_weakened_fault_notes(spec.faults, results), *outcome.notes]
@@ -402,6 +410,7 @@ def _json_summary(
         "test": record.spec.directory_name,
         "seed": record.spec.seed,
         "verdict": VERDICT_NAMES[results.valid],
+        "principal": msgspec.to_builtins(results.principal),
         "headline": outcome.headline,
         "why": outcome.why,
         "exit_code": outcome.code,
@@ -411,6 +420,8 @@ def _json_summary(
         "violations": msgspec.to_builtins(results.violations),
         "known": outcome.notes,
         "warnings": results.warnings,
+        "guarantees": results.guarantees,
+        "measurements": msgspec.to_builtins(results.measurements),
         "report": str(folder.report),
         "again": record.command,
     }

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 import sys
+import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from itertools import zip_longest
 from typing import Any, Final, TextIO
 
 import click
@@ -94,6 +96,28 @@ def copyable_line(label: str, text: str) -> list[Line]:
 
 def _padded_label(label: str | Styled) -> Line:
     return label, " " * max(1, INDENT - len(label if isinstance(label, str) else label.text))
+
+
+def table_lines(rows: Sequence[Sequence[str]]) -> list[str]:
+    """Lay out a table whose first column names the rows.
+
+    On a terminal, cells are wrapped to fit, and columns that still do not fit form another table.
+    """
+    rows = [[escape_unprintable(cell) for cell in row] for row in rows]
+    widths = [max(1, *map(len, column)) for column in zip(*rows, strict=True)]
+    while is_terminal() and sum(widths) + 2 * (len(widths) - 1) > terminal_size().columns:
+        if max(widths) <= MIN_TEXT_WIDTH and len(widths) > 2:
+            half = len(widths) // 2 + 1
+            rest = table_lines([[row[0], *row[half:]] for row in rows])
+            return [*table_lines([row[:half] for row in rows]), "", *rest]
+        if max(widths) == 1:
+            break
+        widths[widths.index(max(widths))] -= 1
+    return [
+        "  ".join(map(str.ljust, line, widths)).rstrip()
+        for row in rows
+        for line in zip_longest(*map(textwrap.wrap, row, widths), fillvalue="")
+    ]
 
 
 def closing_block(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from harness.cli.output import screen
 from harness.cli.output.screen import Line, closing_block, copyable_line, paragraph
@@ -30,6 +30,9 @@ from harness.results import Run
 from harness.spec import APPLICATION
 from harness.verdicts import VERDICT_NAMES
 from harness.violations.titles import title
+
+if TYPE_CHECKING:
+    from harness.report.advice import Advice
 
 # Lost writes are listed for each term (a period with one primary), for at most this many terms.
 MAX_TERMS: Final = 5
@@ -66,6 +69,7 @@ def print_verdict(
         reasons = [
             _interruption_notice(results) * interrupted,
             *headline_sentences(results),
+            *map(str, results.principal),
             *remarks,
         ]
         _print_for_terminal(results, folder, record, known, reasons)
@@ -74,6 +78,7 @@ def print_verdict(
     if results.headline is not None:
         echo(f"  {results.headline}")
     for label, texts in (
+        ("result", [str(each) for each in results.principal]),
         ("program", _application_lines(results, record)),
         ("drawn", _random_choices(record)),
         ("tested", _coverage_lines(results)),
@@ -83,10 +88,16 @@ def print_verdict(
             echo(f"  {label:8}  {text}")
     checks = _checks_to_list(results, record)
     print_checks(checks)
+    for guarantee in results.guarantees:
+        echo(f"  guarantee {guarantee}")
     for note in _exit_code_notes(results):
         echo(f"  note      {note}")
     for warning in _other_warnings(results, checks):
         echo(f"  warning   {warning}")
+    if step := suggested_step(results, record):
+        echo(f"  next      {step.text}")
+        if step.command:
+            echo(f"{'':12}{step.command}")
     for label, text in links(folder, record).items():
         echo(f"{label:8}{text}")
     for note in known:
@@ -98,8 +109,8 @@ def _print_for_terminal(
 ) -> None:
     """Print the failures in full and the verdict last.
 
-    The optional sections (what was tested, anomalies, the replay command) are included, in that
-    order of priority, as long as the output fits on one screen.
+    The optional sections (what was tested, anomalies, guarantees, the replay command) are included,
+    in that order of priority, as long as the output fits on one screen.
     """
     checks, verbose = _checks_to_list(results, record), screen.is_verbose()
     paths = links(folder, record)
@@ -119,6 +130,10 @@ def _print_for_terminal(
         Styled("lost", "red"), _lost_write_lines(results)
     )
     link_lines = [line for label, text in paths.items() for line in copyable_line(label, text)]
+    if step := suggested_step(results, record):
+        link_lines += paragraph("next", step.text)
+        link_lines += copyable_line("", step.command) if step.command else []
+    guarantees = _labelled_paragraphs("guarantee", results.guarantees)
     subject = _describe_run(results, record)
     counts = check_counts(results.claims if results.application else checks)
     end = closing_block(
@@ -129,7 +144,7 @@ def _print_for_terminal(
         - PROMPT_ROWS
         - screen.height([*notes, *failures, (), *link_lines, *end])
     )
-    for optional in (tested, anomalies, replay):
+    for optional in (tested, anomalies, guarantees, replay):
         # A valid verdict is always printed with the section that says what was tested, even if the
         # screen is too small for it.
         required = verbose or (optional is tested and results.valid is True)
@@ -137,7 +152,14 @@ def _print_for_terminal(
             spare_rows -= screen.height(optional)
         else:
             optional.clear()
-    screen.show(tested, anomalies, notes, failures, [()], link_lines, replay, end)
+    screen.show(tested, anomalies, notes, failures, guarantees, [()], link_lines, replay, end)
+
+
+def suggested_step(results: Results, record: RunRecord) -> Advice | None:
+    """Return the most important thing that a valid run did not exercise, with its command."""
+    from harness.report.advice import next_step  # imported late: `harness check` does not need it
+
+    return next_step(record, results) if results.valid is True else None
 
 
 def _other_warnings(results: Results, printed: Mapping[str, Verdict]) -> list[str]:
@@ -281,7 +303,8 @@ def print_brief_verdict(results: Results, record: RunRecord, *, wrap: bool = Fal
     if wrap:
         word = VERDICT_NAMES[results.valid]
         label = Styled(word, colour_of([results]), bold=True)
-        screen.show(paragraph(label, _describe_run(results, record) + reason))
+        principal = map(str, results.principal)
+        screen.show(paragraph(label, _describe_run(results, record) + reason, *principal))
     else:
         _print_first_line(results, record, reason)
 

@@ -57,6 +57,12 @@ class Application(UsesCommands):
     """Checks that an application receives linearizable replies and loses no acknowledged write."""
 
     name = "application"
+    principal: Mapping[str, str] = {
+        "kept-writes": "Durability",
+        "linearizable": "Database replies",
+        "driver": "At-most-once calls",
+        "fresh-cache": "Cache freshness",
+    }
     reads = frozenset({"read"})
     forms: Mapping[str, Form] = {"script": "script", "exec": "exec"}
     optional_commands: Mapping[str, str] = {

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import click
 
+from harness.cli.output import screen
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Command, RenamedOption, Time
 from harness.printing import display_path, echo
-from harness.redis.bench.measure import Plan, measure
+from harness.redis.bench.measure import Plan, Results, measure
 from harness.redis.bench.page import YES_NO
 from harness.redis.bench.page import write as write_bench
 from harness.redis.bench.paper_comparison import compare_with_paper
@@ -117,7 +118,22 @@ def command(
 
         for results in measure(plan, print_progress):
             page = write_bench(folder, results)
-    for comparison in compare_with_paper(results):
-        echo(f"{YES_NO[comparison.holds]:4} {comparison.what}: {comparison.here}")
+    _print_comparison(results)
     echo(f"page  {display_path(page)}")
     return 0
+
+
+def _print_comparison(results: Results) -> None:
+    """Print the paper's figure beside each measured figure."""
+    rows = [(c.what, c.paper, c.here, YES_NO[c.holds]) for c in compare_with_paper(results)]
+    if rows:
+        echo()
+        screen.echo_prose("Do the servers compare as in section 6 of the MemoryDB paper?")
+        for line in screen.table_lines([("property", "paper", "measured", "agrees"), *rows]):
+            echo(line)
+        screen.echo_prose(
+            "The paper measured the AWS service. Here the servers and their clients share one "
+            "machine, so other load on it changes the results."
+        )
+    if results.stand_in:
+        screen.echo_prose(f"note  {results.stand_in}")

@@ -33,6 +33,7 @@ from harness.errors import EnvironmentFailed
 from harness.native import _core
 from harness.redis.bench import servers
 from harness.redis.bench.servers import REFERENCE, Server
+from harness.redis.binaries import stand_in_notice
 from harness.redis.resp import pack
 from harness.registry import load
 
@@ -165,6 +166,12 @@ class Results(msgspec.Struct, kw_only=True):
     points: list[Point] = []
     spikes: list[SnapshotLatencies] = []
     away: list[RemoteLogPoint] = []
+
+    @property
+    def stand_in(self) -> str:
+        """The notice that Valkey was measured under the name `redis`, if it was."""
+        notice = stand_in_notice("redis", None, self.versions.get("redis", ""))
+        return notice.removesuffix(" or pass --binary")  # `harness bench` has no such option
 
 
 def run_load(port: int, *, clients: int, seconds: float, percent: int, size: int, keys: int,

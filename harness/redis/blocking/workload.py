@@ -88,6 +88,10 @@ class Blocking(UsesCommands):
     """
 
     name = "blocking"
+    principal: Mapping[str, str] = {
+        "wakeups": "Wake-ups of waiting clients",
+        "redirections": "Redirections",
+    }
     minimum: Mapping[str, int] = {"wakeup": 10}
     least_timeout_s = (IDLE_POLLS + STUCK_POLLS) * POLL_S + 1.3
     required_commands = (

@@ -44,6 +44,11 @@ class Differential(UsesCommands):
     """
 
     name = "differential"
+    principal: Mapping[str, str] = {
+        "replication": "Replication",
+        "persistence": "Persistence",
+        "execution": "Command execution",
+    }
     minimum: Mapping[str, int] = {"batch": 5}
     least_timeout_s = 3.0
     required_commands = "GET SET DEL TYPE TIME INFO KEYS FLUSHALL"

@@ -219,6 +219,7 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
     """Checks that all replies are linearizable with respect to one server of the same version."""
 
     name = "commands"
+    principal: Mapping[str, str] = {"linearizable": "Commands", "availability": "Availability"}
     reads = frozenset({"read"})
     blind = frozenset(OPERATION_KINDS)
     forms: Mapping[str, Form] = {"script": "plain-script", "watched": "exec"}

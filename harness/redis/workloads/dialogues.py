@@ -96,6 +96,10 @@ class Dialogues(UsesCommands):
     """
 
     name = "dialogues"
+    principal: Mapping[str, str] = {
+        "dialogues": "Single-server behavior",
+        "availability": "Availability",
+    }
     minimum: Mapping[str, int] = {"dialogue": 10}
     least_timeout_s = MAX_SCENARIO_S + 0.5
     required_commands = f"GET SET DEL TYPE TIME {TRANSACTION}"

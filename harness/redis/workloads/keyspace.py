@@ -80,6 +80,10 @@ class Keyspace(UsesCommands):
     """
 
     name = "keyspace"
+    principal: Mapping[str, str] = {
+        "linearizable": "Keyspace operations",
+        "availability": "Availability",
+    }
     reads = frozenset(READ_KINDS)
     blind: frozenset[str] = frozenset({"remove", "contains", "read", "size", "any"})
     protected: frozenset[str] = frozenset()

@@ -109,6 +109,10 @@ class MessagesOfChannels(KeyedWorkload, UsesCommands):
     """
 
     name = "messages"
+    principal: Mapping[str, str] = {
+        "messages": "Delivery of messages",
+        "availability": "Availability",
+    }
     reads = frozenset({"listen", "read"})
     forms: Mapping[str, Form] = {
         "publish-exec": "exec", "publish-script": "plain-script", ABORTED_PUBLISH: "exec",

@@ -150,6 +150,11 @@ class Stream(RedisQueue):
     """
 
     name = "stream"
+    principal: Mapping[str, str] = {
+        "queue": "Delivery once and in order",
+        "deliveries": "Pending entries",
+        "linearizable": "Stream operations",
+    }
     any_key = False  # consumer groups may differ between nodes by design
     reads = RedisQueue.reads | {"look", "next"}
     required_commands = (

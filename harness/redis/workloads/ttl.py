@@ -99,6 +99,7 @@ class Ttl(UsesCommands):
     """
 
     name = "ttl"
+    principal: Mapping[str, str] = {"ttl": "Expiry times", "linearizable": "Reads and writes"}
     depends_on: frozenset[Disturbance] = frozenset({"wall-clock"})
     reads = frozenset({"read", "left"})
     blind: frozenset[str] = frozenset()

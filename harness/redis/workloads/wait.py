@@ -107,6 +107,10 @@ class Wait(KeyedWorkload, UsesCommands):
     """
 
     name = "wait"
+    principal: Mapping[str, str] = {
+        "linearizable": "SET, WAIT and GET",
+        "waited": "Durability after a successful WAIT",
+    }
     reads = frozenset({"read"})
     forms: Mapping[str, Form] = write_variants.FORMS
     minimum: Mapping[str, int] = {"read": 20, "write": 10}

@@ -146,6 +146,10 @@ class Cluster(Vanilla):
         )
 
     @property
+    def manual_failover(self) -> str:
+        return "a planned handover (forced if the primary is down)"
+
+    @property
     def failover_ms(self) -> int:
         """The failover time for the fault plan, which is made before running nodes are queried."""
         return 0 if self.starter is None else _failover_timing(self._node_timeout_ms).expected_ms

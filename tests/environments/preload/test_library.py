@@ -160,9 +160,7 @@ def test_redis_survives_power_loss_only_with_appendfsync_always(
                   "appendonly=yes", "--option", f"appendfsync={appendfsync}", "--time-limit", "5",
                   "--interval", "0.8", "--rate", "200", "--seed", "1")  # fmt: skip
     assert result.code == code, result.out + result.err
-    assert ("guarantee under power-all faults is: with appendfsync always" in result.out) == bool(
-        code
-    )
+    assert ("guarantee Under power-all faults: with appendfsync always" in result.out) == bool(code)
 
 
 SYNC_WITHOUT_LIBC = r"""

@@ -1,0 +1,170 @@
+"""Summarizes the results that a workload exists for, in a few words each.
+
+Every output leads with these records, and `harness matrix` compares targets by them. They restate
+checks, and never affect a verdict.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import textwrap
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Final
+
+from msgspec.structs import replace
+
+from harness.checkers.consistency.checker import implied_models
+from harness.checkers.health.performance import quantiles
+from harness.checkers.replication.sessions import AGGREGATE_SOURCES, LINEARIZABLE
+from harness.history.recorded import Recorded
+from harness.history.results import PrincipalResult, Results, Verdict
+from harness.verdicts import UNKNOWN, worst
+from harness.violations.titles import title
+from harness.workloads.base import Workload
+
+DEFAULT_COUNT: Final = 3
+MAX_TEXT_CHARS: Final = 120
+
+
+def with_principal_results(
+    results: Results, workload: Workload, own_checks: Collection[str], recorded: Recorded
+) -> Results:
+    """Add the principal results, and the other measurements by which targets are compared.
+
+    `own_checks` are the ids of the workload's checks.
+    """
+    labels = dict(getattr(workload, "principal", {}))
+    # A subclass may have replaced all the checks that it inherits labels for.
+    if labels.keys().isdisjoint(own_checks) and not (
+        labels and labels.keys() <= results.claims.keys()
+    ):
+        labels = {name: title(name, decided=False) for name in [*own_checks][:DEFAULT_COUNT]}
+    # With a write concern, this check decides the verdict in place of `linearizable`.
+    labels = {"acknowledged": "Confirmed writes", **labels}
+    common = {"loss": "Lost writes", "availability": "Availability"}
+    others = {name: label for name, label in common.items() if name not in labels}
+    return replace(
+        results,
+        principal=summarize(labels, results.claims),
+        measurements=[*summarize(others, results.claims), *_latencies(recorded, workload.reads)],
+    )
+
+
+def summarize(labels: Mapping[str, str], checks: Mapping[str, Verdict]) -> list[PrincipalResult]:
+    """Return one result for each label. Checks that the run lacks are left out."""
+    groups: dict[str, list[str]] = {}
+    for name, label in labels.items():
+        if name in checks:
+            groups.setdefault(label, []).append(name)
+    return [
+        PrincipalResult(
+            label=label,
+            text="; ".join(_describe(name, checks[name], alone=len(names) == 1) for name in names),
+            valid=worst(checks[name].valid for name in names),
+            checks=names,
+        )
+        for label, names in groups.items()
+    ]
+
+
+def format_ms(ms: float) -> str:
+    """Format a duration in milliseconds or seconds, such as `0.42 ms` or `1.8 s`."""
+    if ms >= 1000:
+        return f"{ms / 1000:.1f} s"
+    return f"{ms:.0f} ms" if ms >= 10 else f"{ms:.2g} ms"
+
+
+def _describe(name: str, check: Verdict, *, alone: bool) -> str:
+    topic = "" if alone else f"{title(name, decided=False).lower()}: "
+    if check.valid == UNKNOWN:
+        return f"{topic}unknown"
+    if name in _PHRASES:
+        # A user's check may have the id of a built-in check, but other evidence.
+        with contextlib.suppress(LookupError, TypeError, ValueError, ZeroDivisionError):
+            return _PHRASES[name](check)
+    if check.judged:
+        return topic + ("no violations" if check.valid else "violated")
+    return textwrap.shorten(check.why, MAX_TEXT_CHARS, placeholder="…")
+
+
+def _model(model: str, check: Verdict) -> str:
+    if check.valid:
+        return model
+    return f"not {model}" if check.judged else f"not {model} (not required in this run)"
+
+
+def _claimed_model(check: Verdict) -> str:
+    return _model(check.evidence.get("level") or check.evidence["model"], check)
+
+
+def _staleness(check: Verdict) -> str:
+    nodes = check.evidence.values()
+    stale, reads = (sum(node[count] for node in nodes) for count in ("stale", "reads"))
+    percent = 100 * stale / reads
+    if not stale:
+        return f"none of {reads:,} stale"
+    share = "under 1" if percent < 1 else "over 99" if 99 < percent < 100 else f"{percent:.0f}"
+    return f"{share}% stale, by up to {format_ms(max(node['ms']['max'] for node in nodes))}"
+
+
+def _convergence(check: Verdict) -> str:
+    if not check.valid:
+        return "did not converge"
+    # The nodes may have agreed before they were read, so the time is an upper bound.
+    return f"converged within {format_ms(1000 * check.evidence['within_s'])} of healing"
+
+
+def _loss(check: Verdict) -> str:
+    lost, total = check.evidence["lost"], check.evidence["acknowledged"]
+    return f"{f'{lost:,}' if lost else 'none'} of {total:,} acknowledged"
+
+
+def _availability(check: Verdict) -> str:
+    # Rounding down keeps a short outage from appearing as 100%.
+    share = f"{math.floor(round(1000 * check.evidence['available'], 3)) / 10:g}% of the time"
+    return share if check.valid else f"{share}, with an outage above the limit"
+
+
+def _sessions(check: Verdict) -> str:
+    nodes = [each for each in check.evidence["ladder"] if each["where"] not in AGGREGATE_SOURCES]
+    if not check.valid:
+        return "violated"
+    broken = {model for node in nodes for model in node["broke"]}
+    # A model that implies a violated model is violated too, so only the weakest are named.
+    weakest = [m for m in sorted(broken - {LINEARIZABLE}) if broken.isdisjoint(implied_models(m))]
+    if not broken:
+        return "unknown" if any(node["unknown"] for node in nodes) else "no violations"
+    return f"do not satisfy {', '.join(weakest) or 'linearizability'} (not required in this run)"
+
+
+def _isolation(check: Verdict) -> str:
+    return ", ".join(check.evidence["holds"]) or "none proven"
+
+
+_PHRASES: Final[Mapping[str, Callable[[Verdict], str]]] = {
+    "linearizable": lambda check: _model("linearizable", check),
+    "acknowledged": lambda check: _model("linearizable", check),
+    "consistency": _claimed_model,
+    "staleness": _staleness,
+    "converged": _convergence,
+    "loss": _loss,
+    "sessions": _sessions,
+    "availability": _availability,
+    "isolation": _isolation,
+}
+
+
+def _latencies(recorded: Recorded, reads: Collection[str]) -> Iterator[PrincipalResult]:
+    """Yield the latency of the primary's successful reads, and of its other operations."""
+    read_ms: list[float] = []
+    write_ms: list[float] = []
+    for pair in recorded.primary_pairs:
+        if pair.done is not None and pair.done.type == "ok":
+            durations = read_ms if pair.invoke.f in reads else write_ms
+            durations.append((pair.done.time - pair.invoke.time) / 1e6)
+    for label, durations in (("Read latency", read_ms), ("Write latency", write_ms)):
+        if durations:
+            found = quantiles(durations)
+            text = f"p50 {format_ms(found['p50'])}, p99 {format_ms(found['p99'])}"
+            yield PrincipalResult(label=label, text=text)

@@ -1,0 +1,120 @@
+"""Puts the results of targets side by side, for runs with the same workload and faults."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from harness.errors import HarnessError
+from harness.history.record import Results, RunRecord
+from harness.history.results import PrincipalResult
+from harness.history.sentences import join_with_and
+from harness.results import Run
+from harness.results.listing import VERDICTS, Entry
+
+
+class Column(NamedTuple):
+    """One target of a comparison.
+
+    Attributes:
+        run: The first of the target's runs with the worst verdict.
+        verdict: That verdict and, with several seeds, its frequency.
+        results: The results of `run`, by label.
+    """
+
+    run: Entry
+    verdict: str
+    results: Mapping[str, PrincipalResult]
+
+    def text(self, label: str) -> str:
+        return self.results[label].text if label in self.results else "not measured"
+
+    def failed(self, label: str) -> bool:
+        """Return whether a result is a failure, for which the run's report has the evidence."""
+        found = self.results.get(label)
+        return found is not None and found.valid is False and self.run.verdict == "invalid"
+
+
+class Comparison(NamedTuple):
+    """A table with a column for each target. `remarks` say where their conditions differ."""
+
+    title: str
+    columns: Sequence[Column]
+    remarks: Sequence[str]
+
+    @property
+    def labels(self) -> list[str]:
+        return list(dict.fromkeys(label for column in self.columns for label in column.results))
+
+
+def comparisons(
+    found: Sequence[Entry], folder: Path, targets: Sequence[str] = ()
+) -> list[Comparison]:
+    """Compare the runs in `folder` that differ in their target. `targets` orders the columns."""
+    order = [*targets, *sorted(run.target for run in found)]
+    groups: dict[str, dict[str, list[Entry]]] = {}
+    for run in sorted(found, key=lambda run: (order.index(run.target), run.seed)):
+        faults = "without faults" if run.nemesis == "none" else f"under {run.nemesis}"
+        groups.setdefault(f"{run.workload} {faults}", {}).setdefault(run.target, []).append(run)
+    tables = (
+        _compare(name, runs, folder) for name, runs in sorted(groups.items()) if len(runs) > 1
+    )
+    return [table for table in tables if table.labels]
+
+
+def _compare(title: str, by_target: Mapping[str, Sequence[Entry]], folder: Path) -> Comparison:
+    columns, records = [], {}
+    for target, runs in by_target.items():
+        # A run that did not start must not hide the results of the other seeds.
+        checked = [each for each in runs if each.verdict != "error"] or runs
+        run = min(checked, key=lambda each: VERDICTS.index(each.verdict))
+        verdict: str = run.verdict
+        if len(runs) > 1:
+            count = sum(each.verdict == run.verdict for each in runs)
+            verdict += f" in {count} of {len(runs)} runs; seed {run.seed} is shown"
+        results = {}
+        with contextlib.suppress(HarnessError):
+            stored = Run(folder / run.path)
+            results = {each.label: each for each in _rows(stored.read_results())}
+            records[target] = stored.read_record()
+        columns.append(Column(run, verdict, results))
+    return Comparison(title, columns, list(dict.fromkeys(fairness_remarks(records))))
+
+
+def _rows(results: Results) -> Iterator[PrincipalResult]:
+    if (application := results.application) is not None:
+        yield PrincipalResult(label=application.subject.capitalize(), text=application.result)
+    yield from results.principal
+    yield from results.measurements
+    if results.tested is not None and results.tested.failovers is not None:
+        yield PrincipalResult(label="Failovers", text=str(len(results.tested.failovers)))
+
+
+def fairness_remarks(records: Mapping[str, RunRecord]) -> Iterator[str]:
+    """Yield the ways in which the same options meant different conditions for the targets."""
+    declared = {name: each.asked for name, each in records.items() if each.asked and each.faults}
+    by_method: dict[str, list[str]] = {}
+    for name, asked in declared.items():
+        if asked.manual_failover and "failover" in records[name].faults:
+            by_method.setdefault(asked.manual_failover, []).append(name)
+    if len(by_method) > 1:
+        methods = (f"{method} on {join_with_and(names)}" for method, names in by_method.items())
+        yield (
+            f"The faults are not equal: failover is {', but '.join(methods)}. To compare unplanned "
+            "failovers, run targets that fail over automatically under partition-primary,kill."
+        )
+    automatic = [name for name, asked in declared.items() if asked.fails_over]
+    if automatic and (others := [name for name in declared if name not in automatic]):
+        yield (
+            f"Automatic failover is a declared feature of {join_with_and(automatic)}, but not of "
+            f"{join_with_and(others)}."
+        )
+    for name, record in records.items():
+        if record.volatile is not None:
+            yield f"With the persistence settings of {name}, a killed node can also lose writes."
+        if record.spec.bug is not None:
+            yield f"{name} ran with the deliberate bug {record.spec.bug}."
+        if record.target.stand_in:
+            yield f"{record.target.stand_in}."

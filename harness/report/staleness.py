@@ -1,0 +1,45 @@
+"""Computes the plot of each replica's staleness over time."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import msgspec
+
+from harness.checkers.replication.replica_reads import measure_staleness
+from harness.history.record import Results
+from harness.history.recorded import Recorded
+from harness.judging.principal import format_ms
+
+BUCKETS: Final = 200
+
+
+class StalenessPlot(msgspec.Struct, kw_only=True):
+    """The staleness of replica reads, on the time axis of the summary timeline.
+
+    Attributes:
+        top: The greatest staleness, which is the top of every replica's scale.
+        buckets: The number of equal intervals into which the run is divided.
+        replicas: By node, each interval with a read and its greatest staleness in percent of `top`.
+    """
+
+    top: str
+    buckets: int
+    replicas: dict[str, list[tuple[int, float]]]
+
+
+def staleness_plot(results: Results, recorded: Recorded) -> StalenessPlot | None:
+    """Return the plot, or None unless the built-in check `staleness` measured some reads."""
+    check = results.claims.get("staleness")
+    nodes = check.evidence.values() if check else ()
+    if not any(isinstance(node, dict) and "versions" in node for node in nodes):
+        return None
+    reads, _ = measure_staleness(recorded)
+    top_ms = max((read.ms for read in reads), default=0.0)
+    peaks: dict[str, dict[int, float]] = {}
+    for read in reads:
+        bucket = read.time * BUCKETS // (recorded.ended_at + 1)
+        of_node = peaks.setdefault(read.node, {})
+        of_node[bucket] = max(of_node.get(bucket, 0.0), 100 * read.ms / (top_ms or 1))
+    replicas = {node: sorted(peaks[node].items()) for node in sorted(peaks)}
+    return StalenessPlot(top=format_ms(top_ms), buckets=BUCKETS, replicas=replicas)
