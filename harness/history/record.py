@@ -198,6 +198,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         overtime_faults: The faults that were added to `plan` in overtime.
         suggested_options: The `--option` values for each piece of advice and for `volatile`; None
             in earlier releases.
+        follow_ups: The changes to `spec` that advice may suggest, by purpose; see
+            `running.follow_ups`.
     """
 
     format: int = FORMAT
@@ -223,6 +225,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     suggested_options: dict[str, dict[str, str]] | None = None
     extended_to_s: float | None = None
     overtime_faults: list[PlannedFault] = []
+    follow_ups: dict[str, dict[str, Any]] = {}
 
     @property
     def whole_plan(self) -> Plan:

@@ -42,6 +42,7 @@ from harness.checkers.scope import (
 )
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict, worst
 from harness.environments.nodes import node_names
+from harness.history import remedies
 from harness.history.application_events import UnrecordedTrafficSeen
 from harness.history.attempts import ReportsAttempts
 from harness.history.events import (
@@ -345,7 +346,7 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
             "an error or timed out (--clients stubborn)"
         )
     if overload := Stalls(recorded).overload():
-        yield f"{overload}, so the run tested less; give it more CPU, or lower --rate"
+        yield f"{overload}, so the run tested less; give it more CPU, or {remedies.less_load(spec)}"
     random_rate = spec.world is not None and "rate" in spec.world.drawn
     if spec.rate not in (0, Spec().rate) and not random_rate:  # a workload may lower the default
         slower = rate_warning(recorded, spec.rate)
@@ -357,7 +358,7 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
     if record.no_room:
         yield (
             f"a run of {spec.time_limit_s:g} s is too short to inject "
-            f"{', '.join(record.no_room)}: increase --time-limit or decrease --interval"
+            f"{', '.join(record.no_room)}: {remedies.run_longer(spec)} or decrease --interval"
         )
     if record.volatile is not None:
         yield record.volatile

@@ -25,6 +25,7 @@ from harness.judging.application_result import (
     with_guide,
 )
 from harness.judging.headline import accepted_losses
+from harness.manual import with_installed_pages
 from harness.printing import Styled, command_line, display_path, echo
 from harness.results import Run
 from harness.spec import APPLICATION
@@ -95,7 +96,7 @@ def print_verdict(
     for warning in _other_warnings(results, checks):
         echo(f"  warning   {warning}")
     if step := suggested_step(results, record):
-        echo(f"  next      {step.text}")
+        echo(f"  next      {with_installed_pages(step.text)}")
         if step.command:
             echo(f"{'':12}{step.command}")
     for label, text in links(folder, record).items():
@@ -131,7 +132,7 @@ def _print_for_terminal(
     )
     link_lines = [line for label, text in paths.items() for line in copyable_line(label, text)]
     if step := suggested_step(results, record):
-        link_lines += paragraph("next", step.text)
+        link_lines += paragraph("next", with_installed_pages(step.text))
         link_lines += copyable_line("", step.command) if step.command else []
     guarantees = _labelled_paragraphs("guarantee", results.guarantees)
     subject = _describe_run(results, record)
@@ -156,10 +157,10 @@ def _print_for_terminal(
 
 
 def suggested_step(results: Results, record: RunRecord) -> Advice | None:
-    """Return the most important thing that a valid run did not exercise, with its command."""
+    """Return the step to print with the verdict, such as a test of what was not exercised."""
     from harness.report.advice import next_step  # imported late: `harness check` does not need it
 
-    return next_step(record, results) if results.valid is True else None
+    return next_step(record, results)
 
 
 def _other_warnings(results: Results, printed: Mapping[str, Verdict]) -> list[str]:
@@ -170,7 +171,7 @@ def _other_warnings(results: Results, printed: Mapping[str, Verdict]) -> list[st
         for text in possible_of(check)
         if text not in further_possible_of(check)
     }
-    return [warning for warning in results.warnings if warning not in stated]
+    return [with_installed_pages(warning) for warning in results.warnings if warning not in stated]
 
 
 def headline_sentences(results: Results) -> list[str]:
@@ -220,10 +221,12 @@ def _check_title(check_id: str, check: Verdict) -> str:
 def _check_paragraph(check_id: str, check: Verdict) -> list[Line]:
     status = _check_status(check_id, check)
     heading = Styled(f"{_check_title(check_id, check)} [{check_id}]", bold=True)
-    lines = paragraph(Styled(status, STATUSES[status]), heading, finding_of(check))
+    lines = paragraph(
+        Styled(status, STATUSES[status]), heading, with_installed_pages(finding_of(check))
+    )
     guide = guide_of(check)
     lines += [line for text in _reproductions(check) for line in copyable_line("", text)]
-    return lines + (copyable_line("", f"see {guide}") if guide else [])
+    return lines + (copyable_line("", with_installed_pages(f"see {guide}")) if guide else [])
 
 
 def _reproductions(check: Verdict) -> list[str]:
@@ -285,7 +288,7 @@ def print_checks(checks: Mapping[str, Verdict]) -> None:
 def _reason(check: Verdict) -> str:
     """Return why a check has its result, and the section of the manual if that is a finding."""
     is_finding = check.valid is not True or further_possible_of(check) != possible_of(check)
-    return with_guide(finding_of(check), check) if is_finding else check.why
+    return with_installed_pages(with_guide(finding_of(check), check) if is_finding else check.why)
 
 
 def print_brief_verdict(results: Results, record: RunRecord, *, wrap: bool = False) -> None:

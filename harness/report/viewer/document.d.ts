@@ -25,6 +25,7 @@ declare namespace data {
    *     application_checks: The checks of the application, the worst result first. `claims` also
    *         lists them.
    *     guides: The sections of the manual that those checks cite, by reference.
+   *     principal, guarantees: See `Results`.
    */
   interface Document {
     record: RunRecord;
@@ -54,6 +55,9 @@ declare namespace data {
     application: ApplicationResult | null;
     application_checks: Array<ClaimRow>;
     guides: Record<string, GuideSection>;
+    principal: Array<PrincipalResult>;
+    guarantees: Array<string>;
+    staleness: StalenessPlot | null;
   }
 
   /**
@@ -80,6 +84,8 @@ declare namespace data {
    *     overtime_faults: The faults that were added to `plan` in overtime.
    *     suggested_options: The `--option` values for each piece of advice and for `volatile`; None
    *         in earlier releases.
+   *     follow_ups: The changes to `spec` that advice may suggest, by purpose; see
+   *         `running.follow_ups`.
    */
   interface RunRecord {
     format: number;
@@ -105,6 +111,7 @@ declare namespace data {
     suggested_options: Record<string, Record<string, string>> | null;
     extended_to_s: number | null;
     overtime_faults: Array<PlannedFault>;
+    follow_ups: Record<string, Record<string, any>>;
   }
 
   /**
@@ -403,6 +410,7 @@ declare namespace data {
    *     protocol: The protocol plug-in, such as `redis`, that turned the workload's operations into
    *         commands; empty if the target's own `Client` did.
    *     fails_over: Whether the run watches for the automatic failovers that the target promises.
+   *     manual_failover: How the fault `failover` replaces the primary; see `Features`.
    */
   interface ResolvedSpec {
     classes: Record<string, string>;
@@ -415,6 +423,7 @@ declare namespace data {
     protocol: string;
     unchecked: Array<string>;
     fails_over: boolean;
+    manual_failover: string;
   }
 
   /**
@@ -952,5 +961,33 @@ declare namespace data {
     text: string;
     preformatted: boolean;
     rows: Array<Array<string>>;
+  }
+
+  /**
+   * A result in a few words, such as `Primary reads: linearizable`.
+   *
+   * Attributes:
+   *     valid: The worst result of `checks`, including those that only measure.
+   *     checks: The ids of the checks that `text` summarizes.
+   */
+  interface PrincipalResult {
+    label: string;
+    text: string;
+    valid: boolean | "unknown";
+    checks: Array<string>;
+  }
+
+  /**
+   * The staleness of replica reads, on the time axis of the summary timeline.
+   *
+   * Attributes:
+   *     top: The greatest staleness, which is the top of every replica's scale.
+   *     buckets: The number of equal intervals into which the run is divided.
+   *     replicas: By node, each interval with a read and its greatest staleness in percent of `top`.
+   */
+  interface StalenessPlot {
+    top: string;
+    buckets: number;
+    replicas: Record<string, Array<[number, number]>>;
   }
 }
