@@ -86,10 +86,8 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
     # Pass the password in the environment, because all local users can see arguments.
     if options.get("password") is not None:
         env["HARNESS_PASSWORD"] = str(options.pop("password"))
-    args = [
-        *search_path.python_command("harness", "run", "--results", str(results)),
-        *_options_to_args(options),
-    ]
+    as_json = json.dumps(options, default=lambda v: dict(v) if isinstance(v, Mapping) else str(v))
+    args = search_path.python_command("harness.testing.marker", as_json, "--results", str(results))
     process = subprocess.run(
         [*args, "--json"], cwd=config.rootpath, capture_output=True, text=True, check=False,
         env=env,
@@ -125,24 +123,6 @@ def _load_search_path_module() -> ModuleType:
     module = module_from_spec(spec)
     spec.loader.exec_module(module)
     return module
-
-
-def _options_to_args(options: Mapping[str, Any]) -> list[str]:
-    """Convert marker options to command-line arguments.
-
-    `True` becomes a flag, and `False` and None are omitted. A list repeats the option, a mapping
-    becomes `name=value` pairs, and a tuple in a list supplies several arguments to one option.
-    """
-    args: list[str] = []
-    for name, value in options.items():
-        flag = f"--{name.replace('_', '-')}"
-        if isinstance(value, Mapping):
-            value = [f"{key}={each}" for key, each in value.items()]
-        for each in value if isinstance(value, list | tuple) else [value]:
-            if each is not None and each is not False:
-                values = each if isinstance(each, tuple) else [each]
-                args += [flag] if each is True else [flag, *map(str, values)]
-    return args
 
 
 @pytest.fixture

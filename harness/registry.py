@@ -22,6 +22,7 @@ from typing import Any
 from harness.errors import UsageError
 from harness.inputs.entry_points import EntryPoint, find_entry_points
 from harness.inputs.search_path import make_user_modules_importable
+from harness.inputs.unknown_names import UnknownName
 from harness.inputs.user_errors import describe_exception, locate_user_error
 
 _OWN_PACKAGES = ("harness", "targets")
@@ -42,7 +43,7 @@ _MISSING_ATTRIBUTE_HINTS = {
 def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
     """Return the class that is registered in an entry point group, or named as `module:Class`.
 
-    Raises `UsageError`. For an unknown name, the error lists the registered names and `others`.
+    Raises `UsageError`. For an unknown name, the error suggests registered names and `others`.
     """
     found = _entry_points_by_name(group)
     name = name if name in found else compat().current_name(group, name)
@@ -54,7 +55,7 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
             raise UsageError(
                 f"cannot load the {kind} {name!r}: {locate_user_error(e) or describe_exception(e)}"
             ) from e
-    if ":" in name:
+    if ":" in name[1:]:  # a leading colon marks a Clojure keyword
         module, _, attribute = name.partition(":")
         if module.endswith(".py"):
             raise UsageError(
@@ -79,12 +80,7 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
             )
             raise UsageError(f"{name!r} is not a {kind}: it has no {', '.join(missing)}{advice}")
         return cls
-    known = dict.fromkeys([*sorted(found), *others])
-    raise UsageError(
-        f"unknown {kind} {name!r}{did_you_mean(name, known)}; available: "
-        f"{', '.join(known)}, or pass "
-        "module:Class"
-    )
+    raise UnknownName(kind, name, dict.fromkeys([*sorted(found), *others]))
 
 
 @functools.cache

@@ -427,6 +427,11 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         return self.workload == APPLICATION or self.driver is not None
 
     @property
+    def is_background(self) -> bool:
+        """Whether `harness up` runs the database, for clients that the harness does not start."""
+        return self.workload == APPLICATION and self.application is None
+
+    @property
     def supports_overtime(self) -> bool:
         """Whether the harness's own process generates the operations, and so can count them."""
         return not self.is_recorded and self.client_processes is None
@@ -460,21 +465,38 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         """The display name of the faults: the nemesis, or `plan` if a file lists them."""
         return self.nemesis if self.plan is None else "plan"
 
+    def changed(self, **changes: Any) -> Spec | None:
+        """Return a copy with other values; None if it is invalid or has the same command."""
+        if self.world is not None:
+            # Only `--nemesis all` generates fields from the seed, and never those that are passed.
+            drawn = tuple(name for name in self.world.drawn if name not in changes)
+            is_random = changes.get("nemesis", self.nemesis) == ALL
+            world = msgspec.structs.replace(self.world, drawn=drawn)
+            changes["world"] = world if is_random else None
+        try:
+            spec = msgspec.convert(msgspec.structs.asdict(self) | changes, Spec)
+        except (UsageError, msgspec.ValidationError):
+            return None
+        return None if spec.command() == self.command() else spec
+
+    def lasting(self, seconds: float) -> dict[str, Any]:
+        """Return the changes that make the run last this long."""
+        return {"time_limit_s" if self.application is None else "repeat_s": seconds}
+
     def command(self) -> str:
         """Return the command line that repeats this test. It never includes a password."""
         system = ["--database", self.database.file] if self.database else ["--target", self.target]
+        nemesis = format_nemesis(self.nemesis, self.fault_parameters)
         args = [
             "harness",
             "run",
             *system,
             *([] if self.application is not None else ["--workload", self.workload]),
-            "--nemesis",
-            format_nemesis(self.nemesis, self.fault_parameters),
+            *([] if self.plan is not None and nemesis == NONE else ["--nemesis", nemesis]),
             "--seed",
             str(self.seed),
         ]
-        if self.workload == APPLICATION and self.application is None:
-            # This history was recorded from a database that `harness up` ran in the background.
+        if self.is_background:
             args = ["harness", "up", *system]
         defaults = Spec()
         # Omit the fields that were generated from the seed, since the seed reproduces them.

@@ -52,7 +52,7 @@ def test_password_is_returned_separately_from_the_spec() -> None:
         ({"time_limit": 1, "time_limit_s": 2}, "time_limit_s is set twice"),
         ({"nodes": "db1:x"}, "nodes: 'db1:x' is not a valid address"),
         ({"nodes": "db1", "addresses": "db2"}, "pass only one of them"),
-        ({"options": {"a": True}}, "Expected `str`, got `bool`"),
+        ({"options": {"a": []}}, "a must be a string, a number, true or false"),
     ],
 )
 def test_wrong_arguments_are_refused(options: dict[str, Any], expected_error: str) -> None:

@@ -14,6 +14,8 @@ from harness.cli.help import GroupedHelp, Row
 from harness.cli.output.screen import PipeSafeStdout, echo_prose
 from harness.errors import HarnessError, Interrupted, Unreachable, UsageError
 from harness.inputs import user_errors as users_code
+from harness.inputs.unknown_names import nearest_names
+from harness.manual import with_installed_pages
 from harness.printing import echo
 from harness.verdicts import CRASH, INTERRUPTED, UNREACHABLE, USAGE
 
@@ -76,9 +78,9 @@ class LazyCommandGroup(GroupedHelp, click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         unknown = args and args[0] not in COMMANDS and not args[0].startswith("-")
         if unknown and not ctx.resilient_parsing:  # shell completion must print no errors
-            from harness.registry import did_you_mean
-
-            ctx.fail(f"no such command {args[0]!r}{did_you_mean(args[0], COMMANDS)}")
+            near = nearest_names(args[0], COMMANDS, "command")
+            hint = f" (did you mean {near[0]!r}?)" if near else ""
+            ctx.fail(f"no such command {args[0]!r}{hint}")
         return super().resolve_command(ctx, args)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -169,5 +171,7 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
 def _report_error(code: int, message: str) -> int:
     # An interruption message ends with the command to resume. It is not wrapped, so that the
     # command can be copied.
-    (echo if code == INTERRUPTED else echo_prose)(f"harness: {message}", err=True)
+    (echo if code == INTERRUPTED else echo_prose)(
+        f"harness: {with_installed_pages(message)}", err=True
+    )
     return code

@@ -22,6 +22,7 @@ from harness.environments.protocol import CanInspectHosts
 from harness.environments.shell import require_programs
 from harness.errors import UsageError
 from harness.inputs.deployment_options import Place, environment_of
+from harness.manual import manual_folder
 from harness.printing import Styled, echo
 from harness.registry import load, plugins, usable_names
 
@@ -52,6 +53,7 @@ def examine_machine() -> Iterator[Finding]:
     yield from check_environments()
     yield _check_netem()
     yield _check_chromium()
+    yield Finding("manual (docs/)", manual_folder().is_dir(), str(manual_folder()))
 
 
 def _check_targets() -> Iterator[Finding]:

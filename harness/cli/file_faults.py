@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any, Final
 
 from harness.errors import UsageError
 from harness.inputs.fault_parameters import (
     FaultParameters,
-    format_nemesis,
     parameter_text,
     parse_nemesis,
 )
+from harness.inputs.option_values import entry_text
 from harness.inputs.toml_file import KeyPath, TomlFile
 from harness.nemesis.argument_errors import check_argument
 from harness.registry import did_you_mean, load
@@ -69,13 +68,6 @@ def _name_in_nemesis(file: TomlFile, name: str) -> str:
     return name
 
 
-def with_parameters(nemesis: str, parameters: Mapping[str, Mapping[str, str]]) -> str:
-    """Add parameters to a value of --nemesis, whose own parameters win. Raises `UsageError`."""
-    names, inline = parse_nemesis(nemesis)
-    merged = {n: {**parameters.get(n, {}), **inline.get(n, {})} for n in names.split(",")}
-    return format_nemesis(names, merged)
-
-
 def fault_command_text(file: TomlFile, path: KeyPath, table: Any) -> str:
     """Return a `[fault-command.NAME]` table in the syntax of --fault-command.
 
@@ -88,7 +80,7 @@ def fault_command_text(file: TomlFile, path: KeyPath, table: Any) -> str:
     for key in table:
         if key not in COMMAND_PARTS:
             raise file.error((*path, key), f"unknown key {key!r}{did_you_mean(key, COMMAND_PARTS)}")
-    text = ";".join(f"{part}={command}" for part, command in table.items())
+    text = entry_text("--fault-command", path[-1], table)
     try:
         parsed = parse_command(path[-1], text)
     except UsageError as e:

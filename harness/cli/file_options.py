@@ -17,6 +17,7 @@ from __future__ import annotations
 import importlib
 import itertools
 import json
+import os
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -28,19 +29,20 @@ from harness.cli.file_faults import (
     FAULTS,
     fault_command_text,
     read_fault_parameters,
-    with_parameters,
 )
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.inputs.description_file import TABLE as DATABASE
 from harness.inputs.description_file import driver_of
 from harness.inputs.fault_parameters import parse_nemesis
+from harness.inputs.option_values import entry_text, nemesis_text
 from harness.inputs.toml_file import KeyPath, TomlFile
 from harness.printing import echo
-from harness.registry import did_you_mean
-from harness.spec import ALL, NONE
+from harness.registry import did_you_mean, names
+from harness.spec import ALL
 
 COMMANDS: Final = ("run", "hunt", "matrix")  # each can have a table with keys for it alone
+DEFAULT_FILE: Final = "test.toml"
 MATRIX_AXES: Final = ("target", "workload", "nemesis")
 NOT_IN_FILES: Final = ("resume", "file")
 # Keys that no server has as a setting. Others do overlap, such as `timeout` and `port`.
@@ -106,14 +108,37 @@ class CommandWithTestFile(Command):
         arguments = [positional] if isinstance(positional, str) else positional
         first, *others = arguments if isinstance(arguments, list | tuple) and arguments else ["-"]
         if first.startswith("-") or "help" in typed or "h" in typed:
-            return super().parse_args(ctx, args)
+            is_ignored = "resume" not in typed and _ignores_default_file(args)
+            remaining = super().parse_args(ctx, args)
+            if is_ignored:
+                advice = f"to use it, run `harness {self.name} {DEFAULT_FILE}`"
+                echo(f"harness: ignoring {DEFAULT_FILE} in this directory; {advice}", err=True)
+            return remaining
         if "resume" in typed:
             raise UsageError(f"--resume reuses the original options: remove {first}")
+        if not os.path.isfile(first):
+            _refuse_name_as_file(first, typed, _options_of(str(self.name)))
         file = TomlFile(Path(first))
         _refuse_passwords(file, (), file.content)
         if self.name == "matrix" and isinstance(file.content.get("matrix"), list):
             return super().parse_args(ctx, ["--file", first, *args])
         return super().parse_args(ctx, _Translator(file, ctx).translate(args, typed, others))
+
+
+def _ignores_default_file(args: list[str]) -> bool:
+    """Return whether the directory has a test file that no option, such as --database, names."""
+    paths = {os.path.abspath(argument.rpartition("=")[2]) for argument in args}
+    return os.path.isfile(DEFAULT_FILE) and os.path.abspath(DEFAULT_FILE) not in paths
+
+
+def _refuse_name_as_file(name: str, typed: Mapping[str, Any], flags: Mapping[str, Any]) -> None:
+    """Raise `UsageError` if the supposed test file is a value whose flag or comma was omitted."""
+    groups = {"--target": "targets", "--workload": "workloads", "--nemesis": "faults"}
+    for flag, group in (groups | {"--env": "environments"}).items():
+        if flag in flags and re.split("[,:]", name)[0] in names(f"harness.{group}"):
+            earlier = _typed_faults(typed)[-1:] if flag == "--nemesis" else []
+            value = ",".join([*(each.rstrip(",") for each in earlier), name])
+            raise UsageError(f"{name} is not a test file; did you mean `{flag} {value}`?")
 
 
 class _Translator:
@@ -151,9 +176,9 @@ class _Translator:
         for previous, argument in itertools.pairwise(["", *args]):
             flag, equals, value = argument.partition("=")
             if previous == "--nemesis":
-                argument = with_parameters(argument, self._parameters)
+                argument = nemesis_text([argument], self._parameters)
             elif flag == "--nemesis" and equals:
-                argument = f"{flag}={with_parameters(value, self._parameters)}"
+                argument = f"{flag}={nemesis_text([value], self._parameters)}"
             own.append(argument)
         return [*own, *(["--"] if for_runs and "--" not in args else []), *for_runs]
 
@@ -236,8 +261,8 @@ class _Translator:
             texts = self._texts(path, value)
             is_axis = path == ("matrix", "nemesis")
             try:
-                for text in texts if is_axis else [",".join(texts) or NONE]:
-                    alternatives.append(with_parameters(text, self._parameters))
+                for faults in [[text] for text in texts] if is_axis else [texts]:
+                    alternatives.append(nemesis_text(faults, self._parameters))
             except UsageError as e:
                 raise self._file.error(path, str(e)) from e
             settings[flag] = Setting(path, flag, alternatives)
@@ -306,12 +331,11 @@ class _Translator:
                 raise self._file.error(path, advice)
             if option.nargs == 2:
                 yield name, [setting.flag, name, fault_command_text(self._file, path, value)]
-            elif isinstance(value, dict | list) or "=" in name:
-                raise self._file.error(path, f"{name} must be a string, a number, true or false")
             else:
-                # Redis writes booleans as yes and no.
-                words = ("no", "yes") if setting.flag == "--option" else ("false", "true")
-                text = words[value] if isinstance(value, bool) else str(value)
+                try:
+                    text = entry_text(setting.flag, name, value)
+                except UsageError as e:
+                    raise self._file.error(path, str(e)) from e
                 yield name, [f"{setting.flag}={name}={text}"]
 
     def _texts(self, path: KeyPath, value: Any) -> list[str]:

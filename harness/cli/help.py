@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import click
 
+from harness.manual import with_installed_pages
 from harness.printing import Styled, echo, format_safe_line
 
 Row = tuple[str, str]  # a term, such as `--seed N`, and its description
@@ -34,7 +35,7 @@ def wrap_help_text(text: str, width: int, first: str = "", others: str | None = 
         others: The prefix of the remaining lines. Defaults to `first`.
     """
     # The NUL character keeps `[default:` on the same line as its value.
-    glued = " ".join(text.split()).replace("[default: ", "[default:\0")
+    glued = with_installed_pages(" ".join(text.split())).replace("[default: ", "[default:\0")
     lines = textwrap.wrap(
         glued, width, initial_indent=first, subsequent_indent=first if others is None else others,
         break_long_words=False, break_on_hyphens=False,

@@ -11,6 +11,7 @@ from typing import Final
 
 import click
 
+from harness.cli.file_options import DEFAULT_FILE
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.printing import echo
@@ -29,6 +30,7 @@ target = "memorydb"
 # Faults can destroy data, so never list a production server.
 # nodes = ["localhost:6379"]
 # To test any other database, replace the target with a table [database]; see docs/my-database.md.
+# `harness doctor` shows where the manual is installed.
 
 # The operations to run and check; see `harness list workloads`.
 workload = "register"
@@ -97,7 +99,7 @@ jobs:
         "Also write a GitHub Actions workflow that runs it": "harness init --ci",
     },
 )
-@click.argument("file", type=click.Path(path_type=Path), default="test.toml", metavar="[FILE]")
+@click.argument("file", type=click.Path(path_type=Path), default=DEFAULT_FILE, metavar="[FILE]")
 @click.option("--ci", is_flag=True, help=f"Also write the GitHub Actions workflow {WORKFLOW_PATH}.")
 def command(file: Path, ci: bool) -> int:
     """Write a commented test file to start from.

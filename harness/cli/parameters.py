@@ -92,18 +92,23 @@ OUTPUT_GROUPS = {
 SYNONYMS = (
     "--nemesis --nemeses --fault --faults --chaos --inject",
     "--time-limit --for --seconds --budget --duration --time",
-    "--nodes --node --host --url --address --addresses --server --servers --replicas",
-    "--concurrency --workers --threads --connections --vus",
+    "--nodes --node --node-count --host --url --address --addresses --server --servers --replicas",
+    "--concurrency --workers --threads --connections --vus --num-clients",
     "--jobs --at-once --parallel --workers",
     "--test-count --runs --seeds --count --iterations",
     "--target --db --database --system",
-    "--results --output --out --dir --store",
+    "--results --output --out --dir --directory --store",
     "--rate --rps --qps --throughput",
-    "--model --checker --consistency --isolation",
+    "--model --checker --consistency --isolation --consistency-models --expected-consistency-model",
     "--option --options --config --set",
     "--no-shrink --no-minimize",
     "--until-invalid --repeat --fail-fast --exitfirst",
     "--tls --ssl",
+    "--interval --nemesis-interval",
+    "--keys --key-count",
+    "--user --username",
+    "--hosts --nodes-file",
+    "--binary --bin",
 )
 
 
@@ -136,6 +141,8 @@ class Command(GroupedHelp):
         for option in dict.fromkeys(passed_params):
             if (option.metavar or "").startswith(("NAME=", "NAME ")):
                 _warn_repeated_names(option, values[option.name])
+            if "--clients" in option.opts and isinstance(option.type, click.Choice):
+                _refuse_client_count(str(values[option.name]))
             once = isinstance(option, click.Option) and not (option.multiple or option.is_flag)
             if once:
                 warn_if_repeated(option.opts[0], passed_params.count(option))
@@ -196,6 +203,14 @@ class Command(GroupedHelp):
             return begun[0]
         near = difflib.get_close_matches(name, by_name, 1, cutoff=0.75)
         return by_name[near[0]] if near else ""
+
+
+def _refuse_client_count(value: str) -> None:
+    """Raise `UsageError` if --clients has a number, as it does in other tools."""
+    if value.removesuffix("n").isdecimal():
+        raise UsageError(
+            f"--clients sets how clients react to a failover; did you mean `--concurrency {value}`?"
+        )
 
 
 def _warn_repeated_names(option: click.Parameter, values: Sequence[str | Sequence[str]]) -> None:

@@ -6,10 +6,24 @@ None stands for a run with the default options.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from enum import StrEnum
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from harness.spec import Spec
+
+LOSS_LIMIT: Final = {"max_loss_s": 2.0}  # the change to a spec that tolerates a brief loss
+
+
+class Purpose(StrEnum):
+    """What a change in `RunRecord.follow_ups` tests. `ONLY` is followed by the name of a fault."""
+
+    FAILOVER = "failover"
+    STALENESS = "staleness"
+    CRASH = "crash"
+    PARTITION = "partition"
+    LOSS_LIMIT = "loss-limit"
+    ONLY = "only"
 
 
 def run_longer(spec: Spec | None) -> str:

@@ -283,5 +283,5 @@ def _check_template(
             raise _Mistake(
                 key,
                 f"unknown placeholder {{{name}}}{did_you_mean(name, known)}; "
-                f"docs/database-reference.md lists them, and {{{{{name}}}}} is the literal text",
+                f"{{{{{name}}}}} is the literal text; see docs/database-reference.md",
             )

@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from harness.errors import UsageError
+from harness.inputs.files import parse_nested
 
 FaultParameters = dict[str, dict[str, str]]  # by fault, the text of each parameter
 _QUOTED: Final = r'"(?:[^"\\]|\\.)*"'
@@ -86,7 +87,9 @@ def _quoted(text: str) -> str:
     if re.fullmatch(r"[\w.*/-]+( [\w.*/-]+)*", text):
         return text
     try:
-        is_container = text == text.strip() and isinstance(json.loads(text), list | dict)
+        is_container = text == text.strip() and isinstance(
+            parse_nested(json.loads, text), list | dict
+        )
     except ValueError:
         is_container = False
     return text if is_container else json.dumps(text, ensure_ascii=False)

@@ -6,10 +6,14 @@ A decoding error names its line.
 from __future__ import annotations
 
 import codecs
+import contextlib
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final
 
 from harness.errors import UsageError
+
+MAX_NESTING: Final = 100  # levels; far below the depth at which recursive code would fail
 
 
 def decode_utf8(data: bytes) -> str:
@@ -36,12 +40,24 @@ def to_utf8(data: bytes) -> bytes:
     return data.removeprefix(codecs.BOM_UTF8)
 
 
+def parse_nested(parse: Callable[[Any], Any], text: str | bytes) -> Any:
+    """Parse JSON or TOML with `parse`. Raises ValueError if it is nested too deeply."""
+    with contextlib.suppress(RecursionError):
+        level = [data := parse(text)]
+        for _ in range(MAX_NESTING):
+            contents = (each.values() if isinstance(each, dict) else each for each in level
+                        if isinstance(each, dict | list))  # fmt: skip
+            if not (level := [item for each in contents for item in each]):
+                return data
+    raise ValueError(f"values are nested more than {MAX_NESTING} levels deep")
+
+
 def read_toml(path: Path, option: str) -> dict[str, Any]:
     """Read a TOML file. Raises `UsageError`, which names the command-line `option`."""
     import tomllib
 
     try:
-        return tomllib.loads(decode_utf8(to_utf8(path.read_bytes())))
+        return dict(parse_nested(tomllib.loads, decode_utf8(to_utf8(path.read_bytes()))))
     except OSError as e:
         raise UsageError(f"{option}: cannot read {path}: {e.strerror}") from e
     except ValueError as e:

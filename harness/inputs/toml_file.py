@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.errors import UsageError
-from harness.inputs.files import decode_utf8, to_utf8
+from harness.inputs.files import decode_utf8, parse_nested, to_utf8
 
 MAX_FILE_BYTES: Final = 100_000
 # Each candidate line costs one parse of the file, so this bounds the time to report an error.
@@ -26,7 +26,7 @@ class TomlFile:
             if len(data) > MAX_FILE_BYTES:
                 raise ValueError(f"a test file can have at most {MAX_FILE_BYTES // 1000} kB")
             text = decode_utf8(to_utf8(data))
-            self.content: dict[str, Any] = tomllib.loads(text)
+            self.content: dict[str, Any] = parse_nested(tomllib.loads, text)
         except OSError as e:
             raise UsageError(
                 f"cannot read the test file {path}: {e.strerror}; `harness init` writes one"
@@ -35,7 +35,7 @@ class TomlFile:
             advice = 'put text and durations in quotes, as in time-limit = "30s"'
             needs_quotes = str(e).startswith(("Invalid value", "Expected newline"))
             raise UsageError(f"{path}: {e}" + (f"; {advice}" if needs_quotes else "")) from e
-        except (ValueError, RecursionError) as e:
+        except ValueError as e:
             raise UsageError(f"{path}: {e}") from e
         self._lines = text.split("\n")
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from harness.history.record import Results, RunRecord
+from harness.history.remedies import LOSS_LIMIT, Purpose
 from harness.violations import type_of
 
 
@@ -45,14 +46,22 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
             "docs/red-to-green.md"
         )
     elif lossy_failover:
-        limit = "--max-loss 2s" if "loss" in results.claims else "--workload set --max-loss 2s"
         yield (
             "data loss in a failover is expected if replication is asynchronous, as in Redis and "
-            f"Valkey: pass {limit} to tolerate a limited loss, or --expect invalid to require a "
-            "violation"
+            f"Valkey: pass {_loss_limit_advice(record)}--expect invalid to require a violation"
         )
     elif results.by_settings:
         yield (
             "data loss in a restart is expected with these persistence settings: pass --expect "
             "invalid to require a violation"
         )
+
+
+def _loss_limit_advice(record: RunRecord) -> str:
+    """Return the options that make the run tolerate a loss, followed by "or"; "" without any."""
+    spec = record.spec
+    tolerant = spec.changed(**record.follow_ups.get(Purpose.LOSS_LIMIT, LOSS_LIMIT))
+    if tolerant is None or tolerant.max_loss_s is None:
+        return ""
+    workload = "" if tolerant.workload == spec.workload else f"--workload {tolerant.workload} "
+    return f"{workload}--max-loss {tolerant.max_loss_s:g}s to tolerate a limited loss, or "

@@ -1,19 +1,24 @@
-"""Suggests next steps after a run, such as commands that reproduce or minimize a failure."""
+"""Suggests next steps after a run, such as commands that reproduce or minimize a failure.
+
+A suggested run is a change to the run's `Spec`, and is omitted unless the changed spec is valid.
+Changes of the faults or the workload were also validated by `running.follow_ups`.
+"""
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Iterator
-from itertools import pairwise
+from typing import Any
 
 import msgspec
 
 from harness.history.record import Results, RunRecord
-from harness.inputs.fault_parameters import format_nemesis
+from harness.history.remedies import Purpose
 from harness.inputs.suggestions import options_of
+from harness.spec import ALL, Spec
 from harness.verdicts import UNKNOWN
 from harness.violations import type_of
 
+MIN_LONGER_RUN_S = 30.0
 OUTAGE_LOGS = "To read the server logs from the outage, select it on the report's timeline."
 
 
@@ -41,21 +46,93 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
         smaller = [*_minimization_advice(record)]
         steps = [*settings[:1], *smaller[:1], repeat, *settings[1:], *smaller[1:]]
     elif results.valid == UNKNOWN:
-        text = (
-            "Each check with an unknown verdict says what evidence it lacks. A longer run "
-            "(--time-limit) or more clients (--concurrency) often provide it."
-        )
-        steps = [Advice(text=text), repeat]
+        steps = [*_missing_evidence_advice(record, results), repeat]
     elif results.application is not None and results.application.valid is not True:
         steps = [repeat]
     else:
-        steps = [*_another_seed_advice(record), repeat]
+        text = "Try another seed, which changes the operations and the timing of faults."
+        another_seed = _suggest(record, text, seed=record.spec.seed + 1)
+        steps = [*_untested_advice(record, results), *another_seed, repeat]
     for_application = [*_application_advice(record, results)]
     steps = steps + for_application if results.valid is False else for_application + steps
     if simulated:
         text = "Replay the simulation and show the first difference from this run, if any."
         steps.append(Advice(text=text, command="harness replay FOLDER"))
     return steps
+
+
+def next_step(record: RunRecord, results: Results) -> Advice | None:
+    """Return the most important thing that a valid run did not test or an unknown run lacks."""
+    if results.valid == UNKNOWN:
+        return next(_missing_evidence_advice(record, results), None)
+    if results.valid is True and (results.application is None or results.application.valid is True):
+        return next(_untested_advice(record, results), None)
+    return None
+
+
+def _suggest(record: RunRecord, text: str, /, **changes: Any) -> Iterator[Advice]:
+    """Yield advice to repeat the run with changes, if they result in another valid spec."""
+    if spec := record.spec.changed(**changes):
+        yield Advice(text=text, command=spec.command())
+
+
+def _follow_up(record: RunRecord, purpose: str, text: str) -> Iterator[Advice]:
+    return _suggest(record, text, **record.follow_ups.get(purpose, {}))
+
+
+def _untested_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield the runs that test what a valid run did not, the most important first."""
+    failovers = results.tested.failovers if results.tested else None
+    replace_it = "Test whether acknowledged writes survive the replacement of the primary."
+    # A node may be the only one of its shard, although the database has several.
+    if record.found is None or any(len(shard.nodes) > 1 for shard in record.found.shards):
+        if not record.faults:
+            yield from _follow_up(record, Purpose.FAILOVER, f"No fault was injected. {replace_it}")
+        elif failovers is not None and not any(each.at_risk for each in failovers):
+            gap = "No failover put a write at risk" if failovers else "No failover occurred"
+            yield from _follow_up(record, Purpose.FAILOVER, f"{gap}. {replace_it}")
+        if record.faults:
+            text = "The staleness of replicas was not measured. Compare replica and primary reads."
+            yield from _follow_up(record, Purpose.STALENESS, text)
+    yield from _follow_up(record, Purpose.CRASH, "No kill fault was injected. Test crash recovery.")
+    yield from _follow_up(record, Purpose.PARTITION, "No partition was injected. Add partitions.")
+
+
+def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
+    """Yield the remedies for the reasons of an unknown verdict, causes before symptoms."""
+    spec = record.spec
+    if spec.is_background:
+        return
+    if "the run did not complete" in results.why:
+        yield Advice(text="The run ended early. Repeat it to its end.", command=record.command)
+        return
+    if spec.application is None and "the machine was overloaded" in results.why:
+        text = "The machine was overloaded. Stop other programs, or lower the rate."
+        yield from _suggest(record, text, rate=spec.rate / 2 or Spec().rate)
+    if spec.application is None and "the checker exceeded its" in results.why:
+        text = "The checker exceeded its budget. Fewer clients make the history easier to check."
+        yield from _suggest(record, text, concurrency=max(3, spec.concurrency // 2))
+    if shortage := _shortage(record, results):
+        runs_once = spec.application is not None and spec.repeat_s is None
+        longer = spec.lasting(max(MIN_LONGER_RUN_S, 0 if runs_once else 2 * spec.time_limit_s))
+        yield from _suggest(record, f"{shortage}. Try a longer run.", **longer)
+
+
+def _shortage(record: RunRecord, results: Results) -> str:
+    """Return what a run had too little of, if more time could provide it; otherwise ""."""
+    spec, tested = record.spec, results.tested
+    if tested is None or not tested.operations or record.operations is not None:
+        return ""
+    # A plan has the same faults however long the run is.
+    for kind in (*record.faults, *record.no_room) if spec.faults not in ("plan", ALL) else ():
+        effective = tested.faults[kind].effective if kind in tested.faults else 0
+        if effective < spec.require_faults.get(kind, 1):
+            return f"Too few {kind} faults had an effect"
+    for f, needed in ((record.asked.minimum if record.asked else None) or {}).items():
+        if tested.operations.get(f, 0) < needed:
+            return f"Too few {f} operations succeeded"
+    is_short = sum(tested.operations.values()) < spec.require_ok
+    return "Too few operations succeeded" if is_short else ""
 
 
 def _application_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
@@ -70,10 +147,8 @@ def _application_advice(record: RunRecord, results: Results) -> Iterator[Advice]
     if not application.required and any(
         results.claims[n].of_application for n in application.checks
     ):
-        yield Advice(
-            text=f"Let the {application.subject}'s result decide the exit code too.",
-            command=f"{record.command} --application-must-pass",
-        )
+        text = f"Let the {application.subject}'s result decide the exit code too."
+        yield from _suggest(record, text, application_must_pass=True)
 
 
 def _loss_policy_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
@@ -93,7 +168,7 @@ def _loss_policy_advice(record: RunRecord, results: Results) -> Iterator[Advice]
 def _disable_bug_advice(record: RunRecord) -> Iterator[Advice]:
     if record.spec.bug is not None:
         text = f"The bug {record.spec.bug} was enabled deliberately. Repeat the run without it."
-        yield Advice(text=text, command=record.command.replace(f" --bug {record.spec.bug}", ""))
+        yield from _suggest(record, text, bug=None)
 
 
 def _is_outage_only(results: Results) -> bool:
@@ -138,19 +213,8 @@ def _suggested_options(record: RunRecord, sentence: str) -> dict[str, str]:
 
 def _command_with_options(record: RunRecord, sentence: str) -> str:
     """Return the run's command with the options that `sentence` suggests, or "" without any."""
-    options = _suggested_options(record, sentence)
-    if not options:
-        return ""
-    argv = shlex.split(record.command)
-    replaced = {
-        at + each
-        for at, (flag, value) in enumerate(pairwise(argv))
-        if flag == "--option" and value.partition("=")[0] in options
-        for each in (0, 1)
-    }
-    remaining = [arg for at, arg in enumerate(argv) if at not in replaced]
-    added = [arg for name, value in options.items() for arg in ("--option", f"{name}={value}")]
-    return shlex.join([*remaining, *added])
+    spec = record.spec.changed(options=record.spec.options | _suggested_options(record, sentence))
+    return spec.command() if spec else ""
 
 
 def _minimization_advice(record: RunRecord) -> Iterator[Advice]:
@@ -158,31 +222,6 @@ def _minimization_advice(record: RunRecord) -> Iterator[Advice]:
     if record.environment.simulated:
         text = "Minimize the run to the fewest faults, operations and clients that still fail."
         yield Advice(text=text, command="harness shrink FOLDER")
-    elif len(record.faults) > 1:
-        for kind in record.faults:
-            yield Advice(
-                text=f"Repeat the run with only {kind} faults to isolate the cause.",
-                command=_command_with_fault(record, kind),
-            )
-
-
-def _another_seed_advice(record: RunRecord) -> Iterator[Advice]:
-    argv = shlex.split(record.command)
-    if "--seed" in argv:
-        argv[argv.index("--seed") + 1] = str(record.spec.seed + 1)
-        yield Advice(text="Try another seed, or add --nemesis all to inject every kind of fault.",
-                     command=shlex.join(argv))  # fmt: skip
-
-
-def _command_with_fault(record: RunRecord, kind: str) -> str:
-    """Return the run's command with `kind` as the only fault, or "" if it has no --nemesis."""
-    argv = shlex.split(record.command)
-    if "--nemesis" not in argv:
-        return ""
-    argv[argv.index("--nemesis") + 1] = format_nemesis(kind, record.spec.fault_parameters)
-    return shlex.join(argv)
-
-
-def next_step(record: RunRecord, results: Results) -> Advice | None:
-    """Return the step to print with the verdict, if there is one."""
-    return next(_another_seed_advice(record), None) if results.valid is True else None
+    for kind in record.faults:
+        text = f"Repeat the run with only {kind} faults to isolate the cause."
+        yield from _follow_up(record, f"{Purpose.ONLY} {kind}", text)

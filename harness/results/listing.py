@@ -161,7 +161,7 @@ class _ResultFields(msgspec.Struct):
 def entries(folder: Path) -> list[Entry]:
     """Return the readable runs in a folder, oldest first. The folder may itself be a run."""
     summaries = [each for path in runs_below(folder) if (each := entry(path, folder)) is not None]
-    with contextlib.suppress(OSError, msgspec.MsgspecError):
+    with contextlib.suppress(OSError, msgspec.MsgspecError, RecursionError):
         failed = msgspec.json.decode((folder / FAILED_RUNS_FILE).read_bytes(), type=list[Entry])
         # A failed run may also have a folder without a verdict. Do not list it twice.
         failed_runs = {(each.test, each.seed) for each in failed}
@@ -210,7 +210,7 @@ def entry(path: Path, root: Path) -> Entry | None:
             if run.results.exists()
             else None
         )
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None
     spec = record.spec
     nemesis = format_nemesis(spec.nemesis, spec.fault_parameters)

@@ -108,7 +108,7 @@ class Run:
             raise UsageError(f"{self.path} is not a run folder: it has no {path.name}") from e
         except OSError as e:
             raise UsageError(f"cannot read {path}: {e.strerror}") from e
-        except (msgspec.MsgspecError, UnicodeError) as e:
+        except (msgspec.MsgspecError, UnicodeError, RecursionError) as e:
             raise UsageError(f"{path} {problem}: {e}") from e
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -23,22 +24,30 @@ from harness.environments.protocol import (
     Preloads,
     ServesApplications,
 )
-from harness.errors import UsageError
+from harness.errors import HarnessError, UsageError
 from harness.history.record import Plan
 from harness.history.sentences import format_count
 from harness.host import Address
 from harness.inputs.addresses import format_server_addresses
+from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
 from harness.running.driver_worker import DriverProcess, DriverWorker
 from harness.running.plan import check_operations, complete_plan, generate_plan, read_whole_plan
-from harness.running.resolving import Resolved, make_workload, resolve
+from harness.running.resolving import (
+    Resolved,
+    make_workload,
+    named_faults,
+    registered_faults,
+    resolve,
+)
 from harness.running.user_program import find_executable
 from harness.running.worker import Worker, WorkerOptions, routing_of
-from harness.spec import ALL, NONE, Spec
+from harness.spec import ALL, APPLICATION, NONE, Spec
 from harness.workloads.base import RestrictsTargets, Workload
 
 TRAFFIC = "traffic.bin"  # the recorded traffic of applications, in the run's folder
+VALIDATED_INTERVALS = 100  # bounds the plan that is generated only to validate a spec
 WorkerType = Callable[[Database, Workload, WorkerOptions], Worker]
 
 
@@ -88,7 +97,10 @@ def assemble(
     if plan is None and spec.plan is not None:
         plan, where = read_whole_plan(Path(spec.plan)), f"--plan {spec.plan}"
     fixed_faults = None if plan is None else plan.faults
-    resolved = resolve(spec, password, fixed_faults)
+    try:
+        resolved = resolve(spec, password, fixed_faults)
+    except UnknownName as e:
+        raise _narrowed_to_target(e, spec, folder, password) from None
     env = _create_environment(
         resolved, folder, faults=fixed_faults is not None or spec.nemesis != NONE, trace=trace
     )
@@ -136,6 +148,52 @@ def assemble(
         prefix=key_prefix(env, folder), protocol=resolved.protocol,
         worker=_worker_type(resolved, env, folder),
     )  # fmt: skip
+
+
+def validate_variant(parts: RunParts, spec: Spec, folder: Path) -> None:
+    """Raise `UsageError` unless a run's target and environment can also run `spec`.
+
+    The spec may differ in its workload, faults and timing. Nothing is started or contacted.
+    """
+    workload = parts.workload
+    if spec.workload != parts.spec.workload:
+        resolved = resolve(spec, plan=())
+        workload = _create_workload(
+            spec, parts.env, parts.target, folder, resolved.workload, resolved.protocol,
+            moving=any(f.traits.moves_slots for f in parts.faults), fault_free=not parts.faults,
+        )  # fmt: skip
+        if isinstance(workload, RestrictsTargets):
+            workload.require_target(parts.target)
+        _check_client_processes(spec, parts.env, workload)
+    if spec.plan is None and spec.nemesis != ALL:
+        enough_s = VALIDATED_INTERVALS * max(spec.fault_interval_s, spec.rest_s or 0, 0.3)
+        spec = spec.changed(**spec.lasting(min(spec.time_limit_s, enough_s))) or spec
+        if generate_plan(spec, parts.system, named_faults(spec), workload.depends_on).no_room:
+            raise UsageError(f"the run is too short for --nemesis {spec.nemesis}")
+
+
+def _narrowed_to_target(
+    error: UnknownName, spec: Spec, folder: Path, password: str | None
+) -> UnknownName:
+    """Return an error that suggests only the workloads or faults that suit the spec's target."""
+    suitable = []
+    if error.kind == "workload":
+        for name in error.known:
+            with contextlib.suppress(HarnessError):
+                resolve(msgspec.structs.replace(spec, workload=name), password, ())
+                suitable += [name] if name != APPLICATION else []
+    # Creating the target of running servers would connect to them, only to report a typo.
+    elif error.kind == "fault" and not spec.addresses:
+        with contextlib.suppress(HarnessError):
+            resolved = resolve(spec, password, ())
+            env = _create_environment(resolved, folder, faults=True, trace=None)
+            if spec.is_recorded:
+                _admit_applications(env, spec, folder)
+            target = _create_database(resolved, env, folder)
+            faults = registered_faults(error.known)
+            suitable = [fault.name for fault in faults if fault.available(target, env) is None]
+            suitable += [*spec.fault_commands, ALL, NONE]
+    return UnknownName(error.kind, error.name, suitable, spec.system) if suitable else error
 
 
 def _intercept_system_calls(env: Environment, faults: Sequence[Fault]) -> None:

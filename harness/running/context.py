@@ -20,6 +20,7 @@ from harness.results import Run
 from harness.running.assembly import RunParts
 from harness.running.clients import WorkerFactory
 from harness.running.events import Event, EventBroadcaster, Listener, Message, PhaseBegan
+from harness.running.follow_ups import follow_ups
 from harness.running.primaries import PrimaryTracker
 from harness.running.stall_meter import StallMeter
 from harness.running.versions import versions
@@ -52,6 +53,7 @@ class RunContext:
         self.faults, self.concern = parts.faults, parts.concern
         # Read the versions now, because a running simulation must not access the real machine.
         self.versions = versions(type(parts.target))
+        self.follow_ups = follow_ups(parts, folder.path)
         # With --storm, faults begin and end independently, and a fault that prevents an election
         # ends soon. So the nemesis waits less long for elections.
         storm_s = parts.spec.fault_interval_s if parts.spec.storm else ELECTION_WAIT_S

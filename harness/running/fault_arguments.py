@@ -11,6 +11,7 @@ from typing import Any, NotRequired, Required, get_args, get_origin, get_type_hi
 import msgspec
 
 from harness.errors import UsageError
+from harness.inputs.files import parse_nested
 from harness.inputs.quantities import parse_duration_s
 from harness.nemesis import victims
 from harness.nemesis.argument_errors import check_argument
@@ -68,8 +69,8 @@ def parse_arguments(where: str, fault: Fault, given: Mapping[str, Any]) -> Argum
             ms = round(sign * seconds * 1000, 6)
             parsed[name] = int(ms) if ms.is_integer() else ms
         elif hints[name] is not str:
-            with contextlib.suppress(msgspec.DecodeError):
-                parsed[name] = msgspec.json.decode(text)
+            with contextlib.suppress(ValueError):
+                parsed[name] = parse_nested(msgspec.json.decode, text)
     return parsed
 
 

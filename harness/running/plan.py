@@ -26,7 +26,7 @@ from harness.errors import HistoryError, UsageError
 from harness.history.files import read_history
 from harness.history.migrations import reject_newer_format, upgrade_run_record
 from harness.history.record import FORMAT, Plan, PlannedFault, PlannedOperation
-from harness.inputs.files import to_utf8
+from harness.inputs.files import parse_nested, to_utf8
 from harness.nemesis.definition import variant_of
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
@@ -345,7 +345,7 @@ def read_whole_plan(path: Path) -> Plan:
     test.json of a run in any format.
     """
     try:
-        data = msgspec.json.decode(to_utf8(path.read_bytes()))
+        data = parse_nested(msgspec.json.decode, to_utf8(path.read_bytes()))
         faults = msgspec.convert(_extract_faults(path, data), tuple[PlannedFault, ...])
         found = data.get("operations") if isinstance(data, dict) else None
         return Plan(
@@ -357,7 +357,7 @@ def read_whole_plan(path: Path) -> Plan:
         raise UsageError(
             f"--plan {path}: the run's faults are in its history, which cannot be read: {e}"
         ) from e
-    except (msgspec.MsgspecError, UnicodeError) as e:
+    except (msgspec.MsgspecError, ValueError) as e:
         raise UsageError(
             f"--plan {path}: expected a list of {{at_s, fault, arguments, until_s}}, or an object "
             f"with that list as `plan` and a list of {{at_s, client, f, value}} as `operations`: "

@@ -45,6 +45,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
         suggested_options={
             str(each): options_of(each) for each in (loss_warning, *remedies, sooner) if each
         },
+        follow_ups=run.follow_ups,
         asked=_resolved_spec(run),
         found=_discovered_configuration(run) if started else None,
     )

@@ -28,6 +28,7 @@ from harness.inputs.credentials import (
     Credentials,
 )
 from harness.inputs.deployment_options import node_naming_option
+from harness.inputs.unknown_names import UnknownName
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.registry import compat, load, names
@@ -112,7 +113,7 @@ def resolve(
     spec = _with_defaults(spec, target, environment)
     _check_env_options(spec, getattr(environment, "options", {}))
     if plan is None:
-        faults = catalogue.parse_nemesis_option(spec.nemesis, spec.fault_commands)
+        faults = named_faults(spec)
     else:
         kinds = dict.fromkeys(each.fault for each in plan)
         faults = [catalogue.fault(kind, spec.fault_commands) for kind in kinds]
@@ -131,6 +132,11 @@ def resolve(
         faults={fault.name: fault for fault in faults},
         concern=_parse_write_concern(spec, protocol),
     )
+
+
+def named_faults(spec: Spec) -> list[Fault]:
+    """Return the faults that --nemesis names. Raises `UsageError`."""
+    return catalogue.parse_nemesis_option(spec.nemesis, spec.fault_commands)
 
 
 def _credentials(spec: Spec, password: str | None) -> Credentials:
@@ -164,10 +170,7 @@ def _target_class(spec: Spec, kind: Any) -> Any:
             "available bugs"
         )
     if spec.bug is not None and spec.bug not in bugs:
-        raise UsageError(
-            f"--bug {spec.bug}: unknown bug for target {spec.target}; choose from: "
-            f"{', '.join(bugs)}"
-        )
+        raise UnknownName("bug", spec.bug, bugs, spec.target)
     if spec.program is None:
         return kind
     if features.by_command is None:
@@ -193,7 +196,7 @@ def _choose_protocol(spec: Spec, target: type[Database]) -> str:
     clients, protocol = target.clients, target.protocol
     if spec.driver is not None and protocol:
         return protocol
-    if spec.workload == APPLICATION and spec.application is None and not protocol:
+    if spec.is_background and not protocol:
         return ""  # `harness up` needs no client
     kind = load(WORKLOADS, spec.workload)
     # A workload that does not override `apply` sends no commands itself, so it suits any database.

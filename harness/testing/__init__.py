@@ -7,5 +7,6 @@ The database runs in a separate process, `daemon`, which serves the requests of 
   itself is `consistency_harness.pytest_plugin`, which a user's `harness.py` cannot hide.
 - `harness up`, `fault`, `heal` and `down`, which find the daemon through its `state_file`.
 
-`options` and `fault_syntax` parse the user's description of a database and of a fault.
+`options` and `fault_syntax` parse the user's description of a database and of a fault. `marker`
+starts the run that a pytest marker describes.
 """

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Hashable, Sequence
 from typing import Any, Final
 
@@ -14,6 +13,7 @@ from harness.checkers.verdict import Checker, Verdict
 from harness.errors import UsageError
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.inputs.unknown_names import nearest_names
 from harness.workloads.base import LINEARIZABLE_MODELS, WorkloadOptions
 
 REGISTER_MODELS: Final = ("sequential", "causal")
@@ -35,12 +35,15 @@ def require_checkable(workload: object, name: str, options: WorkloadOptions) -> 
         if options.weaker_model and options.exposes:
             raise UsageError(f"--write-concern cannot be used with the consistency model {model}")
         return
-    if model not in MODELS:
-        close = difflib.get_close_matches(model.lower(), MODELS, 1)
-        hint = f" (did you mean {close[0]}?)" if close else ""
+    if model.lower().startswith("eventual"):
         raise UsageError(
-            f"unknown consistency model {model!r}{hint}; choose from: {', '.join(MODELS)}"
+            "eventual consistency is checked by a workload, which measures stale reads and "
+            f"convergence: replace --consistency {model} with --workload replica-reads"
         )
+    if model not in MODELS:
+        close = nearest_names(model, MODELS, "model")
+        hint = f" (did you mean {' or '.join(close)}?)" if close else ""
+        raise UsageError(f"unknown consistency model {model!r}{hint}; see `harness list models`")
     suitable = ["list-append", "rw-register", "bank"] if model in LEVELS else []
     suitable += ["register"] if model in REGISTER_MODELS else []
     advice = (

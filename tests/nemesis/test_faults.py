@@ -253,7 +253,7 @@ def test_all_chooses_every_available_fault() -> None:
             "earthquake",
             FakeEnv(),
             FakeFailoverTarget(),
-            "unknown fault 'earthquake'; available: ambush,",
+            "unknown fault 'earthquake'; see `harness list faults`",
         ),
         ("failover", FakeEnv(), FakeTarget(), "target plain does not support manual failover ("),
         (

@@ -99,11 +99,11 @@ def test_the_timeline_is_between_failed_and_passed_checks() -> None:
 
 
 def test_a_suggested_option_replaces_the_same_option_in_the_command() -> None:
-    command = "harness run --option appendfsync=everysec --seed 1"
+    spec = Spec(seed=1, options={"appendfsync": "everysec"})
     remedies = ["With --option appendfsync=always nothing is lost."]
-    record = msgspec.structs.replace(RECORD, command=command, remedies=remedies)
+    record = msgspec.structs.replace(RECORD, spec=spec, remedies=remedies)
     first, *_ = advice(record, Results(valid=False, why="", expect="valid", claims={}))
-    assert first.command == "harness run --seed 1 --option appendfsync=always"
+    assert first.command.endswith("--seed 1 --option appendfsync=always")
 
 
 @pytest.mark.parametrize("target", ["memorydb", "sentinel", "cluster"])

@@ -1,0 +1,177 @@
+"""Every command and option that a run suggests is accepted by the real command line."""
+
+from __future__ import annotations
+
+import random
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from unittest import mock
+
+import msgspec
+import pytest
+
+from harness.checkers.health.availability import low_availability_warning
+from harness.cli import run as run_module
+from harness.cli.commands import cli
+from harness.errors import UsageError
+from harness.history import remedies
+from harness.history.operations import History
+from harness.history.record import (
+    FailoverRecord,
+    NodeCoverage,
+    Results,
+    RunRecord,
+    Scope,
+    Verdict,
+    ViolationRecord,
+)
+from harness.history.recorded import Recorded
+from harness.judging.expected_loss import expected_loss_warnings
+from harness.judging.judge import judge
+from harness.registry import names
+from harness.report.advice import advice, next_step
+from harness.results import Run
+from harness.running.assembly import RunParts, assemble
+from harness.running.context import RunContext
+from harness.running.record import build_run_record
+from harness.running.resolving import workload_of
+
+pytestmark = pytest.mark.slow
+
+TARGETS = (
+    "redis", "sentinel", "cluster", "memorydb", "etcd", "postgres", "memorydb --env simulated",
+    "redis-model --env simulated",
+)  # fmt: skip
+FAULTS = (
+    "", "--nemesis partition", "--nemesis all", "--plan plan.json", "--nemesis kill,pause --storm",
+    "--nemesis slow:delay_ms=5,failover --require-fault slow=2",
+    "--nemesis mine,kill --fault-command mine 'begin=true;heal=true;probe=true'",
+)  # fmt: skip
+OTHERS = (
+    "", "", "--nodes 1", "--keys 5", "--max-loss 1", "--client-processes 2", "--rate 0",
+    "--consistency serializable", "--write-concern wait=1", "--time-limit 3 --interval 2",
+    "--bug reads-not-held", "--concurrency 1",
+)  # fmt: skip
+CLIENTS = ("--application true", "--application true --for 9", "--driver redis-py")
+RECOMMENDED = re.compile(
+    r"\b(?:pass|increase|decrease|lower|set a|with|or) "
+    r"((?:--workload \S+ )?--(?!bug)[a-z-]+)( \d\w*| invalid| \S+=\w+)?"
+)
+EXAMPLE_VALUES = {"--write-concern": "wait=1", "--interval": "0.2", "--may-lose": "a*"}
+FAILOVER = FailoverRecord(shard="s1", old="n1", new="n2", at_s=1, at_risk=1)
+
+
+class Assembled(Exception):
+    """Stops `harness run` just before it would start servers."""
+
+
+@pytest.fixture(autouse=True)
+def folder_with_plan(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("plan.json").write_text('[{"at_s": 1, "fault": "kill", "until_s": 2}]')
+
+
+def parts_of(command: str) -> RunParts:
+    def stop(spec, folder, *_, **__) -> None:
+        raise Assembled(assemble(spec, folder.path))
+
+    with mock.patch.object(run_module, "_execute_run", stop), pytest.raises(Assembled) as stopped:
+        cli.main(shlex.split(command)[1:], standalone_mode=False)
+    return stopped.value.args[0]
+
+
+def record_of(options: str) -> RunRecord:
+    record = build_run_record(
+        RunContext(parts_of(f"harness run --seed 1 {options}"), Run(Path("run")))
+    )
+    return msgspec.json.decode(msgspec.json.encode(record), type=RunRecord)
+
+
+def results_of(valid, *failovers: FailoverRecord, why: str = "", check: str = "set") -> Results:
+    tested = Scope(operations={"read": 1}, nodes=NodeCoverage(), faults={}, failovers=[*failovers])
+    lost = ViolationRecord(claim=check, id="lost-write", kind="lost", sentence="")
+    return Results(
+        valid=valid, why=why, expect="valid", claims={check: Verdict(valid=valid, why=why)},
+        tested=tested, violations=[lost] if valid is False else [],
+    )  # fmt: skip
+
+
+def suggested_commands(record: RunRecord) -> Iterator[str]:
+    """Yield the commands of all verdicts, and a command for each option in a sentence."""
+    spec = record.spec
+    loss = results_of(False, FAILOVER, check="kept-writes" if spec.is_recorded else "set")
+    unknown = results_of("unknown", why="the machine was overloaded; the checker exceeded its time")
+    empty = judge(Recorded(History([]), record), record, workload_of(record))
+    outage = Verdict(valid=True, why="", evidence={"available": 0.1})
+    sentences = [
+        *expected_loss_warnings(loss, record, fenced=False), *empty.warnings,
+        *(check.why for check in empty.claims.values()), remedies.less_load(spec),
+        low_availability_warning(outage, faults=bool(record.faults), spec=spec),
+    ]  # fmt: skip
+    for results in (results_of(True), loss, results_of(False, check="availability"), unknown):
+        for each in advice(record, results):
+            sentences.append(each.text)
+            if each.command.startswith("harness run"):
+                yield each.command
+    for flag, value in RECOMMENDED.findall("\n".join(sentences)):
+        assert not (flag == "--interval" and spec.plan), "a plan ignores the option"
+        assert not (flag == "--rate" and spec.application), "an application ignores the option"
+        base = record.command
+        if flag.startswith("--workload"):
+            base = base.replace(f"--workload {spec.workload}", "")
+        # The invented failover is impossible on one node, and so is waiting for a replica.
+        if flag != "--write-concern" or spec.node_count > 1:
+            yield f"{base} {flag} {value or EXAMPLE_VALUES.get(flag, 40)}"
+
+
+@pytest.mark.parametrize("target", TARGETS)
+@pytest.mark.parametrize("runs", [3, pytest.param(46, marks=pytest.mark.soak)])
+def test_every_suggestion_resolves(target: str, runs: int) -> None:
+    rng = random.Random(f"{target} {runs}")
+    clients = [*(f"--workload {name}" for name in names("harness.workloads")), *CLIENTS] * 20
+    rng.shuffle(clients)
+    tested = 0
+    for client in clients:
+        try:
+            options = f"--target {target} {client} {rng.choice(FAULTS)} {rng.choice(OTHERS)}"
+            record = record_of(options)
+        except UsageError:
+            continue
+        for command in set(suggested_commands(record)):
+            try:
+                parts_of(command)
+            except UsageError as e:
+                pytest.fail(f"{options} suggests {command}: {e}")
+        if (tested := tested + 1) == runs:
+            break
+    assert tested >= 3
+
+
+@pytest.mark.parametrize(
+    ("options", "results", "expected"),
+    [
+        ("--nemesis partition", results_of(True), "--nemesis partition,failover "),
+        ("--target memorydb", results_of(True), "--nemesis partition-primary "),
+        ("--target memorydb --nemesis partition", results_of(True, FAILOVER), "replica-reads"),
+        ("--nodes 1", results_of(True), "--nemesis kill "),
+        ("--nemesis kill", results_of("unknown"), "--time-limit 60"),
+        ("--nemesis kill --application true", results_of("unknown"), "--for 30"),
+    ],
+)
+def test_the_first_step_fills_the_largest_gap(
+    options: str, results: Results, expected: str
+) -> None:
+    record = record_of(options)
+    with mock.patch("harness.registry.compat", side_effect=AssertionError("a class was loaded")):
+        step = next_step(record, results)
+        assert step == advice(record, results)[0]
+    assert expected in step.command
+
+
+def test_a_loss_limit_is_suggested_with_a_workload_that_supports_it() -> None:
+    record = record_of("--workload list-append --plan plan.json")
+    (warning,) = expected_loss_warnings(results_of(False, FAILOVER), record, fenced=False)
+    assert "pass --workload set --max-loss 2s" in warning
+    assert "--nemesis" not in record.command
