@@ -22,10 +22,11 @@ unexport PYTHONDONTWRITEBYTECODE
 test: $(VENV)/installed-test
 	$(PYTEST) --dist=worksteal --numprocesses=$(CPUS) -m 'not (slow or system or real or build or soak)'
 
-# Tests of real systems mostly wait, so there are more processes than CPUs.
+# Tests of real systems mostly wait, so there are more processes than CPUs. They do not overlap the
+# builds, whose use of the CPUs and the disk delays a server's replies past the clients' timeouts.
 test-all: test
-	$(PYTEST) --numprocesses=$(CPUS) -m '(slow or system) and not (real or build or soak)'
-	$(PYTEST) --numprocesses=$$((2 * $(CPUS) + 1)) -m '(real or build) and not soak'
+	$(PYTEST) --numprocesses=$(CPUS) -m '(build or (slow or system) and not real) and not soak'
+	$(PYTEST) --numprocesses=$$((2 * $(CPUS) + 1)) -m 'real and not (build or soak)'
 
 # `make nightly SEED=N` repeats a night. A part that fails does not stop the others.
 SEED := $(shell od -An -N3 -tu4 /dev/urandom | tr -d ' ')

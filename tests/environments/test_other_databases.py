@@ -119,7 +119,7 @@ def test_an_image_runs_whatever_its_entry_point(tmp_path: Path, engine) -> None:
     name = image.build_if_missing(engine.client(), files, changes)
     run = harness(
         tmp_path, *DESCRIBED, "--image", name, "--workload", "set", "--time-limit", "3",
-        prefix=engine.prefix, env=engine.env,
+        "--overtime", "30", prefix=engine.prefix, env=engine.env,
     )  # fmt: skip
     assert run.code == 0, run.out + run.err
 

@@ -253,5 +253,6 @@ def test_the_variables_of_the_shell_are_ignored(tmp_path, monkeypatch):
     for name in "PGSERVICE", "PGTZ", "PGDATESTYLE":
         monkeypatch.setenv(name, "nonexistent")
     options = "--target postgres --workload list-append --nemesis none --time-limit 2 --rate 100"
+    options += " --overtime 30"
     done = python("-m", "harness", "run", *options.split(), "--timeout", 2, "--results", tmp_path)
     assert done.returncode == 0, done.stdout + done.stderr
