@@ -35,15 +35,19 @@ class Access(NamedTuple):
     removed: bool = False
 
 
-def accesses(f: str, value: Any) -> Iterator[Access]:
+def accesses(f: str, value: Any, *, opaque: bool = False) -> Iterator[Access]:
     """Yield an operation's reads, then its writes.
 
     Args:
         f: The name of the operation.
         value: The operation's recorded value, without its key.
+        opaque: Whether reads and writes have plain values, even if they look like transactions,
+            commands or accounts.
     """
     is_list = isinstance(value, list)
-    if is_transaction(value):
+    if opaque and (f in READS or f in OVERWRITES):
+        yield Access(None, value, collection=False, read=f in READS)
+    elif is_transaction(value):
         yield from _transaction_accesses(value)
     elif is_list and value and isinstance(value[0], list | tuple) and _is_command(value[0]):
         return  # a raw command with its reply; only its model can interpret it

@@ -15,8 +15,9 @@ from typing import Any, Final
 import msgspec
 
 from harness.checkers.health.crashes import reported_as_crashes
+from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.stalls import Stalls
-from harness.checkers.scope import omitted_operations
+from harness.checkers.scope import blind_spots_of_faults, omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
@@ -27,6 +28,7 @@ from harness.history.observations import (
     OPERATIONS,
     RECOVERY,
     REPLICAS,
+    BlindSpot,
 )
 from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
 from harness.history.record import Scope
@@ -94,9 +96,9 @@ class Coverage:
         faults = count_faults(recorded)
         omitted = sum(omitted_operations(recorded).values())
         ok = omitted + sum(c.get("ok", 0) for c in counts.values())
-        missing = [
-            *_run_problems(recorded),
-            *_driver_failures(recorded),
+        causes = [*_interruption(recorded), *_driver_failures(recorded), *_run_problems(recorded)]
+        symptoms = [
+            *_failed_recoveries(recorded),
             *self._unmet_requirements(ok, faults, recorded),
             *self._rare_operations(recorded),
             *self._faults_without_effect(faults, recorded),
@@ -112,12 +114,9 @@ class Coverage:
         }
         if omitted:
             evidence["succeeded_but_not_stored"] = omitted
-        if missing:
-            reported = "; ".join(missing)
-            missing += [why for why in _client_exception(recorded) if why not in reported]
-            if overload := Stalls(recorded).overload():  # the likely cause precedes its symptoms
-                missing.insert(0, overload)
-            return Verdict(valid=UNKNOWN, why="; ".join(missing), evidence=evidence)
+        if causes or symptoms:
+            causes += [why for why in _possible_causes(recorded) if why not in "; ".join(causes)]
+            return Verdict(valid=UNKNOWN, why="; ".join(causes + symptoms), evidence=evidence)
         why = f"{format_count(ok, 'operation')} succeeded"
         if faults:
             why += "; " + ", ".join(
@@ -183,7 +182,7 @@ class Coverage:
                 yield (f"the fault {kind} had no effect ({count.injected} injected{more}){why}")
 
     def _missing_final_phase(self, recorded: Recorded) -> Iterator[str]:
-        """Describe missing final reads, and a run that did not complete."""
+        """Describe missing final reads."""
         final = recorded.final_index
         if self._final and final is None:
             yield (
@@ -196,8 +195,22 @@ class Coverage:
                 reads = [p for p in recorded.pairs if p.invoke.index >= final]
                 keys = format_count(len(unread), "key")
                 yield f"no final read succeeded for {keys}: {most_common_failure(reads)}"
-        if not recorded.events.of(Ended):
-            yield "the run did not complete"
+
+
+def _interruption(recorded: Recorded) -> Iterator[str]:
+    if not recorded.events.of(Ended):
+        yield f"the run did not complete: it was interrupted after {recorded.ended_at / 1e9:.1f} s"
+
+
+def _possible_causes(recorded: Recorded) -> Iterator[str]:
+    """Yield the circumstances that may explain why a run tested too little."""
+    yield from _client_exception(recorded)
+    spots = [e.what for e in recorded.events.of(BlindSpot) if e.what.observation == OPERATIONS]
+    yield from (spot.what for spot in [*spots, *blind_spots_of_faults(recorded)][:1])
+    if overload := Stalls(recorded).overload():
+        yield overload
+    if (driver_errors := count_driver_errors(recorded)).may_explain_outages:
+        yield from driver_errors.warnings()
 
 
 def error_pattern(error: str) -> str:
@@ -261,14 +274,17 @@ def _driver_failures(recorded: Recorded) -> Iterator[str]:
         yield f"{count} ended with a {failures[0]}"
 
 
-def _run_problems(recorded: Recorded) -> Iterator[str]:
-    """Yield the problems that make a run inconclusive without being violations."""
+def _failed_recoveries(recorded: Recorded) -> Iterator[str]:
     for event in recorded.events.of(Settled):
         if event.error is not None:
             yield (
                 "the database was not fully working again when "
                 f"the harness stopped waiting for it to recover: {event.error}"
             )
+
+
+def _run_problems(recorded: Recorded) -> Iterator[str]:
+    """Yield the problems that make a run inconclusive without being violations."""
     # A process whose disk a fault has damaged is expected to log errors about corrupt data.
     damaged = {
         began.what.did.get("process") or began.what.did.get("node")

@@ -188,21 +188,31 @@ def has_unwritten_value(evidence: Mapping[str, Any]) -> bool:
     return first is not None and first.id in ("value-never-written", "thin-air")
 
 
-def diagnosis_of_anomaly(name: str, keys: Sequence[Any], cycle: int = 0) -> Diagnosis:
+def diagnosis_of_anomaly(
+    name: str, keys: Sequence[Any], cycle: int = 0, kinds: Sequence[str] = ()
+) -> Diagnosis:
     """Return the diagnosis of a transaction anomaly.
 
     Args:
         name: The anomaly, optionally followed by a comma and its common name.
         keys: The affected keys.
         cycle: The number of transactions in the dependency cycle; 0 if there is no cycle.
+        kinds: The kinds of the cycle's edges.
     """
     from harness.violations import TYPES
     from harness.violations.wording import render, subject
 
-    id = "dependency-cycle" if cycle else name.partition(",")[0]
+    anomaly, _, common = name.partition(", ")
+    id = "dependency-cycle" if cycle else anomaly
     if id not in TYPES:
         return Diagnosis(id=id or "no-serial-order", keys=keys)
-    fields = {"on": subject("key", keys), "anomaly": name, "size": cycle}
+    fields = {
+        "on": subject("key", keys),
+        "anomaly": anomaly,
+        "common": common,
+        "size": cycle,
+        "kinds": sorted(kinds),
+    }
     heading, summary = render(TYPES[id].heading, fields), render(TYPES[id].summary, fields)
     return Diagnosis(id=id, keys=keys, heading=heading, summary=summary)
 

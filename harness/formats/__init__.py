@@ -130,6 +130,12 @@ FORMATS: Final[Mapping[str, Format]] = {
         timed=False,
         dialect=Dialect(sessions=True),
     ),
+    "dbcop": _define_format(
+        "dbcop's JSON format for transactions grouped by session",
+        ".json",
+        _untimed_parser(_lazy("transactions", "read_dbcop")),
+        timed=False,
+    ),
     "csv": _define_format(
         "CSV and similar tables with a header row", ".csv", source=_lazy("tables", "table_source")
     ),
@@ -167,6 +173,7 @@ def read_files(paths: Sequence[Path], forms: Sequence[Format], how: ReaderOption
 
 # Patterns for the start of each format, used when the file's suffix is ambiguous.
 _START_PATTERNS: Final = (
+    ("dbcop", r'(\{[^\[]*"data"\s*:\s*)?\[\s*\[[\[\],\s]*\{\s*"(events|committed)"'),
     ("jsonl", r'\{"index":'),
     ("json", r'[\[\s]*\{\s*"'),
     ("kv", r"\{.*:key\s"),
@@ -220,7 +227,8 @@ def detect_format(path: Path, name: str | None) -> Format:
 
 def _guess_format_name(path: Path, text: str) -> str:
     suffix = strip_compression_suffix(path).suffix.lower().replace(".tsv", ".csv")
-    names = [name for name, form in FORMATS.items() if form.suffix == suffix]
+    # Only its content identifies a file of dbcop.
+    names = [name for name, form in FORMATS.items() if form.suffix == suffix and name != "dbcop"]
     begins = text.lstrip()
     found = next((n for n, start in _START_PATTERNS if re.match(start, begins, re.MULTILINE)), None)
     if len(names) == 1 and (found is None or _SYNTAX.get(found) == _SYNTAX.get(names[0])):

@@ -6,10 +6,9 @@ that completes as an append looks like a lost append.
 
 from __future__ import annotations
 
-import reprlib
 from typing import Any, Final, NamedTuple
 
-from harness.history.sentences import format_count
+from harness.history.sentences import format_count, format_value
 
 READ_STEPS: Final = frozenset(("r", "read"))
 _STEP_NAMES: Final = frozenset(("r", "w", "append", "read", "write"))
@@ -47,7 +46,7 @@ def match_completion(f: str, invoked: Any, value: Any, *, keyed: bool = False) -
     if keyed and _is_pair(invoked) and _is_pair(value):
         if invoked[0] != value[0]:
             return CompletionMatch(
-                value, f"key {_format_value(value[0])} instead of {_format_value(invoked[0])}"
+                value, f"key {format_value(value[0])} instead of {format_value(invoked[0])}"
             )
         found = match_completion(f, invoked[1], value[1])
         whole = value if found.value is value[1] else [value[0], found.value]
@@ -64,12 +63,10 @@ def match_completion(f: str, invoked: Any, value: Any, *, keyed: bool = False) -
         return CompletionMatch(invoked)
     # True or false is a mismatch too: a compare-and-set that did not write must complete as `fail`.
     if f == "cas" and type(invoked) is list is not type(value):
-        return CompletionMatch(value, f"{_format_value(value)} instead of {_format_value(invoked)}")
+        return CompletionMatch(value, f"{format_value(value)} instead of {format_value(invoked)}")
     if type(value) is list and (type(invoked) is not list or len(invoked) != len(value)):
         return CompletionMatch(value)  # The completion includes the operation's result.
-    return CompletionMatch(
-        value, None, f"{_format_value(value)} instead of {_format_value(invoked)}"
-    )
+    return CompletionMatch(value, None, f"{format_value(value)} instead of {format_value(invoked)}")
 
 
 def fill_from_completion(invoked: Any, value: Any) -> Any:
@@ -111,19 +108,11 @@ def _match_steps(invoked: list[Any], value: list[Any]) -> CompletionMatch:
         if step == seen:
             continue
         if type(seen) is not list or step[:2] != seen[:2]:
-            return CompletionMatch(value, f"{_format_value(seen)} instead of {_format_value(step)}")
+            return CompletionMatch(value, f"{format_value(seen)} instead of {format_value(step)}")
         if step[0] not in READ_STEPS:
-            differs = f"{_format_value(seen)} instead of {_format_value(step)}"
+            differs = f"{format_value(seen)} instead of {format_value(step)}"
     return CompletionMatch(value, None, differs)
 
 
 def _is_pair(value: Any) -> bool:
     return type(value) is list and len(value) == 2
-
-
-def _format_value(value: Any) -> str:
-    if type(value) is list:
-        return "[" + " ".join(map(_format_value, value[:6])) + (" …]" if len(value) > 6 else "]")
-    if value is None or type(value) is bool:
-        return {None: "nil", True: "true", False: "false"}[value]
-    return value if type(value) is str else reprlib.repr(value)

@@ -1,4 +1,4 @@
-"""Reads transaction histories in the formats of AWDIT, Plume and PolySI.
+"""Reads transaction histories in the formats of AWDIT, Plume, PolySI and dbcop.
 
 Each transaction becomes an operation `txn`, whose process is its session. The formats do not record
 real time, so the order across sessions has no meaning. Like the original tools, these readers treat
@@ -10,16 +10,19 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from pathlib import Path
+from typing import Literal
+
+import msgspec
 
 from harness.errors import HistoryError
-from harness.formats.text import nonempty_lines
+from harness.formats.text import nonempty_lines, read_text
 from harness.history import History, Op
 from harness.history.operations import OpType, Pair
 
 _AWDIT = re.compile(r"([rw])\s+(\S+)\s+(\S+)\Z")
 _PLUME = re.compile(r"([rw])\(([^,()]+),([^,()]+),([^,()]+),([^,()]+)\)\Z")
 ABORTED = "-1"  # The transaction id that marks aborted transactions.
-Step = list[str | None]
+Step = list[str | int | None]
 
 
 def read_awdit(path: Path) -> History:
@@ -73,6 +76,46 @@ def read_plume(path: Path) -> History:
     )
 
 
+class _DbcopAccess(msgspec.Struct):
+    variable: int | str
+    version: int | str | None
+
+
+class _DbcopTransaction(msgspec.Struct):
+    events: list[dict[Literal["Read", "Write"], _DbcopAccess]]
+    committed: bool
+
+    def steps(self) -> list[Step]:
+        return [
+            ["r" if kind == "Read" else "w", access.variable, access.version]
+            for event in self.events
+            for kind, access in event.items()
+        ]
+
+
+class _DbcopFile(msgspec.Struct):
+    data: list[list[_DbcopTransaction]]
+
+
+def read_dbcop(path: Path) -> History:
+    """Read dbcop's JSON: a list of sessions, alone or under `data`. Raises `HistoryError`."""
+    decoder = msgspec.json.Decoder(_DbcopFile | list[list[_DbcopTransaction]])
+    try:
+        found = decoder.decode(read_text(path))
+    except msgspec.DecodeError as e:
+        raise HistoryError(f"{path}: not a valid dbcop history: {e}") from e
+    sessions = found.data if isinstance(found, _DbcopFile) else found
+    if not any(sessions):
+        raise HistoryError(f"{path}: the file contains no transactions")
+    return _build_history(
+        [
+            (number, "ok" if each.committed else "fail", each.steps())
+            for number, session in enumerate(sessions)
+            for each in session
+        ]
+    )
+
+
 def parse_plume_transaction(
     session: int, lines: bytes, index: int, has_zero: Callable[[str], bool]
 ) -> Pair:
@@ -98,13 +141,13 @@ def parse_plume_transaction(
 def _build_history(transactions: list[tuple[int, OpType, list[Step]]]) -> History:
     """Build a history from (session, outcome, steps) tuples."""
     written = {key for _, _, steps in transactions for what, key, value in steps
-               if what == "w" and value == "0"}  # fmt: skip
+               if what == "w" and value in ("0", 0)}  # fmt: skip
     history = History()
     for session, outcome, steps in transactions:
         if not steps:
             continue
         seen = [
-            [what, key, None if (what, value) == ("r", "0") and key not in written else value]
+            [what, key, None if what == "r" and value in ("0", 0) and key not in written else value]
             for what, key, value in steps
         ]
         for kind in ("invoke", outcome):

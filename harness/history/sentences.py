@@ -86,12 +86,17 @@ def format_value(value: Any, max_chars: int = MAX_VALUE_CHARS, depth: int = MAX_
     text = str(value)
     if isinstance(value, str) and not re.fullmatch(_PLAIN_WORD, text):
         text = msgspec.json.encode(text.encode(errors="backslashreplace").decode()).decode()
+    return shorten(text, max_chars)
+
+
+def shorten(text: str, max_chars: int) -> str:
+    """Abbreviate a long text in the middle, because similar values often differ at their ends."""
     half = max(1, (max_chars - 1) // 2)
     return text if len(text) <= max_chars else f"{text[:half]}…{text[-half:]}"
 
 
 def _format_collection(value: Any, max_chars: int, depth: int) -> str:
-    is_map = isinstance(value, dict) or is_frozen_map(value)
+    is_map = isinstance(value, dict) or _is_frozen_map(value)
     items = list(dict(value).items() if is_map else value)
     if isinstance(value, set | frozenset):
         items.sort(key=repr)
@@ -105,7 +110,7 @@ def _format_collection(value: Any, max_chars: int, depth: int) -> str:
     return f"{{{', '.join(texts)}}}" if is_map else f"[{', '.join(texts)}]"
 
 
-def is_frozen_map(value: Any) -> bool:
+def _is_frozen_map(value: Any) -> bool:
     """Return whether a value has the form in which checkers store a map: sorted, named pairs."""
     if not isinstance(value, tuple) or not all(
         isinstance(item, tuple) and len(item) == 2 and isinstance(item[0], str) for item in value

@@ -33,7 +33,8 @@ INCONCLUSIVE: Final = "Inconclusive"
 # the most kinds of fault that the one-sentence summary of a valid run names
 MAX_FAULT_KINDS: Final = 3
 OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is its cause
-_CLAUSE_END: Final = re.compile(r"[;:,] ")
+# Where a long headline may end, best first, with the least length that keeps enough of the reason.
+_CLAUSE_ENDS: Final = (("; ", 0), (r": |, (?=although|and|because|but|so|which)", 120))
 
 
 def with_headlines(results: Results, recorded: Recorded) -> Results:
@@ -108,8 +109,11 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
             else worst_headline
         )
     if results.valid == UNKNOWN:
-        inconclusive = (each.headline for each in claims.values() if each.headline)
-        return next(inconclusive, INCONCLUSIVE)
+        # The check `coverage` and blind spots name causes. Other checks often report symptoms.
+        names = sorted(
+            claims, key=lambda n: (n != "coverage", "blind_spots" not in claims[n].evidence)
+        )
+        return next(filter(None, (claims[name].headline for name in names)), INCONCLUSIVE)
     claimed = claims["consistency"].evidence if "consistency" in claims else {}
     model = claimed.get("level") or (
         f"{claimed['model']} consistency" if "model" in claimed else ""
@@ -249,15 +253,18 @@ def _headline_from_sentence(violation: Violation, cause: str) -> str:
 def _first_that_fits(options: Sequence[str]) -> str:
     """Return the first of `options`, longest first, that fits into a headline.
 
-    If that option is a prefix of the longest one, it is extended by the next clause where possible.
-    If no option fits, the longest is truncated.
+    If that option is only the start of the longest one, or if no option fits, the longest is
+    abbreviated instead, so that the headline still gives a reason.
     """
+    longest = options[0]
     fits = next((each for each in options if len(each) < MAX_HEADLINE_CHARS), "")
-    if fits == options[0] or not options[0].startswith(fits):
+    if fits == longest or not longest.startswith(fits):
         return fits
-    stops = (found.start() for found in _CLAUSE_END.finditer(options[0]))
-    clause = next((options[0][:end] for end in stops if len(fits) < end < MAX_HEADLINE_CHARS), "")
-    # Do not end the headline inside a bracketed list.
-    if clause and clause.count("[") == clause.count("]"):
-        return clause
-    return fits or f"{options[0][: MAX_HEADLINE_CHARS - 2].rpartition(' ')[0]}…"
+    for pattern, least in _CLAUSE_ENDS:
+        for found in reversed([*re.finditer(pattern, longest)]):
+            start = longest[: found.start()]
+            if max(least, len(fits)) < len(start) < MAX_HEADLINE_CHARS and all(
+                start.count(left) == start.count(right) for left, right in ("[]", "()", "{}")
+            ):
+                return start
+    return f"{longest[: MAX_HEADLINE_CHARS - 2].rpartition(' ')[0].rstrip(',:')}…"

@@ -9,6 +9,7 @@ from collections.abc import Collection, Hashable
 from types import NoneType
 from typing import Any
 
+from harness.history.sentences import format_value
 from harness.models.base import ANY, INCONSISTENT, KEEP
 from harness.models.initial import PerKey, initial_of, key_name
 
@@ -129,10 +130,6 @@ class Transactions:
 def rows_text(state: Collection[tuple[Hashable, Any]]) -> str:
     """Format the values of keys, such as `x: 1, y: 2`."""
     return (
-        ", ".join(f"{key}: {_value_text(value)}" for key, value in sorted(state, key=repr))
+        ", ".join(f"{key}: {format_value(value)}" for key, value in sorted(state, key=repr))
         or "empty"
     )
-
-
-def _value_text(value: Any) -> str:
-    return " ".join(map(str, value)) if isinstance(value, tuple) else str(value)

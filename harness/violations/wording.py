@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from harness.history.names import client_name
 from harness.history.operations import Pair
-from harness.history.sentences import format_count, format_duration_ms, join_with_and
+from harness.history.sentences import format_count, format_duration_ms, format_value, join_with_and
 
 if TYPE_CHECKING:
     import jinja2
@@ -54,22 +54,30 @@ def at_node(pair: Pair) -> str:
 
 def brief(value: Any, max_chars: int = MAX_VALUE_CHARS) -> str:
     """Format a value briefly enough for a headline."""
-    if value is None or value in ([], (), ""):
+    if value is None or value in ([], ()):
         return "nothing"
     if isinstance(value, list | tuple):
         nested = any(isinstance(each, list | tuple | dict) for each in value)
         if len(value) > MAX_LISTED_VALUES or nested:
             return format_count(len(value), "value")
         return " and ".join(brief(each, max_chars) for each in value)
-    if isinstance(value, dict):
-        return format_count(len(value), "field")
-    text = " ".join(str(value).split())
+    text = format_value(value, max_chars)
+    return (
+        format_count(len(value), "field")
+        if isinstance(value, dict) and len(text) > max_chars
+        else text
+    )
+
+
+def brief_name(name: Any, max_chars: int = MAX_VALUE_CHARS) -> str:
+    """Shorten the name of a key or a node, or text that is already formatted, for a headline."""
+    text = " ".join(name.split()) if isinstance(name, str) and name else format_value(name)
     return text if len(text) <= max_chars else f"{text[: max_chars - 1]}…"
 
 
 def subject(noun: str, keys: Sequence[Any]) -> str:
     """Name the keys that a violation concerns: `key 4`, `keys 4 and 5`, or `the database`."""
-    names = [brief(key, MAX_NAME_CHARS // len(keys)) for key in keys[:MAX_LISTED_VALUES]]
+    names = [brief_name(key, MAX_NAME_CHARS // len(keys)) for key in keys[:MAX_LISTED_VALUES]]
     if not names:
         return "the database"
     if len(keys) > MAX_LISTED_VALUES:
@@ -80,7 +88,7 @@ def subject(noun: str, keys: Sequence[Any]) -> str:
 # Extra attributes that templates can read on an operation, as in `{{ first.node }}`.
 _OPERATION_ATTRIBUTES: Final[Mapping[str, Callable[[Pair], Any]]] = {
     "process": process_of,
-    "node": lambda pair: brief(node_of(pair) or "the server"),
+    "node": lambda pair: brief_name(node_of(pair) or "the server"),
     "at": at_node,
     "by": answered_by,
     "start": lambda pair: seconds(pair.invoke.time),
@@ -114,6 +122,7 @@ def _jinja_environment() -> jinja2.Environment:
         "duration": format_duration_ms,
         "count": format_count,
         "brief": brief,
-        "name": lambda value: brief(value, MAX_NAME_CHARS),
+        "name": lambda name: brief_name(name, MAX_NAME_CHARS),
+        "typed": format_value,
     }
     return environment

@@ -141,7 +141,7 @@ def test_a_wrong_type_gets_a_verdict_or_an_error(
 @pytest.mark.parametrize(
     ("model", "operations", "error"),
     [
-        ("set", [("add", 1), ("size", None, "1")], "operation 2, size 1: the size '1' is not"),
+        ("set", [("add", 1), ("size", None, "1")], "operation 2, size \"1\": the size '1' is not"),
         (
             "list-queue",
             [("push", 1), ("push", 2, [2, "2"]), ("read", None, [1, 2])],
@@ -158,7 +158,7 @@ def test_a_wrong_type_gets_a_verdict_or_an_error(
         (
             "sorted-set",
             [("add", ["b", 1]), ("add", [3, 1], [3, 1, False]), ("pop-min", None, ["b", 1])],
-            "operation 2, add [3 1 false]",
+            "operation 2, add [3, 1, false]",
         ),
     ],
 )

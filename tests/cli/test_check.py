@@ -55,9 +55,9 @@ CASES = {
     # These are the operation names that Knossos uses.
     "multi-register": ("multi-register", [txn(0, ["write", "x", 1]),
                                           txn(1, ["read", "x", 1], ["read", "y", None])], 0, ""),
-    "initial": ("register", [(0, "ok", "read", None, 0)], 1, "pass it as --initial"),
+    "initial": ("register", [(0, "ok", "read", None, 0)], 1, "pass --initial "),
     "initial-of-transactions": ("serializable", [txn(0, ["r", "x", 0])], 1,
-                                "pass it as --initial"),
+                                "pass --initial "),
     "big": ("register", [(0, "ok", "write", 2**65), (0, "ok", "read", None, 2**65 + 1)], 1, ""),
     "causal-reads-and-writes": ("causal", [(0, "ok", "write", 1), (1, "ok", "read", None, 1)], 0,
                                 "2 operations satisfy causal"),
@@ -70,7 +70,7 @@ CASES = {
                    "unknown transaction step 'inc'; expected append"),
     "sessions": ("monotonic-reads", [(0, "ok", "append", 1), (0, "ok", "append", 2),
                                      (1, "ok", "read", None, [1, 2]), (1, "ok", "read", None, [1])],
-                 1, "client 1 read [1] from the object, without 2, after it had read [1 2]"),
+                 1, "client 1 read [1] from the object, without 2, after it had read [1, 2]"),
 }  # fmt: skip
 
 

@@ -164,7 +164,7 @@ def test_a_completion_must_match_its_invocation(tmp_path: Path) -> None:
         "{:process 0 :type :invoke :f :txn :value [[:r 1 nil]]}\n"
         "{:process 0 :type :ok :f :txn :value [[:r 2 1]]}"
     )
-    with pytest.raises(HistoryError, match=r"a.edn:2: .* \[r 2 1\] instead of \[r 1 nil\]"):
+    with pytest.raises(HistoryError, match=r"a.edn:2: .* \[r, 2, 1\] instead of \[r, 1, nil\]"):
         read_operations(path)
 
 

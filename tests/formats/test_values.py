@@ -184,14 +184,14 @@ def test_a_line_of_100_mb_is_refused(tmp_path: Path, capsys: pytest.CaptureFixtu
 @pytest.mark.parametrize(
     ("f", "asked", "value", "wrong"),
     [
-        ("txn", [["r", 1, None]], [["append", 1, [2]]], "[append 1 [2]] instead of [r 1 nil]"),
-        ("txn", [["r", 1, None]], [["r", 2, 5]], "[r 2 5] instead of [r 1 nil]"),
+        ("txn", [["r", 1, None]], [["append", 1, [2]]], "[append, 1, [2]] instead of [r, 1, nil]"),
+        ("txn", [["r", 1, None]], [["r", 2, 5]], "[r, 2, 5] instead of [r, 1, nil]"),
         ("txn", [["r", 1, None], ["w", 2, 1]], [["r", 1, 5]], "1 step instead of 2"),
         ("txn", [["r", 1, None]], [["r", 1, 5]], None),
         ("txn", [["r", 1]], [["r", 1, 5]], None),
         ("write", 1, 1, None),
         ("cas", [1, 2], [1, 2], None),
-        ("cas", [1, 2], False, "false instead of [1 2]"),
+        ("cas", [1, 2], False, "false instead of [1, 2]"),
     ],
 )
 def test_mismatched_completion_is_detected(
@@ -235,7 +235,7 @@ def test_differing_written_value_is_used_and_reported() -> None:
     assert match_completion("write", 1, 1.0).differs is None
     assert (
         match_completion("txn", [["w", 1, 6]], [["w", 1, 7]]).differs
-        == "[w 1 7] instead of [w 1 6]"
+        == "[w, 1, 7] instead of [w, 1, 6]"
     )
     # the completion adds a result to the argument
     assert match_completion("add", 6, [6, 10]).differs is None

@@ -104,7 +104,7 @@ def test_a_duplicated_append_is_diagnosed(tmp_path, capsys, model, write, read, 
     code, out = run_check(file, capsys, "--model", model, "--json")
     (witness,) = json.loads(out.splitlines()[0])["witnesses"]
     assert (code, witness["id"]) == (1, "duplicated-write")
-    assert "ab; twice" in witness["sentence"]
+    assert '"ab;" twice' in witness["sentence"]
     assert "--initial" not in out
 
 
@@ -211,7 +211,7 @@ def test_an_expiry_is_described_as_a_lease_only_for_the_lease_model() -> None:
         return action_text(Entry("expire", ("k", 17), False, 0, OPEN, model=model))
 
     assert "lease" in expiry(Lease())
-    assert expiry(load("harness.models", "redis")()) == "saw k expire"
+    assert expiry(load("harness.models", "redis")()) == "had set k, which was due to expire"
 
 
 def headline_for_stale_read_at_n2(*events):

@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 
+from harness.checkers.coverage import Coverage
 from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -235,3 +236,29 @@ def test_the_failover_that_lost_the_value_is_named(seen, expected_text) -> None:
     changes = [(0, "s1", "n1"), (2000 * MS, "s1", "n2"), (6000 * MS, "s1", "n3")]
     found = check_history(with_events(recorded, (9500, Primaries(changes=changes))))
     assert expected_text in (found.headline or "")
+
+
+def test_a_stale_read_after_overlapping_writes_is_named() -> None:
+    recorded = overlapping([
+        Row("write", "ok", ["x", 1], ["x", 1], 10, 20),
+        Row("cas", "ok", ["x", [1, 2]], ["x", [1, 2]], 12, 18),
+        Row("read", "ok", ["x", None], ["x", 1], 30, 31),
+    ])  # fmt: skip
+    found = check_history(recorded, {"linearizable": Linearizable(CasRegister()).check(recorded)})
+    assert (found.headline or "").startswith("A stale read of key x")
+
+
+@pytest.mark.parametrize("valid", [False, UNKNOWN])
+@pytest.mark.parametrize("rest", ["; then", ", and so", " word", " (a; b)"])
+def test_a_shortened_headline_keeps_its_reason(valid: Any, rest: str) -> None:
+    why = "3 s after healing, n1 failed: no leader was elected" + rest * 60
+    found = check_history(sequential_history(), {"recovers": Verdict(valid=valid, why=why)})
+    assert "no leader was elected" in (found.headline or "")
+    assert len(found.headline or "") < MAX_HEADLINE_CHARS
+
+
+def test_an_unknown_headline_names_the_interruption_before_its_symptoms() -> None:
+    recorded = with_events(lost_write_history())
+    verdict = Coverage(minimum={"cas": 5}, faults=["kill"], final=True).check(recorded)
+    headline = check_history(recorded, {"coverage": verdict}).headline or ""
+    assert "interrupted" in headline.partition(";")[0]

@@ -33,6 +33,8 @@ _ALWAYS_FORBIDDEN_ANOMALIES: Final = forbidden_anomalies(
     "read-committed"
 )  # reads that no order of writes explains
 
+NO_WRITE_SEEN: Final = "no read returned a written value, so the history cannot show a violation"
+
 # Session guarantees allow a read of a list to skip earlier appends.
 ALLOWED_ANOMALIES: Final = ("incompatible-order",)
 
@@ -198,8 +200,7 @@ class Consistency:
             why = f"not {name}: {result.why}" if result.valid is False else result.why
             return Verdict(valid=result.valid, why=why, evidence=evidence)
         if not sessions.saw_writes:
-            why = "no read returned a written value, so the history cannot show a violation"
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+            return Verdict(valid=UNKNOWN, why=NO_WRITE_SEEN, evidence=evidence)
         why = f"{count} operations satisfy {name}"
         return Verdict(valid=True, why=why, evidence=evidence)
 

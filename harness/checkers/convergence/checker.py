@@ -17,13 +17,12 @@ from harness.checkers.convergence.key_history import (
 )
 from harness.checkers.convergence.sets import check_set, members
 from harness.checkers.convergent_models import MODELS
-from harness.checkers.isolation.analysis import value_text
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.checkers.witness import Diagnosis, Witness
 from harness.errors import UsageError
 from harness.history.columns import freeze
 from harness.history.operations import Op, Pair
-from harness.history.sentences import format_count, join_with_and
+from harness.history.sentences import format_count, format_value, join_with_and
 from harness.history.timestamps import has_real_timestamps
 from harness.history.wording import timestamp_decimals
 from harness.models.initial import PerKey, initial_of
@@ -50,9 +49,8 @@ def counterexample(violation: Violation, key: Hashable) -> Witness:
         name: clock.template_fields(value) if isinstance(value, Call) else value
         for name, value in {**violation.fields, "wrong": wrong, "first": first}.items()
     }
-    names = [value_text(element) for element in elements]
     fields |= {"on": subject("key", keys), "label": "element ", "is_last": True,
-               "value": next(iter(names), None), "elements": names}  # fmt: skip
+               "value": next(iter(elements), None), "elements": elements}  # fmt: skip
     type = TYPES[violation.id]
     diagnosis = Diagnosis(
         id=type.id,
@@ -115,9 +113,9 @@ class _TimeFormatter:
 
 def _describe_action(call: Call, elements: Sequence[Hashable]) -> str:
     if call.pair.invoke.f != "read":
-        return f"{'added' if call.ok else 'tried to add'} {value_text(freeze(call.value))}"
+        return f"{'added' if call.ok else 'tried to add'} {format_value(freeze(call.value))}"
     if not elements:
-        return f"read {value_text(call.value)}"
+        return f"read {format_value(call.value)}"
     returned = members(call)
     details = [_describe_occurrences(element, returned.count(element)) for element in elements]
     return f"read {format_count(len(returned), 'element')}, {' and '.join(details)}"
@@ -125,8 +123,8 @@ def _describe_action(call: Call, elements: Sequence[Hashable]) -> str:
 
 def _describe_occurrences(element: Hashable, times: int) -> str:
     if times > 1:
-        return f"with {value_text(element)} {times} times"
-    return f"{'with' if times else 'without'} {value_text(element)}"
+        return f"with {format_value(element)} {times} times"
+    return f"{'with' if times else 'without'} {format_value(element)}"
 
 
 def _operation_to_json(call: Call, elements: Sequence[Hashable], *, stuck: bool) -> dict[str, Any]:

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from harness.checkers.isolation.analysis import value_text
 from harness.history.columns import freeze
 from harness.history.operations import Pair
+from harness.history.sentences import format_value
 
 
 class Call(NamedTuple):
@@ -104,5 +104,5 @@ class KeyResult:
 def unsupported(pair: Pair, why: str) -> ValueError:
     """Return the error for an operation that the model does not support."""
     return ValueError(
-        f"operation {pair.invoke.index}, {pair.invoke.f} {value_text(freeze(pair.value))}: {why}"
+        f"operation {pair.invoke.index}, {pair.invoke.f} {format_value(freeze(pair.value))}: {why}"
     )

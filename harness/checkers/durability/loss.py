@@ -110,6 +110,7 @@ class LossInSeconds:
                 why += f"; --max-loss allows {self._max_loss_s:g} s"
             elif all(loss.successor for loss in losses):
                 valid = True
+                why += f"; that is within the {self._max_loss_s:g} s that --max-loss allows"
             else:
                 valid = UNKNOWN
                 why += (

@@ -406,7 +406,7 @@ def _describe_availability(
             f"{format_count(len(write_windows), 'period')} {length} (at most "
             f"{max(write_outages_ns) / 1e9:.1f} s)"
         )
-    return f"the primary was available {share:.0%} of the time, with {outages}"
+    return f"the database was available {share:.0%} of the time, with {outages}"
 
 
 def _outage_windows(pairs: Sequence[Pair], begin: int, end: int) -> list[tuple[int, int]]:
@@ -464,6 +464,6 @@ def low_availability_warning(
         )
     advice = "increase --interval or choose other faults" if faults else "see the server logs"
     return (
-        f"{worst or 'the database'} had no available primary for {1 - share:.0%} of the time, so "
+        f"{worst or 'the database'} was unavailable for {1 - share:.0%} of the time, so "
         f"this run tested little: {advice}"
     )

@@ -59,9 +59,9 @@ def _problem(wait: FailoverAwaited, stalls: Stalls, *, failed_over: bool) -> Ver
     limit_ms = max(MIN_LIMIT_MS, overdue_ms + RETRIES * timing.retry_ms)
     why = (
         f"the primary {wait.primary} was down from {wait.since / 1e9:.1f} s to "
-        f"{wait.until / 1e9:.1f} s and was not replaced, although a majority of the monitors and a "
-        f"replica were connected, and a failover should take about {timing.expected_ms / 1000:g} s"
-        f"{status.reason and '; '}{status.reason}"
+        f"{wait.until / 1e9:.1f} s and was not replaced{status.reason and ': '}{status.reason}; "
+        f"a failover should take about {timing.expected_ms / 1000:g} s, and a voting majority and "
+        "a replica were connected"
     )
     evidence = {"node": wait.primary, "from": wait.since, "to": wait.until, "limit_ms": limit_ms}
     verdict = Verdict(valid=False, why=why, evidence=evidence)

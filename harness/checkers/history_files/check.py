@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import dataclasses
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -30,7 +29,7 @@ from harness.checkers.model_names import (
     WEAK_MODELS,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.checkers.witness import has_unwritten_value, witnesses
+from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
 from harness.formats.field_names import READS
 from harness.formats.layout import AlternativeMapping
@@ -38,12 +37,12 @@ from harness.formats.records import mapping_hint
 from harness.history.columns import freeze, split_key_value
 from harness.history.operations import History
 from harness.history.recorded import Recorded
+from harness.history.sentences import format_value
 from harness.models import Model
 from harness.models.initial import PerKey
 from harness.native import _core
 
 if TYPE_CHECKING:
-    from harness.checkers.isolation.analysis import Transaction
     from harness.checkers.isolation.checker import Levels
     from harness.checkers.linearizability.outcome import Budget
 
@@ -57,8 +56,6 @@ __all__ = [
 
 MAX_ALTERNATIVES: Final = 12  # other interpretations of a file to try; each costs a full check
 UNBOUNDED_CONFIGURATIONS: Final = 1 << 60  # a limit on search states that is never reached
-# Only this many operations are searched for reads of initial values, to choose a hint.
-MAX_OPERATIONS_FOR_HINT: Final = 5_000
 
 
 @dataclass(frozen=True)
@@ -204,8 +201,7 @@ def _check_selected_model(subject: HistoryUnderCheck) -> Verdict:
     model = subject.how.model
     with enforce_limits(subject.how.seconds, subject.bytes) as meter:
         verdict = check_model(subject, model, meter)
-    verdict.why += initial_hint(subject, model, verdict)
-    return verdict
+    return with_likely_cause(subject, model, verdict)
 
 
 def _warn_about_unused_keys(subject: HistoryUnderCheck) -> list[str]:
@@ -231,16 +227,16 @@ def _warn_about_unused_keys(subject: HistoryUnderCheck) -> list[str]:
     return initial_values.unused_keys_warnings(subject.initial, keys)
 
 
-def initial_hint(subject: HistoryUnderCheck, model: str, verdict: Verdict) -> str:
-    """Return a hint about initial values if a value was read but never written, or ""."""
-    if not has_unwritten_value(verdict.evidence) or subject.has_rows or model in CONVERGENT_MODELS:
-        return ""
-    if not is_weak(model) and not named_models.takes_initial(model):
-        return ""
-    first: Sequence[Transaction] = ()
-    with suppress(*MODEL_ERRORS):  # the operations of most sequential models are not transactions
-        first = subject.transactions(MAX_OPERATIONS_FOR_HINT)
-    return initial_values.initial_value_hint(subject.initial, verdict.evidence, first)
+def with_likely_cause(subject: HistoryUnderCheck, model: str, verdict: Verdict) -> Verdict:
+    """Extend an invalid verdict's reason if other types or initial values would explain it."""
+    if verdict.valid is not False:
+        return verdict
+    from harness.checkers.history_files.likely_causes import likely_cause
+
+    if not (cause := likely_cause(subject, model, verdict, check_model)):
+        return verdict
+    evidence = {**verdict.evidence, "likely_cause": cause}
+    return replace(verdict, why=f"{verdict.why}; {cause}", evidence=evidence)
 
 
 def is_weak(model: str) -> bool:
@@ -445,8 +441,6 @@ def first_unsupported_operation(
 
     With a `limit`, only that many operations are tried, each alone. Otherwise all are examined.
     """
-    from harness.checkers.isolation.analysis import value_text
-
     if is_weak(model):
         return None  # isolation and consistency checks already name the operation in errors
     try:
@@ -454,7 +448,7 @@ def first_unsupported_operation(
     except MODEL_ERRORS as e:
         return UnsupportedOperation(
             -1,
-            f"--initial {value_text(freeze(subject.how.initial))} is not a valid initial value "
+            f"--initial {format_value(subject.how.initial)} is not a valid initial value "
             f"for this model: {e}",
         )
     return first_misfit(

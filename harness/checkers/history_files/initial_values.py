@@ -2,24 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Mapping, Sequence
+from collections import Counter, defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from harness.checkers.witness import witnesses
+from harness.checkers.accesses import Access, accesses
 from harness.errors import HistoryError, UsageError
-from harness.history.columns import freeze
+from harness.history.columns import freeze, split_key_value
 from harness.history.compressed import read_decompressed
+from harness.history.operations import Pair
 from harness.models.initial import PerKey, initial_of, key_name
 
 if TYPE_CHECKING:
-    from harness.checkers.isolation.analysis import Transaction
+    from harness.checkers.history_files.loading import HistoryUnderCheck
 
 MAX_LISTED_KEYS: Final = 5  # keys that a warning names
-INITIAL_HINT: Final = "; if that value is the initial value, pass it as --initial"
-PER_KEY_HINT: Final = "; if keys have different initial values, pass them as --initial-per-key"
+MAX_EARLY_READS: Final = 50  # reads of each key that are searched for its initial value
 
 
 def read_per_key(argument: str) -> dict[str, Any]:
@@ -55,32 +56,53 @@ def _format_key_list(names: Sequence[str]) -> str:
     return ", ".join(names[:MAX_LISTED_KEYS]) + more
 
 
-def initial_value_hint(
-    initial: Any, evidence: Mapping[str, Any], transactions: Sequence[Transaction]
-) -> str:
-    """Suggest the option that may explain reads of unwritten values, unless it is already set.
+def apparent_initial_values(
+    subject: HistoryUnderCheck, pairs: Sequence[Pair]
+) -> dict[str | None, Any]:
+    """Guess initial values from each key's first read that no earlier write explains.
 
-    Args:
-        initial: The initial value that was passed, or a `PerKey` with a value for each key.
-        evidence: The evidence of the invalid verdict.
-        transactions: The start of the history, if its operations convert to transactions.
+    The result is by `key_name`, or has the key None if the history has no keys.
     """
-    written = {step[1:] for t in transactions for step in t.steps if step[0] in ("w", "append")}
-    lists = {key for t in transactions for kind, key, _ in t.steps if kind == "append"}
-    first: dict[Hashable, Any] = {}  # the first unwritten value that was read from each key
-    for t in transactions:
-        for kind, key, value in t.steps if t.known else ():
-            is_value = kind == "r" and key not in lists and value not in (None, ())
-            if is_value and (key, value) not in written:
-                first.setdefault(key, value)
-    for witness in witnesses(evidence):
-        found = witness.diagnosis
-        if found and found.id == "value-never-written" and found.keys:
-            first.setdefault(freeze(found.keys[0]), freeze(found.value))
-    if isinstance(initial, PerKey):
-        unlisted = (key for key in first if key_name(key) not in initial.values)
-        missing = [key_name(key) for key in unlisted if first[key] != initial_of(initial, key)]
-        return f"; --initial-per-key does not list {_format_key_list(missing)}" if missing else ""
-    if len({*first.values()}) > 1:
-        return PER_KEY_HINT
-    return INITIAL_HINT if initial is None else ""
+    writes: dict[str | None, list[tuple[Pair, Access]]] = defaultdict(list)
+    reads = []
+    for pair in pairs:
+        for key, access in _accesses_by_key(subject, pair):
+            if access.read and pair.type == "ok":
+                reads.append((pair.outcome.index, key, access.value))
+            # A read of an aborted transaction's value is an anomaly of its own, whereas failed
+            # single operations often repeat a few values.
+            elif not access.read and (pair.type != "fail" or subject.has_transactions):
+                writes[key].append((pair, access))
+    found: dict[str | None, Any] = {}
+    tried, timed = Counter[str | None](), subject.form.timed
+    for end, key, value in reads:
+        tried[key] += 1
+        if key not in found and tried[key] <= MAX_EARLY_READS:
+            earlier = [each for p, each in writes[key] if p.invoke.index < end or not timed]
+            rest = _unwritten_part(value, earlier)
+            if freeze(rest) not in (None, (), initial_of(subject.initial, key)):
+                found[key] = rest
+    return found
+
+
+def _unwritten_part(value: Any, writes: Sequence[Access]) -> Any:
+    """Return what writes leave unexplained of a register, counter or collection, or None."""
+    written = {freeze(each.value) for each in writes}
+    if not any(each.collection for each in writes):
+        return None if freeze(value) in written else value
+    if isinstance(value, list):
+        return [each for each in value if freeze(each) not in written]
+    if all(type(each) is int for each in (value, *written)):
+        # A sum that is too low suggests lost increments, and not a negative initial value.
+        return max(0, value - sum(each.value for each in writes)) or None
+    return None
+
+
+def _accesses_by_key(subject: HistoryUnderCheck, pair: Pair) -> Iterator[tuple[str | None, Access]]:
+    keyed = subject.how.independent if subject.has_transactions else subject.keyed
+    key, value = (
+        split_key_value(pair.invoke, pair.value) if keyed and pair.value else (None, pair.value)
+    )
+    for access in accesses(pair.invoke.f, value, opaque=not subject.has_transactions):
+        names = [key_name(freeze(each)) for each in (key, access.part) if each is not None]
+        yield "/".join(names) if names else None, access

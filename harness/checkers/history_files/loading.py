@@ -5,6 +5,7 @@ The scanner is a fast C++ reader that gives up on unusual files.
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -145,6 +146,16 @@ class HistoryUnderCheck:
         self.ours = is_in_run(self.file)
         self._parser = _Parser(self._files, self._formats, self.how, ours=self.ours)
         self.recorded = Recorded(self._parser.parse)
+
+    def variant(self, pairs: Sequence[Pair], **options: Any) -> HistoryUnderCheck:
+        """Return a copy with other operations and options, which never reads the file again."""
+        other = copy.copy(self)
+        ops = [op for pair in pairs for op in (pair.invoke, pair.done) if op is not None]
+        other.recorded = Recorded(History(sorted(ops, key=lambda op: op.index)))
+        other.how = dataclasses.replace(self.how, **options)
+        other.scanned = other._cached = None
+        vars(other).pop("initial", None)
+        return other
 
     @property
     def known_layout(self) -> Layout:

@@ -23,8 +23,8 @@ from harness.checkers.history_files.check import (
     check_model,
     check_subject,
     first_unsupported_operation,
-    initial_hint,
     levels_of,
+    with_likely_cause,
 )
 from harness.checkers.history_files.named_models import MODEL_ERRORS, has_operations
 from harness.checkers.isolation import LEVELS, levels
@@ -98,8 +98,7 @@ class _ModelMatcher:
                 f"{used}{_closest_model_hint(subject)}"
             )
         verdict = _combine_verdicts(found, holds, len(pairs))
-        verdict.why += initial_hint(subject, *next(iter(found.items())))
-        return verdict
+        return with_likely_cause(subject, next(iter(found)), verdict)
 
     def _check_sequential_models(self) -> Verdicts:
         """Check the applicable sequential models. Valid ones come first, then unknown ones."""

@@ -14,6 +14,7 @@ from typing import Any, Final, NamedTuple
 from harness.errors import UsageError
 from harness.history.columns import freeze
 from harness.history.operations import Pair
+from harness.history.sentences import format_value
 from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.models.base import INCONSISTENT, Model, UnknownOperation
 from harness.models.initial import PerKey, initial_of
@@ -153,8 +154,6 @@ def first_misfit(
 
 
 def _describe_unsupported(pair: Pair, value: Any, error: Exception) -> UnsupportedOperation:
-    from harness.checkers.isolation.analysis import value_text
-
     why = (
         f"its value has no field {error}, which this model requires"
         if isinstance(error, KeyError)
@@ -162,5 +161,5 @@ def _describe_unsupported(pair: Pair, value: Any, error: Exception) -> Unsupport
     )
     index = pair.invoke.index
     return UnsupportedOperation(
-        index, f"operation {index}, {pair.invoke.f} {value_text(value)}: {why}"
+        index, f"operation {index}, {pair.invoke.f} {format_value(value)}: {why}"
     )

@@ -26,6 +26,7 @@ from harness.checkers.isolation.value_copies import original
 from harness.history import Op, Pair
 from harness.history.columns import Marker, freeze, split_key_value
 from harness.history.names import client_name
+from harness.history.sentences import format_value, shorten
 from harness.history.timestamps import has_real_timestamps
 from harness.models.initial import PerKey, initial_of, key_name
 
@@ -34,7 +35,6 @@ STEPS: Final = {"r": "r", "w": "w", "append": "append", "read": "r", "write": "w
 ROW_STEPS: Final = {"delete": "w", "select": "select"}  # micro-operations only for tables
 MAX_BRIEF_CHARS: Final = 16  # longest value that `Transaction.name` prints
 MAX_VALUE_CHARS: Final = 40  # values in messages are truncated above this length
-MAX_LISTED_ELEMENTS: Final = 8  # longer lists are abbreviated
 # Replaces the result of a read that returned nil from a key whose initial value is not nil.
 NIL: Final = Marker("nil")
 _CANONICAL_STEP_KINDS: Final = frozenset(STEPS.values())
@@ -115,6 +115,15 @@ class Anomaly(NamedTuple):
     key: Hashable
     values: Sequence[Any]
     of_list: bool = False
+
+    @property
+    def reported_name(self) -> str:
+        """The name for users. A read is a phantom if only a select missed the row."""
+        if self.name != "non-repeatable-read" or self.of_list or None not in self.values:
+            return self.name
+        steps = self.transactions[0].recorded
+        has_select = any(kind == "select" for kind, _, _ in steps)
+        return "phantom-read" if has_select and ("r", self.key, None) not in steps else self.name
 
 
 @dataclass(slots=True)
@@ -360,12 +369,7 @@ def _abbreviate_steps(steps: Sequence[Any]) -> str:
 
 def value_text(value: Any) -> str:
     """Format a value for a message. Long values are abbreviated."""
-    value = original(value)
-    if isinstance(value, tuple):
-        many = len(value) > MAX_LISTED_ELEMENTS
-        shown = [*value[:2], f"… {len(value) - 4} more …", *value[-2:]] if many else value
-        return "[" + " ".join(_truncate(v) for v in shown) + "]"
-    return "nil" if value is None else _truncate(value)
+    return format_value(original(value), MAX_VALUE_CHARS)
 
 
 def value_or_nothing(value: Any) -> str:
@@ -375,7 +379,7 @@ def value_or_nothing(value: Any) -> str:
 
 def key_text(key: Hashable) -> str:
     """Format a key for a message. A key without letters gets the prefix `key`."""
-    text = value_text(key)
+    text = shorten(key, MAX_VALUE_CHARS) if isinstance(key, str) else value_text(key)
     return text if any(letter.isalpha() for letter in text) else f"key {text}"
 
 
@@ -390,13 +394,6 @@ def plain_value(value: Any) -> Any:
     This removes the `Copy` wrapper that makes a repeated value unique, and turns a delete into nil.
     """
     return None if is_delete(value) else original(value)
-
-
-def _truncate(value: Any) -> str:
-    text = str(value)
-    if len(text) <= MAX_VALUE_CHARS:
-        return text
-    return f"{text[: MAX_VALUE_CHARS // 2]}… ({len(text)} characters)"
 
 
 def _list_keys(transactions: Sequence[Transaction]) -> set[Hashable]:
@@ -432,7 +429,8 @@ def _index_writes(transactions: Sequence[Transaction]) -> Writers:
                 continue
             if (key, value) in found:
                 raise RepeatedValue(
-                    f"{value!r} is written twice to {key!r}, so a read of it cannot be matched to "
+                    f"{value_text(value)} is written twice to {key!r}, "
+                    "so a read of it cannot be matched to "
                     f"one write: see {t.name}"
                 )
             if key in last:
@@ -506,7 +504,8 @@ class _ReadAnalyzer:
             elif key in self._lists:
                 if not isinstance(value, tuple | NoneType):
                     raise ValueError(
-                        f"a read of the list {key!r} returned {value!r}, which is not a list: see "
+                        f"a read of the list {key!r} returned {value_text(value)}, "
+                        "which is not a list: see "
                         f"{transaction.name}"
                     )
                 self._analyze_list_read(key, value or (), own_writes.get(key, []), first_reads)

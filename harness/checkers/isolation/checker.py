@@ -329,6 +329,13 @@ class Levels:
                 result = LevelResult(UNKNOWN, why)
             elif not result.name:
                 result = self._explain_reads(level, excerpt.observed)
+            elif (
+                result.name == "G2-item"
+                and not _is_violated(self._core.excerpt([*violating]), "repeatable-read")
+                and self._core.items() is not None
+            ):
+                # Adya's G2-item excludes the cycles that need a row which a select missed.
+                result = result._replace(name="G2")
             self._results[level] = result
         return self._results[level]
 
@@ -340,7 +347,9 @@ class Levels:
             return []
         from harness.checkers.isolation.excerpt_checker import as_evidence
 
-        found = {a.name: a for a in reversed(self._excerpt_checker(shown).observed.anomalies)}
+        found = {
+            a.reported_name: a for a in reversed(self._excerpt_checker(shown).observed.anomalies)
+        }
         return [{"name": name, **as_evidence(a)} for name, a in found.items()][
             :MAX_REPORTED_ANOMALIES
         ]

@@ -120,8 +120,24 @@ class Facts:
             graph.add(new)
             cycle = graph.cycle()
             if cycle or not new:
-                return cycle
+                return self._as_missed_append(cycle, level) or cycle
             known |= {fact[:3] for fact in new}
+
+    def _as_missed_append(self, cycle: Path, level: Level) -> Path:
+        """Replace a cycle through an append that nobody read with the read that missed it.
+
+        Such an append formally follows all others, but it was probably lost and not reordered.
+        """
+        for fact in cycle if level.kinds & RW else ():
+            versions = self._observed.versions[fact.key] if fact.kind == WW else None
+            if versions is None or not versions.is_list or fact.later in versions.place:
+                continue
+            missed = self._direct_facts.get((versions.reader, fact.after, RW))
+            for kind in ORDER_SUFFIXES:
+                back = self._direct_facts.get((fact.after, versions.reader, kind))
+                if missed and back and kind & level.kinds:
+                    return missed, back
+        return ()
 
     def between(self, before: int, after: int) -> Iterator[Fact]:
         """Yield the edges from `before` to `after` that need no third transaction's reads."""

@@ -68,7 +68,11 @@ class ExcerptChecker:
             if anomaly.name in forbidden:
                 evidence = as_evidence(anomaly)
                 return LevelResult(
-                    False, evidence["why"], anomaly.name, evidence["operations"], anomaly=evidence
+                    False,
+                    evidence["why"],
+                    anomaly.reported_name,
+                    evidence["operations"],
+                    anomaly=evidence,
                 )
         all_nodes = range(1, len(self.observed.transactions))
         if len(all_nodes) <= MAX_FACT_TRANSACTIONS and (

@@ -25,6 +25,9 @@ from harness.checkers.isolation.graph import KEYTIME, PROCESS, REALTIME, RW, WR,
 from harness.history.names import client_name
 
 MAX_SENTENCE_CHARS: Final = 228  # a target length, which long values can exceed
+MAX_CLAUSES: Final = (
+    8  # a cycle is incomprehensible without all its clauses, so few are abbreviated
+)
 
 
 TransactionNamer = Callable[[Transaction], str]
@@ -125,13 +128,17 @@ def _describe_fact(observed: AnalyzedHistory, fact: Fact, name: TransactionNamer
     key, value = key_text(fact.key), value_or_nothing(fact.value)
     if fact.reader is not None:
         read = f"{name(other)} wrote {_later_value_text(fact)}, which {name(reader)} read"
-        return f"{name(one)} wrote {value} to {key} before {read}"
+        return f"{name(one)} must have written {value} to {key} before {read}"
     if fact.kind == WW and fact.because:
         return f"{name(one)} and {name(other)} both wrote {key}"
     if fact.kind == WW:
+        # The edge is a position in the list. It does not tell which append happened first.
+        versions = observed.versions[fact.key]
+        appended = f"{name(one)} appended {value} to {key}"
+        order = "ahead of" if fact.later in versions.place else "but not"
         return (
-            f"{name(one)} appended {value} to {key} before {name(other)} appended "
-            f"{_later_value_text(fact)}"
+            f"{appended}, and {name(observed.transactions[versions.reader])} read it {order} "
+            f"{_later_value_text(fact)}, which {name(other)} appended"
         )
     if is_delete(fact.value):
         return f"{name(one)} deleted {key}, which {name(other)} did not find"
@@ -217,12 +224,10 @@ def _join_clauses(make_clauses: Callable[[TransactionNamer], Sequence[str]]) -> 
     clauses = make_clauses(transaction_namer())
     if len("; ".join(clauses)) > MAX_SENTENCE_CHARS:
         clauses = make_clauses(transaction_namer(timed=False))
-    text = "; ".join(clauses)
-    for count in range(min(len(clauses) - 1, MAX_SENTENCE_CHARS), 1, -1):
-        if len(text) <= MAX_SENTENCE_CHARS:
-            break
-        text = f"{'; '.join(clauses[:count])}; and {len(clauses) - count} more"
-    return text
+    if len(clauses) > MAX_CLAUSES:
+        shown = MAX_CLAUSES // 2
+        clauses = [*clauses[:shown], f"{len(clauses) - shown} further steps are omitted"]
+    return "; ".join(clauses)
 
 
 # --- explanations of non-cyclic anomalies
@@ -301,6 +306,10 @@ def explain_anomaly(found: Anomaly) -> str:
 
 
 def _anomaly_template(found: Anomaly) -> str:
+    if found.reported_name == "phantom-read":
+        if found.values[0] is None:
+            return "{who} read {1} from {key}, a row that its earlier select had not returned"
+        return "{who} read {0} from {key}, a row that its later select did not return"
     if found.name in _DELETE_TEMPLATES and any(map(is_delete, found.values)):
         return _DELETE_TEMPLATES[found.name]
     if not found.of_list or found.name not in _LIST_TEMPLATES:

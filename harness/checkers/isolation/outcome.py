@@ -15,6 +15,7 @@ COMMON_NAMES: Final[Mapping[str, str]] = {
     "G1b": "intermediate read",
     "G-single": "read skew",
     "G2-item": "write skew",
+    "G2": "phantom write skew",
     "G-single-process": "stale read",
     "G-single-realtime": "stale read",
 }
@@ -49,7 +50,7 @@ class LevelResult(NamedTuple):
     def display_name(self) -> str:
         """The name of the anomaly, plus its common name if at most two transactions cause it."""
         common = COMMON_NAMES.get(self.name) if len(self.cycle) in (0, 2) else None
-        if self.name == "G2-item" and any(edge.because for edge in self.cycle):
+        if self.name in ("G2", "G2-item") and any(edge.because for edge in self.cycle):
             common = None  # a derived edge involves more than two transactions
         return f"{self.name}, {common}" if common else self.name
 
@@ -57,4 +58,5 @@ class LevelResult(NamedTuple):
     def diagnosis(self) -> witness.Diagnosis:
         keys = [edge.key for edge in self.cycle] or [self.anomaly.get("key")]
         keys = [key for key in dict.fromkeys(keys) if key is not None]
-        return witness.diagnosis_of_anomaly(self.display_name, keys, len(self.cycle))
+        kinds = [edge.kind for edge in self.cycle]
+        return witness.diagnosis_of_anomaly(self.display_name, keys, len(self.cycle), kinds)

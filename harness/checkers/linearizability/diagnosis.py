@@ -12,9 +12,9 @@ from harness.checkers.linearizability.key_history import KeyHistory
 from harness.checkers.linearizability.operation_text import (
     action_text,
     describe_operation,
-    is_command,
     noun_of_key,
     process_text,
+    sent_command,
     shown_value,
 )
 from harness.checkers.linearizability.prefixes import Prefix
@@ -23,6 +23,7 @@ from harness.checkers.linearizability.wrong_values import (
     MissingValue,
     find_duplicate_value,
     find_missing_value,
+    find_overwritten_value,
     find_unwritten_value,
 )
 from harness.checkers.witness import Diagnosis, Witness
@@ -138,16 +139,18 @@ class Diagnoser:
         self._history = history
         self._timeline = Timeline(core)
 
-    def diagnose(self, stuck: Entry) -> Diagnosed:
+    def diagnose(self, stuck: Entry, prefixes: Sequence[Prefix] = ()) -> Diagnosed:
         """Return the most specific diagnosis of the counterexample.
 
         Args:
             stuck: The completed operation of the counterexample that was invoked last.
+            prefixes: The longest partial linearizations of the counterexample.
         """
         return (
             self.diagnose_duplicate()
             or self.diagnose_missing_value()
             or self._diagnose_unwritten_value(stuck)
+            or self._describe_missing(find_overwritten_value(self._history, self._core, prefixes))
             or self.generic_diagnosis(stuck)
         )
 
@@ -165,7 +168,9 @@ class Diagnoser:
         Args:
             prefer: Passed to `find_missing_value`, to choose among several missing values.
         """
-        found = find_missing_value(self._history, self._core, prefer)
+        return self._describe_missing(find_missing_value(self._history, self._core, prefer))
+
+    def _describe_missing(self, found: MissingValue | None) -> Diagnosed | None:
         if found is None:
             return None
         later = found.returned_by
@@ -202,7 +207,7 @@ class Diagnoser:
         value: Any = stuck.value
         return self._build_diagnosis(
             "not-linearizable", stuck, last, impossible=impossible, size=len(self._core),
-            did=action_text(stuck), command=value[0][0] if is_command(value) else None,
+            did=action_text(stuck), command=value[0][0] if sent_command(stuck) else None,
             # A synthetic operation, such as an expiry, was not issued by a client.
             by_client=stuck.pair is not None and stuck.f != "expire",
         )  # fmt: skip
@@ -260,11 +265,12 @@ class Diagnoser:
         assert wrong.pair is not None
         type, noun = TYPES[id], noun_of_key((e.f for e in self._core), self._model)
         keys = [key for key in (part, self._key) if key is not None][:1]
+        is_ledger = isinstance(shown_value(wrong), dict) and fields.get("collection")
         fields |= {
             "on": subject(noun, keys),
             "value": value,
             "was_read": was_read,
-            "label": "transfer " if isinstance(shown_value(wrong), dict) else "",
+            "label": "transfer " if is_ledger else "",
             "wrong": wrong.pair,
             "wrong_did": f"{describe_operation(wrong)} at {self._timeline.call_time(wrong)}",
             "first": first and first.pair,

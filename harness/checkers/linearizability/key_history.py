@@ -73,7 +73,7 @@ class KeyHistory:
             # these models reuse other models' operation names with differently shaped values
             return
         value = _as_lists(shown_value(e))
-        for each in accesses(e.f, value):
+        for each in accesses(e.f, value, opaque=isinstance(self.model, Registers)):
             # Treat a string as the collection of the substrings that were appended to it.
             if self.is_text:
                 yield each._replace(value=as_text(each.value), collection=True)

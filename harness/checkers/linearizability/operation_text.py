@@ -12,9 +12,9 @@ from typing import Any, Final
 from harness.checkers.linearizability.entry import Entry
 from harness.history.columns import DIFFERED, freeze
 from harness.history.names import client_name
-from harness.history.sentences import format_count
+from harness.history.sentences import MAX_LISTED_VALUES, format_count, format_value
 from harness.models.bank import TRANSFERS, Bank
-from harness.models.base import Model
+from harness.models.base import Model, Registers
 from harness.models.lease import Lease
 from harness.models.semaphore import Semaphore
 from harness.models.transactions import READS, in_group
@@ -23,13 +23,13 @@ PAST_TENSE: Final = {
     "write": "wrote", "put": "put", "get": "got", "append": "appended", "add": "added",
     "remove": "removed", "enqueue": "enqueued", "dequeue": "dequeued", "push": "pushed",
     "pop": "popped", "insert": "inserted", "acquire": "acquired", "release": "released",
-    "set": "set", "delete": "deleted", "contains": "checked for", "expire": "saw the expiry of",
+    "set": "set", "delete": "deleted", "contains": "checked for",
+    "expire": "had set the expiring value",
     "remove-min": "removed", "pop-min": "popped", "publish": "published",
 }  # fmt: skip
 # Operations that return the element that they remove.
 REMOVALS: Final = frozenset({"dequeue", "pop", "remove-min", "pop-min"})
 LOCK_OPERATIONS: Final = frozenset({"acquire", "release"})  # operations whose key is a lock
-MAX_LISTED_VALUES: Final = 6  # longer collections are abbreviated
 
 
 def noun_of_key(fs: Iterable[str], model: Model | None = None) -> str:
@@ -69,18 +69,8 @@ def shown_value(e: Entry) -> Any:
 
 
 def abbreviate(state: Any) -> str:
-    """Format a state or a value for a message, abbreviating long collections and strings."""
-    if state is None or state in ("", (), frozenset()):
-        return "nothing"
-    if isinstance(state, (tuple, frozenset)):
-        items = sorted(state, key=repr) if isinstance(state, frozenset) else list(state)
-        if len(items) > MAX_LISTED_VALUES:
-            return f"[… {len(items) - 3} more, {', '.join(str(v) for v in items[-3:])}]"
-        return "[" + ", ".join(abbreviate(v) for v in items) + "]"
-    text = str(state)
-    return (
-        text if len(text) <= 60 else f"a string of {len(text)} characters ending in …{text[-40:]}"
-    )
+    """Format a state or a value for a sentence, with `nothing` for nil or an empty collection."""
+    return "nothing" if state in (None, (), frozenset()) else format_value(state)
 
 
 def action_text(e: Entry) -> str:
@@ -94,7 +84,9 @@ def action_text(e: Entry) -> str:
     # True] equal to [False, 1].
     if e.pair is not None and (recorded := freeze(shown_value(e))) == value:
         value = recorded
-    if is_command(value):
+    if isinstance(e.model, Registers) and e.f in ("read", "write") and e.pair is not None:
+        return f"{PAST_TENSE.get(e.f, e.f)} {abbreviate(freeze(shown_value(e)))}"
+    if sent_command(e):
         sent = f"sent {command_text(value[0])}"
         return f"{sent} and got {_reply_text(value[1])}" if e.known else sent
     if _is_transaction(value):
@@ -106,45 +98,46 @@ def action_text(e: Entry) -> str:
             return f"compared with {abbreviate(value[0])} and saw another value"
         if e.known and len(value) == 3 and value[2] != value[0]:
             return f"compared with {abbreviate(value[0])} and saw {abbreviate(value[2])}"
-        return f"compared and set {abbreviate(value[0])} to {value[1]}"
+        return f"compared and set {abbreviate(value[0])} to {abbreviate(value[1])}"
     if e.f in TRANSFERS and isinstance(e.model, Bank | None):
         transfer = dict(value)
         between = f"{transfer['from']} to {transfer['to']}"
         after = transfer.get("balances") or ()
-        left = f", which left {' and '.join(map(str, after))}" if after else ""
+        left = f", which left {' and '.join(map(format_value, after))}" if after else ""
         if transfer["amount"] == 0:
             return (
                 f"found insufficient funds to transfer from {between}{left.replace('left', 'had')}"
             )
         return f"transferred {transfer['amount']} from {between}{left}"
     if e.f == "contains" and e.known and isinstance(value, tuple) and len(value) == 2:
-        return f"found {value[0]} {'present' if value[1] else 'absent'}"
+        return f"found {format_value(value[0])} {'present' if value[1] else 'absent'}"
     if (
         e.f in ("append", "add", "remove")
         and e.known
         and isinstance(value, tuple)
         and len(value) == 2
     ):
-        return f"{PAST_TENSE[e.f]} {value[0]}{_result_suffix(e.f, value[1])}"
+        return f"{PAST_TENSE[e.f]} {format_value(value[0])}{_result_suffix(e.f, value[1])}"
     is_pair = isinstance(value, tuple) and len(value) == 2
     if e.f in LOCK_OPERATIONS and e.known and is_pair and isinstance(e.model, Lease | None):
-        owner, result = value
+        owner, result = format_value(value[0]), value[1]
         if e.f == "release":
             return (
                 f"released the lock as owner {owner}"
                 if result
                 else f"failed to release the lock as owner {owner}"
             )
-        granted = f"acquired the lock for owner {owner} with token {result}"
+        granted = f"acquired the lock for owner {owner} with token {format_value(result)}"
         return granted if result is not None else f"failed to acquire the lock for owner {owner}"
+    # No client observes an expiry. The checker infers it from the TTL.
     if e.f == "expire" and is_pair:
         if isinstance(e.model, Lease):
-            return f"saw the lease of owner {value[0]} expire"
-        return f"saw {value[0]} expire"
+            return f"had a lease for owner {format_value(value[0])} that was due to expire"
+        return f"had set {format_value(value[0])}, which was due to expire"
     if e.f == "expire" and value is None:
-        return "saw the value expire"
+        return "had set a value that was due to expire"
     if e.f == "push" and e.known and isinstance(value, tuple) and len(value) == 2:
-        return f"pushed {value[0]} (length {value[1]})"
+        return f"pushed {format_value(value[0])} (length {format_value(value[1])})"
     verb = PAST_TENSE.get(e.f, e.f)
     if value is None and e.f in LOCK_OPERATIONS:
         return verb
@@ -160,7 +153,7 @@ def _result_suffix(f: str, result: Any) -> str:
     """
     if isinstance(result, bool):
         return "" if result else f", which was already {'absent' if f == 'remove' else 'present'}"
-    return "" if result is None else f" (result {result})"
+    return "" if result is None else f" (result {format_value(result)})"
 
 
 def _read_text(e: Entry) -> str:
@@ -217,6 +210,12 @@ def _transaction_text(e: Entry, steps: Sequence[Any]) -> str:
         elif e.known:
             done.append(f"read {abbreviate(value)} from {key}")
     return " and ".join([", ".join(done[:-1]), done[-1]] if len(done) > 1 else done) or "read"
+
+
+def sent_command(e: Entry) -> bool:
+    """Return whether an operation is a command. A frozen map or a `cas` can have the same shape."""
+    is_map = e.pair is not None and isinstance(shown_value(e), dict)
+    return is_command(e.value) and not is_map and not isinstance(e.model, Registers)
 
 
 def is_command(value: Any) -> bool:

@@ -15,7 +15,16 @@ from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.operation_text import abbreviate
 from harness.checkers.linearizability.shrink import OTHER, Core
 from harness.history.columns import OPEN, Marker
-from harness.models.base import ANY, INCONSISTENT, KEEP, AllBut, FormatsStates, Model, Versioned
+from harness.models.base import (
+    ANY,
+    INCONSISTENT,
+    KEEP,
+    AllBut,
+    FormatsStates,
+    Model,
+    Registers,
+    Versioned,
+)
 
 MAX_CONFIGURATIONS: Final = 20_000
 MAX_PREFIXES: Final = 3
@@ -151,7 +160,8 @@ def _rejection_reason(model: Model, state: Any, e: Entry) -> str:
         return f"the operation requires a state other than {state_text(model, required.state)}"
     if isinstance(required, Marker) and required is not OTHER:
         return "the operation is impossible in every state"
-    if isinstance(required, tuple | frozenset) and isinstance(state, tuple | frozenset):
+    are_collections = all(isinstance(each, tuple | frozenset) for each in (required, state))
+    if are_collections and not isinstance(model, Registers):
         return _difference_text(required, state)
     return (
         f"the state would have to be {state_text(model, required)}, "
@@ -179,7 +189,8 @@ def state_text(model: Model, state: Any) -> str:
         return "some other value"
     if isinstance(model, FormatsStates):
         return model.told(state)
-    return _values_text(state) if isinstance(state, tuple) else abbreviate(state)
+    has_elements = isinstance(state, tuple) and not isinstance(model, Registers)
+    return _values_text(state) if has_elements else abbreviate(state)
 
 
 def _values_text(values: Sequence[Any]) -> str:

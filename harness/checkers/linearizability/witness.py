@@ -96,11 +96,12 @@ def witness_of(core: Core, model: Model, key: Hashable, history: KeyHistory) -> 
     """
     returned = [e for e in core.entries if e.ret != OPEN]
     stuck = max(returned or core.entries, key=lambda e: e.call)
-    diagnosis, sentence = Diagnoser(core, key, history).diagnose(stuck)
+    prefixes = longest_prefixes(core, model)
+    diagnosis, sentence = Diagnoser(core, key, history).diagnose(stuck, prefixes)
     return _build_witness(
         core.entries,
         stuck,
-        longest_prefixes(core, model),
+        prefixes,
         key=key,
         sentence=sentence,
         diagnosis=diagnosis,

@@ -20,9 +20,11 @@ from harness.checkers.linearizability.key_history import (
     invocation_index,
 )
 from harness.checkers.linearizability.operation_text import shown_value
+from harness.checkers.linearizability.prefixes import Prefix
 from harness.history import Pair
 from harness.history.columns import OPEN, freeze
 from harness.models.bank import TRANSFERS
+from harness.models.base import StringModel
 
 # reads inspected per counterexample, which can be large if shrinking ran out of budget
 MAX_READS_TRIED: Final = 20
@@ -79,6 +81,31 @@ def find_missing_value(
         if found:
             preferred = (m for m in found if (m.known.part, m.known.value) in prefer)
             return _with_later_replies(history, next(preferred, found[0]))
+    return None
+
+
+def find_overwritten_value(
+    history: KeyHistory, core: Sequence[Entry], prefixes: Sequence[Prefix]
+) -> MissingValue | None:
+    """Find a stale read of a register whose writes overlap, so that real time does not order them.
+
+    The read is stale if the other operations have a legal order in which its value was overwritten
+    before it began.
+    """
+    for prefix in prefixes if history.is_register else ():
+        ordered = {e.call for e in prefix.order}
+        left = [e for e in core if e.call not in ordered and completion_index(e) != OPEN]
+        seen = next(history.accesses(left[0]), None) if len(left) == 1 else None
+        if seen is None or not seen.read:
+            continue
+        states = [(e, each) for e in prefix.order for each in history.accesses(e)]
+        began = invocation_index(left[0])
+        while states and completion_index(states[-1][0]) > began:
+            states.pop()
+        values = [each.value for _, each in states]
+        if seen.value in values and values[-1] not in (seen.value, None):
+            first, known = states[-1]
+            return _with_later_replies(history, MissingValue(first, left[0], known, seen))
     return None
 
 
@@ -328,7 +355,9 @@ def _is_initial(history: KeyHistory, value: Any) -> bool:
     initial = history.initial
     if isinstance(initial, tuple | frozenset) and not history.is_register:
         return freeze(value) in initial
-    return value is None or as_text(freeze(value)) == as_text(initial)
+    if isinstance(history.model, StringModel):
+        return value is None or as_text(value) == as_text(initial)
+    return freeze(value) in (None, initial)
 
 
 def _split_into_elements(history: KeyHistory, value: Any) -> Sequence[Any]:

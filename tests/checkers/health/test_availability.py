@@ -71,7 +71,7 @@ def test_failed_limit_reports_write_outages_although_reads_succeeded(
 @pytest.mark.parametrize(
     ("ret", "why"),
     [
-        (400, "the primary was available 100% of the time, with no outage of 0.5 s or longer"),
+        (400, "the database was available 100% of the time, with no outage of 0.5 s or longer"),
         (1300, "but no write succeeded in 1 period of 0.5 s or longer (at most 1.2 s)"),
     ],
 )
@@ -212,10 +212,8 @@ def test_missing_primary_of_a_single_shard_causes_a_warning() -> None:
     verdict = Availability(keys_of=lambda op: [op.value[0]]).check(
         Recorded(History([*history, *more]))
     )
-    assert "primary was available 100% of the time" in verdict.why
-    assert "s2 had no available primary for 90% of the time" in str(
-        low_availability_warning(verdict)
-    )
+    assert "database was available 100% of the time" in verdict.why
+    assert "s2 was unavailable for 90% of the time" in str(low_availability_warning(verdict))
 
 
 SHARD_KEYS = {"s1": "b", "s2": "c", "s3": "a"}  # in the order of their slots

@@ -54,6 +54,6 @@ def test_only_errors_of_the_database_are_attributed_to_it(error: str) -> None:
     text = "\n".join([*results.warnings, results.claims["availability"].why])
     assert "tested little" in text
     assert "--rate 77 was not reached" in text
-    for blame in ("no available primary", "server logs", "one CPU", "the primary was available"):
+    for blame in ("was unavailable", "server logs", "one CPU", "the database was available"):
         assert (blame in text) is (error == "no leader")
     assert ("1 request unanswered" in text) is (error == DRIVER_TIMED_OUT)

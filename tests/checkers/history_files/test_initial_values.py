@@ -70,7 +70,7 @@ def test_each_key_begins_with_its_own_value(
     code, output = check_with_steps(("w", 1, 11), ("r", 1, 10))
     assert code == 1
     assert "never written" not in output
-    assert "does not list" in check_with_steps(("r", "d", 5))[1]
+    assert 'd":5}' in check_with_steps(("r", "d", 5))[1]
 
 
 @pytest.mark.parametrize("model", ["register", "serializable", "causal", "all"])
@@ -80,7 +80,7 @@ def test_hint_suggests_the_matching_initial_value_option(
 ) -> None:
     path = tmp_path / "h.json"
     path.write_text(history_in_form("keys", ("r", 1, 10), ("r", "b", second))[0])
-    assert f"as {option}\n" in run_check(path, capsys, "--model", model, "--independent")[1]
+    assert f"pass {option} " in run_check(path, capsys, "--model", model, "--independent")[1]
 
 
 @pytest.mark.parametrize("model", ["counter", "pn-counter", "all"])

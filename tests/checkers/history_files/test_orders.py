@@ -147,4 +147,4 @@ def test_transactions_of_a_serializable_history_are_in_one_order(tmp_path: Path)
                  [["r", "l", [1]], ["w", "x", 2]])  # fmt: skip
     (witness,) = orders(check_history_file(path, "serializable"))
     assert witness.orders[0].order == [1, 2, 0]
-    assert witness.orders[0].states == ["l: 1, x: 1", "l: 1, x: 2", "l: 1, x: 2"]
+    assert witness.orders[0].states == ["l: [1], x: 1", "l: [1], x: 2", "l: [1], x: 2"]

@@ -105,7 +105,7 @@ class ExplanationVerifier:
             assert self._all[int(event)].process == int(process)
         reads = sentence.removeprefix("no transaction order explains that ")
         for clause in reads.split("; "):
-            if re.fullmatch(r"and \d+ more", clause):
+            if re.fullmatch(r"\d+ further steps are omitted", clause):
                 continue
             who, _, seen = clause.partition(" read ")
             for each in seen.split(" and ") if seen and reads != sentence else ():
@@ -295,13 +295,24 @@ CLAUSE_TEMPLATES: Mapping[str, Callable[..., bool]] = {
             )
         )
     ),
-    "T wrote V to K before T wrote V, which T read": lambda _, a, v, k, b, w, c: (
+    "T must have written V to K before T wrote V, which T read": lambda _, a, v, k, b, w, c: (
         v in a.wrote(k) and w in b.wrote(k) and w in c.read(k)
     ),
-    "T appended V to K before T appended V": lambda c, a, v, k, b, w: (
+    "T appended V to K, and T read it ahead of V, which T appended": lambda _, a, v, k, r, w, b: (
         v in a.wrote(k)
         and w in b.wrote(k)
-        and c.any_read_satisfies(lambda seen: _has_order(seen, v, w), k)
+        and any(_has_order(seen, v, w) and w in seen for seen in r.read(k))
+    ),
+    "T appended V to K, and T read it but not V, which T appended": lambda _, a, v, k, r, w, b: (
+        v in a.wrote(k)
+        and w in b.wrote(k)
+        and any(_read_contains(seen, v) and w not in seen for seen in r.read(k))
+    ),
+    "T read V from K, a row that its earlier select had not returned": lambda _, a, v, k: (
+        _has_read_pair(a, k, lambda *seen: seen == (None, v))
+    ),
+    "T read V from K, a row that its later select did not return": lambda _, a, v, k: (
+        _has_read_pair(a, k, lambda *seen: seen == (v, None))
     ),
     "T read V from K, which T set to V": lambda _, a, v, k, b, w: _missed_register_write(
         a, v, k, b, w

@@ -14,6 +14,7 @@ import pytest
 from harness.checkers.consistency.checker import Sessions
 from harness.checkers.isolation import LEVELS
 from harness.checkers.isolation.checker import Levels
+from harness.checkers.isolation.explanations import MAX_CLAUSES
 from harness.history import History, Op
 from harness.history.columns import freeze
 from harness.native import _core
@@ -46,7 +47,7 @@ def test_explanations_are_true_and_cycles_prove_the_violation(seeds: range) -> N
         for level in LEVELS if levels.committed else ():
             result = levels.check_and_name(level)
             if result.valid is False:
-                assert len(result.why) <= 300
+                assert result.why.count("; ") < MAX_CLAUSES
                 clause_checker.check(result.why.partition(": ")[2])
                 if result.cycle:
                     cycle = [edge.as_json() for edge in result.cycle]

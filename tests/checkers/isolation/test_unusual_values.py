@@ -117,7 +117,7 @@ def test_zero_is_the_initial_value_only_of_keys_that_are_never_set_to_zero(tmp_p
     path.write_text("w(1,0,0,0)\nw(11,5,0,0)\nr(1,0,1,1)\nr(11,0,1,1)\n")
     why = check_file(path, HistoryFileOptions(model="read-atomic", format_name="plume")).verdict.why
     assert "read nothing from key 11" in why
-    assert "but also read that transaction's 0 from key 1" in why
+    assert 'but also read that transaction\'s "0" from key 1' in why
 
 
 @pytest.mark.parametrize("seen", [1, 1.5])  # floats fall back to the Python parser

@@ -13,7 +13,7 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 from harness.redis.application.checking.checks import KEYLESS_READS, Analyzer, keyless_commands
 from harness.redis.application.checking.write_coverage import UncheckedWrites, WriteCoverage
-from harness.violations.wording import MAX_NAME_CHARS, brief
+from harness.violations.wording import MAX_NAME_CHARS, brief_name
 
 PUBSUB: Final = frozenset({"PSUBSCRIBE", "PUBLISH", "SPUBLISH", "SSUBSCRIBE", "SUBSCRIBE"})
 # A valid verdict requires that at least this fraction of the acknowledged writes was checked or
@@ -95,7 +95,7 @@ def _describe_unchecked(groups: Sequence[UncheckedWrites]) -> str:
         commands[each.command] += each.writes
     keys = [*dict.fromkeys(key for each in groups for key in each.keys)]
     reasons = [*dict.fromkeys(each.reason for each in groups)]
-    names = join_with_and([brief(key, MAX_NAME_CHARS) for key in keys], MAX_LISTED_NAMES)
+    names = join_with_and([brief_name(key, MAX_NAME_CHARS) for key in keys], MAX_LISTED_NAMES)
     where = f" on the key{'s' * (len(keys) > 1)} {names}" if keys else ""
     if commands.keys() >= set(reasons) and len(commands) == len(reasons):
         return f"{_format_command_counts(commands)}{where}, which the checker cannot model"
