@@ -34,7 +34,7 @@ INCONCLUSIVE: Final = "Inconclusive"
 MAX_FAULT_KINDS: Final = 3
 OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is its cause
 # Where a long headline may end, best first, with the least length that keeps enough of the reason.
-_CLAUSE_ENDS: Final = (("; ", 0), (r": |, (?=although|and|because|but|so|which)", 120))
+_CLAUSE_ENDS: Final = (("; ", 0), (r": |, (?=[a-z]{2})", 100))
 
 
 def with_headlines(results: Results, recorded: Recorded) -> Results:

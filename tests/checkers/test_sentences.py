@@ -62,8 +62,7 @@ UNRELATED_APPENDS = [txn(0, ["append", "y", i]) for i in range(30)]
          [txn(0, ["append", "x", 1], ["append", "y", 1]),
           txn(1, ["append", "x", 2], ["append", "y", 2]),
           txn(2, ["r", "x", [1, 2]], ["r", "y", [2, 1]])],
-         r"1 to x before .* appended 2; client 1 \(event 2\) appended 2 to y before "
-         r"client 0 \(event 0\) appended 1;"),
+         r"appended 1 to x, .* ahead of 2, .*; client 1 .* appended 2 to y, .* ahead of 1,"),
         ("read-atomic",
          [txn(0, ["w", "x", 1], ["w", "y", 1]), txn(1, ["w", "x", 2], ["w", "y", 2]),
           txn(2, ["r", "x", 1], ["r", "y", 2])],

@@ -50,6 +50,7 @@ VERBS = [
     "directed",
     "failed",
     "exposed",
+    "missed",
 ]
 PYTHON_OR_JSON_SYNTAX = re.compile(r"[\[{\]}]|\bNone\b|\bTrue\b|\bFalse\b|\bnull\b|': ")
 HASH_TAG = re.compile(r"(?<=\S)\{\w+\}|\{\w+\}(?=\w)")  # braces in a key name are not JSON
