@@ -35,6 +35,8 @@ WRITE_OPERATIONS = ("write", "put", "append", "add", "push", "enqueue", "insert"
 def false_statements(headline, violation, recorded):
     """Return the statements of a headline that the history does not support."""
     history = ViolationHistory(violation, recorded)
+    # The rules compare values as text, without the quotes of strings.
+    headline = headline.replace('""', "nothing").replace('"', "")
     cause = CAUSE_PATTERN.search(headline)
     text = headline if cause is None else headline.replace(cause[0], "", 1).strip(" ,")
     heading, _, summary = (part.strip() for part in text.partition(": "))

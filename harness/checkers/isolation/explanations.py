@@ -133,11 +133,12 @@ def _describe_fact(observed: AnalyzedHistory, fact: Fact, name: TransactionNamer
         return f"{name(one)} and {name(other)} both wrote {key}"
     if fact.kind == WW:
         # The edge is a position in the list. It does not tell which append happened first.
-        versions = observed.versions[fact.key]
-        appended = f"{name(one)} appended {value} to {key}"
-        order = "ahead of" if fact.later in versions.place else "but not"
+        reader = observed.transactions[observed.versions[fact.key].reader]
+        lists = [seen or () for kind, k, seen in reader.steps if (kind, k) == ("r", fact.key)]
+        has_both = any(fact.value in seen and fact.later in seen for seen in lists)
         return (
-            f"{appended}, and {name(observed.transactions[versions.reader])} read it {order} "
+            f"{name(one)} appended {value} to {key}, and {name(reader)} read it "
+            f"{'ahead of' if has_both else 'but not'} "
             f"{_later_value_text(fact)}, which {name(other)} appended"
         )
     if is_delete(fact.value):
