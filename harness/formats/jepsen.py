@@ -261,3 +261,14 @@ def _flatten_lists(values: Iterable[tuple[int, Any]]) -> Iterator[tuple[int, Any
             yield from ((line, each) for each in value)
         else:
             yield line, value
+
+
+def all_records(path: Path, data: bytes, syntax: str) -> list[Record]:
+    """Return the records of an `edn` or `json` file, including those of the nemesis."""
+    if syntax == "edn":
+        values = _parse_edn_natively(data) or _parse_edn(path, data)
+    else:
+        values = _parse_json(path, normalize_newlines(decode_file_content(path, data)))
+    if len(values) == 1:
+        values = extract_records(RecordSource(path, [], [], []), values[0][1]) or values
+    return [record for _, record in _flatten_lists(values) if type(record) is dict]

@@ -9,6 +9,7 @@ is EDN; the error is any text, and may span lines.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -22,12 +23,14 @@ from harness.formats.history_builder import (
     with_lock_owner,
 )
 from harness.formats.jepsen import edn_source
-from harness.formats.layout import ParsedHistory, ReaderOptions
+from harness.formats.layout import ParsedHistory, ReaderOptions, Record
 from harness.formats.records import read_records
 from harness.formats.text import nonempty_lines
 from harness.history import NEMESIS, History
 
-_OPERATION = r"(\S+)\s+:(invoke|ok|fail|info)\s+(:\S+|nil)(?:\s+(.*))?\Z"
+# Some tests print a time before the process, with or without brackets.
+_TIME = r"(?:(?:\[\s*)?(\d[\d.:]{0,30})(?:\s*\]\s*|\s+))?"
+_OPERATION = _TIME + r"(\S+)\s+:(invoke|ok|fail|info)\s+(:\S+|nil)(?:\s+(.*))?\Z"
 _HISTORY_TXT_LINE = re.compile(_OPERATION)
 # Matches an operation after the log prefix of any Jepsen version:
 # - `INFO  jepsen.util - 3 …`
@@ -90,7 +93,7 @@ def _add_operation(
     path: Path, builder: HistoryBuilder, number: int, match: re.Match[str], how: ReaderOptions
 ) -> bool:
     """Add the operation of a matched line. Return whether its text may continue on the next."""
-    name, word, f, text = match.groups()
+    time, name, word, f, text = match.groups()
     kind, process = parse_op_type(word), parse_process(name)
     assert kind is not None
     if process == NEMESIS or process is None or name.startswith(":"):
@@ -101,8 +104,28 @@ def _add_operation(
     f = f.removeprefix(":")
     f = next((to for name, to in how.options.operations if name.lower() == f.lower()), f)
     value = with_lock_owner(f, value, process, keyed=how.independent)
-    builder.add(number, kind, process, f, value, 0, error)
+    builder.add(number, kind, process, f, value, _nanoseconds(time) or 0, error)
     return kind != "ok" and kind != "invoke"
+
+
+def _nanoseconds(time: str | None) -> int | None:
+    """Parse a time in Jepsen's unit. With any other time, only the order of the lines is used."""
+    return int(time) if time and time.isdecimal() and int(time) < 1 << 63 else None
+
+
+def printed_records(path: Path) -> Iterator[Record]:
+    """Yield the events of a log or a history.txt, including those of the nemesis."""
+    for number, line in nonempty_lines(path):
+        if match := _HISTORY_TXT_LINE.match(line) or _LOG_LINE.match(line):
+            time, process, kind, f, text = match.groups()
+            try:
+                value, _ = _value_and_error(path, number, text or "nil")
+            except HistoryError:
+                value = text
+            yield {
+                "time": _nanoseconds(time), "process": parse_process(process), "type": kind,
+                "f": f.removeprefix(":"), "value": value,
+            }  # fmt: skip
 
 
 def _value_and_error(path: Path, number: int, text: str) -> tuple[Any, str | None]:

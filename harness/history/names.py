@@ -2,16 +2,37 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from harness.history.operations import Op
 
+# In recorded traffic, a process number modulo this value is the number of the connection.
+CONNECTION_NUMBER_MODULUS: Final = 1_000_000
+# The workload `register` numbers its rarely written ("quiet") keys from 10**9, and its batches of
+# cold keys from 2 * 10**9.
+_KEY_RANGE: Final = 10**9
+_KEY_PREFIXES: Final = {1: "q", 2: "b"}
 
-def client_name(process: object) -> str:
+
+def client_name(process: object, *, traffic: bool = False) -> str:
     """Return the display name of a client, such as `client 3`.
 
     A history calls a client a process, as Jepsen does. Reports avoid that word, because it could
     also mean a server process.
+
+    Args:
+        traffic: Whether the history is recorded traffic, in which a client is a connection.
     """
+    if traffic and str(process).isdecimal():
+        return f"connection {int(str(process)) % CONNECTION_NUMBER_MODULUS}"
     return f"client {process}"
+
+
+def key_name(key: object) -> str:
+    """Return the display name of a key of a run: `8` for 8, and `q4` for 1000000004."""
+    if type(key) is int and key // _KEY_RANGE in _KEY_PREFIXES and key % _KEY_RANGE < 10**6:
+        return f"{_KEY_PREFIXES[key // _KEY_RANGE]}{key % _KEY_RANGE}"
+    return str(key)
 
 
 def key_names(op: Op) -> list[str]:
@@ -25,7 +46,7 @@ def key_names(op: Op) -> list[str]:
     key, steps = op.value
     if isinstance(steps, list) and steps and all(map(_is_transaction_step, steps)):
         return list(dict.fromkeys(f"{key}/{step[1]}" for step in steps))
-    return [str(key)]
+    return [key_name(key)]
 
 
 def _is_transaction_step(step: object) -> bool:

@@ -12,6 +12,7 @@ from harness.history.operations import History, Op, Pair
 
 if TYPE_CHECKING:
     from harness.history.events import Events
+    from harness.history.fault_timeline import FaultSpan
     from harness.history.record import RunRecord
 
 
@@ -63,6 +64,7 @@ class Recorded:
         self.fenced = fenced
         self._history = history
         self.record = record
+        self.imported_faults: Sequence[FaultSpan] = ()
         self._columns: dict[tuple[bool, bool, bool], Columns] = {}
 
     @cached_property
@@ -86,12 +88,25 @@ class Recorded:
 
         return refute_pauses(read_events(self.history.nemesis_pairs()), lambda: self.pairs)
 
+    @cached_property
+    def faults(self) -> Sequence[FaultSpan]:
+        """The timeline of faults. A run's events take precedence over `imported_faults`."""
+        from harness.history.fault_timeline import fault_spans
+
+        return list(fault_spans(self.events)) or self.imported_faults
+
+    @property
+    def is_traffic(self) -> bool:
+        """Whether the history is the recorded traffic of an application or a driver."""
+        return self.record is not None and self.record.spec.is_recorded
+
     def add_event(self, invoke: Op, done: Op) -> None:
         """Append the two operations of an event. Data derived from client operations is kept."""
         from harness.history.events import read as read_events
 
         self.history.extend((invoke, done))
         self.events.extend(read_events([Pair(invoke, done)]))
+        self.__dict__.pop("faults", None)
 
     # --- points in time
 

@@ -7,16 +7,13 @@ then a killed node, then any other fault, such as a partition.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
-from harness.history.events import Event, FaultBegan, FaultEnded
+from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import Tag, has_tag
 from harness.history.recorded import Recorded
-from harness.history.sentences import describe_fault_action
-
-FaultEvents = tuple[Event[FaultBegan], Event[FaultEnded] | None]  # the end is None if never healed
 
 
 class Cause(NamedTuple):
@@ -50,14 +47,10 @@ def likely_cause(
     """
     span = span or (begin, end)
     candidates = [
-        (began, healed)
-        for began, healed in recorded.events.faults()
-        if began.happened and began.ended is not None and began.ended <= end
-        # A fault that waits for a trigger counts only if the trigger fired.
-        if not has_tag(began.what.fault, "deferred") or "node" in began.what.did
-        if healed is None or healed.what.effective
-        if began.time >= begin
-        or (has_tag(began.what.fault, "lasting") and _is_active(healed, begin))
+        each
+        for each in recorded.faults
+        if each.effective and each.injected <= end
+        if each.injected >= begin or (has_tag(each.fault, "lasting") and each.overlaps(begin, end))
     ]
     if (
         not timed
@@ -65,27 +58,25 @@ def likely_cause(
         and (found := _explaining_promotion(recorded, begin, end, acked_by, exposed_by, span))
     ):
         # An election that follows a crash of both nodes is only a consequence of that crash.
-        for began, healed in candidates:
-            hit = began.what.did.get("nodes", ()) if has_tag(began.what.fault, "kills") else ()
-            if began.time <= found.time and {acked_by, exposed_by} <= {*hit}:
-                return _describe_fault(began, healed, begin, end)
+        for each in candidates:
+            hit = each.details.get("nodes", ()) if has_tag(each.fault, "kills") else ()
+            if each.began <= found.time and {acked_by, exposed_by} <= {*hit}:
+                return _describe_fault(each, begin, end)
         return found
     preferred: list[Tag] = ["clock", "kills"] if timed else ["kills"]
     for tag in (*preferred, None):
-        tagged = [each for each in candidates if tag is None or has_tag(each[0].what.fault, tag)]
+        tagged = [each for each in candidates if tag is None or has_tag(each.fault, tag)]
         if tagged:
-            return _describe_fault(*_most_relevant_fault(tagged, begin, acked_by), begin, end)
+            return _describe_fault(_most_relevant_fault(tagged, begin, acked_by), begin, end)
     return None
 
 
 def was_stopped(recorded: Recorded, node: str, begin: int, end: int) -> bool:
     """Return whether a fault stopped a node's process between two times, in ns."""
     return any(
-        began.happened
-        and has_tag(began.what.fault, "restarts")
-        and node in _detail_values(began.what.did)
-        for began, _ in recorded.events.faults()
-        if begin <= began.time <= end
+        has_tag(each.fault, "restarts") and node in _detail_values(each.details)
+        for each in recorded.faults
+        if begin <= each.injected and each.began <= end
     )
 
 
@@ -132,30 +123,20 @@ def _explaining_promotion(
     return None if found is None else Cause(f"after {found[1]} was promoted", found[0])
 
 
-def _most_relevant_fault(
-    faults: Sequence[FaultEvents], begin: int, node: str | None
-) -> FaultEvents:
+def _most_relevant_fault(faults: Sequence[FaultSpan], begin: int, node: str | None) -> FaultSpan:
     """Return the first fault from `begin` on, preferring faults that hit `node`."""
-    later = [each for each in faults if each[0].time >= begin] or list(faults)
-    return next((each for each in later if node in _detail_values(each[0].what.did)), later[0])
+    later = [each for each in faults if each.injected >= begin] or list(faults)
+    return next((each for each in later if node in _detail_values(each.details)), later[0])
 
 
-def _is_active(healed: Event[FaultEnded] | None, time: int) -> bool:
-    """Return whether a fault that has begun is still active at `time`."""
-    return healed is None or (healed.ended or healed.time) >= time
-
-
-def _detail_values(details: dict[str, Any]) -> list[Any]:
+def _detail_values(details: Mapping[str, Any]) -> list[Any]:
     """Return all values in a fault's details, which include the names of the affected nodes."""
     return [each for value in details.values()
             for each in (value if isinstance(value, list) else [value])]  # fmt: skip
 
 
-def _describe_fault(
-    began: Event[FaultBegan], healed: Event[FaultEnded] | None, begin: int, end: int
-) -> Cause:
+def _describe_fault(fault: FaultSpan, begin: int, end: int) -> Cause:
     """Return a fault as a clause that starts with `while` or `after`."""
-    fault = began.what.fault
-    active = healed is None or began.time < begin or healed.time > end
-    conjunction = "while" if active and has_tag(fault, "lasting") else "after"
-    return Cause(f"{conjunction} {describe_fault_action(fault, began.what.did).what}", began.time)
+    active = fault.healing is None or fault.injected < begin or fault.healing > end
+    conjunction = "while" if active and has_tag(fault.fault, "lasting") else "after"
+    return Cause(f"{conjunction} {fault.label}", fault.began)

@@ -78,7 +78,7 @@ def violation_interval(results: Results, recorded: Recorded) -> ViolationInterva
         return None
     first, exposing = found
     descriptions = {each.index: each.what for each in worst.operations}
-    annotations = sorted({_annotation(pair, descriptions) for pair in found})
+    annotations = sorted({_annotation(pair, descriptions, recorded) for pair in found})
     begin, end = annotations[0][0] if annotations[1:] else first.invoke.time, annotations[-1][0]
     loss = None if first is exposing else loss_window_of(worst, first, exposing, recorded)
     if loss is None:
@@ -87,6 +87,9 @@ def violation_interval(results: Results, recorded: Recorded) -> ViolationInterva
     if begin < loss.since:
         begin = loss.since
         annotations.append((begin, f"another client saw that {before}"))
+    elif loss.since < first.invoke.time:
+        begin = loss.since
+        annotations.append((begin, before))
     if loss.until < min(end, (exposing.done or exposing.invoke).time):
         end = loss.until
         annotations.append((end, f"another client saw that {after}"))
@@ -134,7 +137,31 @@ def loss_window_of(
         presence = element_presence(violation.value, first)
     else:
         presence = value_presence(violation.value, first, removed=violation.id in _REMOVAL_TYPES)
+    if _is_final_read_elsewhere(first, exposing, recorded):
+        first = _write_of(violation.value, first, recorded) or first
     return loss_window(presence, first, None if first is exposing else exposing, recorded)
+
+
+def _is_final_read_elsewhere(pair: Pair, exposing: Pair, recorded: Recorded) -> bool:
+    """Return whether `pair` is a final read at another node than the one that lacks a value.
+
+    Such a read shows that the nodes have diverged, but not when the value was lost.
+    """
+    final = recorded.final_index
+    return final is not None and pair.invoke.index >= final and node_of(pair) != node_of(exposing)
+
+
+def _write_of(value: Any, read: Pair, recorded: Recorded) -> Pair | None:
+    """Return the last operation before `read` that may have written `value` to its key."""
+    writes = (
+        pair
+        for pair in reversed(recorded.pairs)
+        if pair.invoke.index <= read.invoke.index and pair.type != "fail"
+        if _is_keyed(pair) and _is_keyed(read) and pair.value[0] == read.value[0]
+        for access in accesses(pair.invoke.f, in_group(*pair.value))
+        if not access.read and access.value == value
+    )
+    return next(writes, None)
 
 
 def _describe_before_and_after_loss(violation: Violation) -> tuple[str, str]:
@@ -147,11 +174,11 @@ def _describe_before_and_after_loss(violation: Violation) -> tuple[str, str]:
     return f"{value} was still present", f"{value} was missing"
 
 
-def _annotation(pair: Pair, descriptions: Mapping[int, str]) -> tuple[int, str]:
+def _annotation(pair: Pair, descriptions: Mapping[int, str], recorded: Recorded) -> tuple[int, str]:
     """Return the time and a description of an operation's reply, or else of its invocation."""
     end = pair.invoke if pair.done is None or pair.type == "info" else pair.done
-    node = brief(node_of(pair) or "the database")
-    client = client_name(pair.invoke.process)
+    node = node_of(pair) or "the database"
+    client = client_name(pair.invoke.process, traffic=recorded.is_traffic)
     return end.time, f"{client} at {node}: {descriptions.get(pair.invoke.index, '')}"
 
 
@@ -178,6 +205,8 @@ def loss_window(
         if not _is_keyed(pair) or pair.value[0] != first.value[0]:
             continue
         present = presence(pair)
+        if present and exposing is not None and _is_final_read_elsewhere(pair, exposing, recorded):
+            continue
         if present:
             since, node, gone_by = pair.invoke.time, pair.done.node, until
         # Only a read invoked after the write completed proves that the value was gone.

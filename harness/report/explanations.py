@@ -7,7 +7,7 @@ come next, or says why each transaction of a cycle precedes the next.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import zip_longest
 from typing import Any, Final
 
@@ -16,17 +16,20 @@ from markupsafe import Markup
 
 from harness.checkers.accesses import is_transaction
 from harness.checkers.findings import OUTCOME_LABELS, Row
-from harness.checkers.witness import Edge, Order, Witness, witnesses
+from harness.checkers.witness import Diagnosis, Edge, Order, Witness, witnesses
 from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
+from harness.history.sentences import format_value
 from harness.history.timestamps import has_real_timestamps
+from harness.judging.short_names import shorten_names
 from harness.judging.violation_time import LossWindow
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.report.drawings import cycle, picture
 from harness.report.drawings.bars import Operation, ValueHighlighter, operation
+from harness.report.drawings.commands import CommandLabels
 from harness.report.drawings.fault_markers import FaultMarks, Mark
 
 # Matches the prefix of a successful outcome, which explanations omit. Earlier releases stored
@@ -35,6 +38,7 @@ SUCCESS: Final = re.compile(rf"^(?:{OUTCOME_LABELS['ok']}|answered)(?:; )?")
 DEFAULT_REPR: Final = " object at 0x"  # marks a model state that has no readable representation
 # A longer explanation shows only this many final steps, and collapses the earlier ones.
 MAX_DRAWN_OPERATIONS: Final = 8
+MISSING_VALUE_IDS: Final = frozenset({"lost-write", "stale-read", "non-monotonic-read"})
 
 
 class Step(msgspec.Struct, frozen=True, kw_only=True):
@@ -120,13 +124,14 @@ class Explainer:
     """Explains the violations of one history.
 
     Args:
-        timed: Whether the history has real timestamps. Without them, faults are not shown.
+        timed: Whether the history has real timestamps.
     """
 
     def __init__(self, recorded: Recorded, *, timed: bool = True) -> None:
         self._recorded = recorded
         self._timed = timed
-        self._fault_marks = FaultMarks(recorded) if timed else None
+        self._fault_marks = FaultMarks(recorded) if timed or recorded.imported_faults else None
+        self._commands = CommandLabels(recorded.record)
 
     def witness(
         self,
@@ -149,7 +154,8 @@ class Explainer:
             pair = self._recorded.by_index[index]
             one = operation(pair, evidence, stuck=stuck, keys=keys, keyed=keyed)
             by_index[index] = _merge_operations(by_index[index], one) if index in by_index else one
-        operations_shown = list(by_index.values())
+        about = witness.diagnosis
+        operations_shown = [self._as_sent(o, about, keys) for o in by_index.values()]
         if witness.orders and not witness.orders[0].next:
             operations_shown = _with_order_positions(operations_shown, witness.orders[0])
         return self._build_explanation(
@@ -173,12 +179,34 @@ class Explainer:
                 operations_shown.append(_transaction_on_key(pair, violation.key, stuck=stuck))
             else:
                 operations_shown.append(operation(pair, did=did.what, stuck=stuck))
+        operations_shown = [self._as_sent(o, violation) for o in operations_shown]
         rows = () if violation.finding is None else violation.finding.rows
         explanation = self._build_explanation(
             operations_shown, (), sentence=violation.sentence, rows=rows, loss_window=loss_window
         )
         reproduction = () if violation.finding is None else violation.finding.reproduction
         return msgspec.structs.replace(explanation, reproduction=reproduction)
+
+    def _as_sent(
+        self, o: Operation, about: Violation | Diagnosis | None, keys: Collection[str] = ()
+    ) -> Operation:
+        """Label an operation with its commands, and with its part in the violation `about`."""
+        value, remark = None if about is None else about.value, ""
+        keys = keys or [str(key) for key in (about.keys if about else ())]
+        commands = self._commands.lines(self._recorded.by_index[o.index], keys, value)
+        if isinstance(about, Violation) and about.finding is not None:
+            remark = o.lines[0] if commands and o.kind == "stuck" else ""
+        elif (
+            about and about.wrong == o.index and about.id in MISSING_VALUE_IDS and value is not None
+        ):
+            remark = f"{format_value(value)} is missing"
+        return msgspec.structs.replace(
+            o,
+            client=client_name(o.process, traffic=self._recorded.is_traffic),
+            lines=commands or o.lines,
+            meaning=o.lines if commands else (),
+            remark=remark,
+        )
 
     def _build_explanation(
         self,
@@ -210,7 +238,7 @@ class Explainer:
         visible = [o for o in operations_shown if o.index in seen] if hidden else operations_shown
         marks = self._fault_marks.between(visible, loss_window) if self._fault_marks else []
         return Explanation(
-            sentence=sentence,
+            sentence=shorten_names(sentence, self._recorded),
             operations=visible,
             steps=steps if edges else list(_with_marks(marks, steps[hidden:], style)),
             before=steps[:hidden],
@@ -283,7 +311,7 @@ def _operation_step(
     return Step(
         kind=kind,
         who=o.who,
-        what=", ".join(filter(None, [*o.lines, ending])),
+        what=", ".join(filter(None, [*(o.meaning or o.lines), ending])),
         when=style.moment(o.call, o.index),
         time=o.ret if kind == "stuck" and o.ret is not None else o.call,
         then=then,
@@ -304,7 +332,7 @@ def _order_steps(
         o = by_index[index]
         if o.parts:
             lines = o.parts[order.order[:i].count(index)]
-            o = msgspec.structs.replace(o, lines=lines)
+            o = msgspec.structs.replace(o, meaning=lines)
         readable = state and DEFAULT_REPR not in state
         yield _operation_step(o, style, then=f"the state is {state}" if readable else "")
     for each in order.next:
@@ -334,7 +362,7 @@ def _transaction_name(
 ) -> str:
     """Name a transaction by its client, and by its start time if that client has several."""
     alone = sum(each.process == o.process for each in others.values()) == 1
-    return client_name(o.process) + ("" if alone else f" at {style.moment(o.call, o.index)}")
+    return o.lane + ("" if alone else f" at {style.moment(o.call, o.index)}")
 
 
 def _row_steps(
@@ -359,10 +387,15 @@ def _with_marks(
     """Interleave faults and promotions with the steps, in time order."""
     remaining = list(marks)
     for step in steps:
-        while remaining and remaining[0].time <= step.time:
+        # Without timestamps, a fault has the time of the event that precedes it.
+        while remaining and remaining[0].time < step.time + style.timed:
             mark = remaining.pop(0)
-            when = style.moment(mark.time, 0)
-            yield Step(kind="mark", what=mark.label, when=when, time=mark.time, fault=mark.fault)
+            overlaps = any(mark.time < each.time < (mark.end or 0) for each in steps)
+            then = "this took effect at some point in the shaded interval" if overlaps else ""
+            yield Step(
+                kind="mark", what=mark.label, when=style.period(mark), time=mark.time, then=then,
+                fault=mark.fault,
+            )  # fmt: skip
         yield step
 
 

@@ -7,13 +7,12 @@ therefore links to a copy of its section in the report.
 from __future__ import annotations
 
 import re
-from pathlib import Path
 from typing import Final
 
 import msgspec
 
-_PACKAGE: Final = Path(__file__).parents[1]
-MANUAL_FOLDERS: Final = (_PACKAGE / "docs", _PACKAGE.parent / "docs")  # a wheel, a source tree
+from harness.manual import find_page
+
 _REFERENCE: Final = re.compile(r"docs/([a-z-]+\.md)#([a-z0-9-]+)")
 _HEADING: Final = re.compile(r"(#+) (.*)")
 _BLOCK: Final = re.compile(r"^```[^\n]*\n(.*?)^```$|((?:^(?!```)[^\n]+\n?)+)", re.M | re.S)
@@ -42,8 +41,7 @@ class GuideSection(msgspec.Struct, frozen=True, kw_only=True):
 def read_section(reference: str) -> GuideSection | None:
     """Return the section that `reference` names; None if this installation lacks it."""
     parts = _REFERENCE.fullmatch(reference)
-    pages = [folder / parts[1] for folder in MANUAL_FOLDERS] if parts else []
-    page = next(filter(Path.is_file, pages), None)
+    page = find_page(f"docs/{parts[1]}") if parts else None
     if parts is None or page is None:
         return None
     title, level = "", 0

@@ -111,13 +111,10 @@ def _fault_rows(recorded: Recorded, end: int) -> Iterator[Line]:
     """Yield a row for each kind of fault. If there are too many kinds, the last ones share a
     row."""
     by_kind: dict[str, list[Segment]] = {}
-    for began, healed in recorded.events.faults():
-        if began.happened:
-            until = end if healed is None else healed.ended or healed.time
-            description = str(describe_fault_action(began.what.fault, began.what.did))
-            by_kind.setdefault(began.what.fault, []).append(
-                _make_segment(began.time, until, end, description)
-            )
+    for each in recorded.faults:
+        description = str(describe_fault_action(each.fault, each.details))
+        segment = _make_segment(each.began, each.healed or end, end, description)
+        by_kind.setdefault(each.fault, []).append(segment)
     kinds = list(by_kind)
     with_own_row = kinds if len(kinds) <= MAX_ROWS else kinds[: MAX_ROWS - 1]
     for kind in with_own_row:

@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.report import guide
 from harness.report.guide import Block, read_section
 
 PAGE = """\
@@ -41,7 +40,7 @@ Other.
 
 def test_section_ends_at_the_next_heading_of_its_level(tmp_path, monkeypatch):
     (tmp_path / "page.md").write_text(PAGE)
-    monkeypatch.setattr(guide, "MANUAL_FOLDERS", (tmp_path,))
+    monkeypatch.setattr("harness.manual._FOLDERS", (tmp_path,))
     section = read_section("docs/page.md#stuck-on-readonly")
     assert section.title == "Stuck on READONLY"
     assert section.blocks == [

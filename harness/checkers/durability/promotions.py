@@ -1,4 +1,4 @@
-"""Reconstructs when each node became primary, from the roles and routing tables in a history."""
+"""Reconstructs when each node became primary, from a history's roles, routing and faults."""
 
 from __future__ import annotations
 
@@ -59,6 +59,18 @@ class Promotions:
             if begin < each.since and each.after < end and (shard is None or each.node in shard):
                 yield each.since, each.node
 
+    def failovers(self) -> Iterator[_TermStart]:
+        """Yield the starts of the terms in which a node replaced another node."""
+        for each in self._term_starts:
+            shard = next((nodes for nodes in self._shards if each.node in nodes), None)
+            earlier = [
+                term.node
+                for term in self._term_starts
+                if term.since < each.since and (shard is None or term.node in shard)
+            ]
+            if earlier and earlier[-1] != each.node:
+                yield each
+
     def other_primary(self, node: str, time: int) -> tuple[int, str] | None:
         """Return (time seen, primary) if another node was the primary of a node's shard.
 
@@ -79,7 +91,7 @@ def terms_of_primaries(recorded: Recorded) -> list[tuple[int, str, str | None]]:
     """
     seen = [change for event in recorded.events.of(Primaries) for change in event.what.changes]
     restarts = []
-    for since, node, _ in sorted(_term_starts(recorded)):
+    for since, node, _ in sorted(_observed_term_starts(recorded)):
         before = [change for change in seen if change[0] <= since]
         shard = next((node_shard for _, node_shard, name in reversed(before) if name == node), None)
         current = next((change for change in reversed(before) if change[1] == shard), None)
@@ -94,6 +106,18 @@ def terms_of_primaries(recorded: Recorded) -> list[tuple[int, str, str | None]]:
 
 
 def _term_starts(recorded: Recorded) -> Iterator[_TermStart]:
+    """Yield the term starts that the harness observed, then promotions that it only injected."""
+    observed = list(_observed_term_starts(recorded))
+    yield from observed
+    for fault in recorded.faults:
+        earliest = fault.began - PROMOTION_DETECTION_DELAY_NS
+        if fault.promoted and not any(
+            each.node == fault.promoted and each.since >= earliest for each in observed
+        ):
+            yield _TermStart(fault.injected, fault.promoted, fault.began)
+
+
+def _observed_term_starts(recorded: Recorded) -> Iterator[_TermStart]:
     """Yield the term starts that nodes reported, then those known only from routing tables."""
     reported = list(_reported_term_starts(recorded))
     polled = {each.node for each in reported}

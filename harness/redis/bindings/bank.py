@@ -11,7 +11,8 @@ from msgspec.structs import replace
 from harness.checkers.datatypes.bank import NUMBER_FIELD, TRANSFERS_FIELD
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
-from harness.history.operations import Op
+from harness.history.exchanges import Exchange
+from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
     Form,
@@ -68,6 +69,26 @@ class RedisBank(Bank, UsesCommands):
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        value = pair.value[1] or {}
+        if pair.invoke.f == "read":
+            balances = ", ".join(str(n) for name, n in value.items() if name != TRANSFERS_FIELD)
+            return [
+                Exchange(f"GET each account of {key}", balances),
+                Exchange(f"LRANGE {key}/done 0 -1", value.get(TRANSFERS_FIELD)),
+            ]
+        source, target = (f"{key}/{value[side]}" for side in ("from", "to"))
+        number, balances = value[NUMBER_FIELD], value.get("balances", ["…", "…"])
+        if pair.invoke.f == "transfer-script":
+            command = f"EVAL transfer {source} {target} {pair.invoke.value[1]['amount']} {number}"
+            return [Exchange(command, [value["amount"], *balances])]
+        if not value["amount"]:
+            return [Exchange(f"MGET {source} {target}", balances)]
+        return [
+            Exchange(f"MULTI, SET {source} {balances[0]}, SET {target} {balances[1]}"),
+            Exchange(f"RPUSH {key}/done {number}, EXEC", "committed"),
+        ]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         bank, transfer = op.value

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from harness.checkers.verdict import Checker
-from harness.history.operations import Op
+from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
     RedisConnection,
@@ -21,6 +22,12 @@ class RedisCounter(Counter, UsesCommands):
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        if pair.invoke.f == "read":
+            return [Exchange(f"GET {key}", pair.value[1] or "0 or nil")]
+        amount, total = argument_and_result(pair)
+        return [Exchange(f"INCRBY {key} {amount}", total)]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value

@@ -6,7 +6,8 @@ from collections.abc import Mapping
 
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
-from harness.history.operations import Op
+from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.operations import Op, Pair
 from harness.points import sometimes
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
@@ -41,6 +42,14 @@ class RedisLock(Lock, UsesCommands):
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        if pair.invoke.f == "read":
+            return [Exchange(f"GET {key}:token", pair.value[1] or None)]
+        argument, result = argument_and_result(pair)
+        if pair.invoke.f == "release":
+            return [Exchange(f"EVAL release {key} {argument}", result)]
+        return [Exchange(f"EVAL acquire {key} {argument[0]}", result and f"token {result}")]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         lock, value = op.value

@@ -21,9 +21,11 @@ import redis.exceptions as rx
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
 from harness.generators import Generator, phases
-from harness.history.operations import Op
+from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims
+from harness.redis.bindings.write_variants import describe_write
 from harness.redis.checkers.blocking_order import BlockedClientOrder
 from harness.redis.checkers.pending_elements import HeldElements, resolve_indeterminate_pops
 from harness.redis.client import (
@@ -175,6 +177,19 @@ class RedisQueue(Queue, UsesCommands):
 
     def other_keys(self) -> Iterable[str]:
         return self._other_keys
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        f, how = pair.invoke.f, pair.invoke.how
+        if f == "push":
+            element, length = argument_and_result(pair)
+            if how in VIA_TEMPORARY_LIST:
+                return [
+                    Exchange(f"RPUSH tmp {element}"),
+                    Exchange(f"{how} tmp {key}", length or element),
+                ]
+            return [describe_write(how, f"RPUSH {key} {element}", length)]
+        commands = {"pop": f"{how or self._pops[0]} {key}", "read": f"LRANGE {key} 0 -1"}
+        return [Exchange(commands[f], pair.value[1])] if f in commands else []
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value

@@ -11,7 +11,8 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
-from harness.history.operations import Op
+from harness.history.exchanges import Exchange
+from harness.history.operations import Op, Pair
 from harness.redis.bindings import cold_keys, log_claims
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
 from harness.redis.requirements import WATCHING, UsesCommands
@@ -90,6 +91,29 @@ class RedisRegister(Register, UsesCommands):
             if key >= cold_keys.FIRST_BATCH
             else [f"{self.options.prefix}r{key}"]
         )
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        f, (number, value) = pair.invoke.f, pair.value
+        if number >= cold_keys.FIRST_BATCH:
+            if f == "write":
+                return [Exchange(f"SET each key of {key}", "OK")]
+            return [
+                Exchange(f"GET each key of {key}", "all exist" if value else "at least one nil")
+            ]
+        if f in ("read", "write"):
+            return [
+                Exchange(f"GET {key}", value)
+                if f == "read"
+                else Exchange(f"SET {key} {value}", "OK")
+            ]
+        old, new, seen = (*value, value[0])[:3]
+        if f == "cas":
+            return [Exchange(f"EVAL compare-and-set {key} {old} {new}", seen)]
+        swap = Exchange(f"MULTI, SET {key} {new}, EXEC", "[OK]")
+        return [
+            Exchange(f"WATCH {key}, GET {key}", seen),
+            swap if seen == old else Exchange("UNWATCH"),
+        ]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value

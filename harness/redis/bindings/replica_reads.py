@@ -11,7 +11,8 @@ from collections.abc import Mapping
 
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
-from harness.history.operations import Op
+from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
     Form,
@@ -48,6 +49,12 @@ class RedisReplicaReads(ReplicaReads, UsesCommands):
         if op.f != "append":
             return []
         return [*super().effects(op), ("SET", self.keys_of(op)[1], str(element_of(op)))]
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        if pair.invoke.f == "read":
+            return [Exchange(f"LRANGE {key} 0 -1", pair.value[1])]
+        element, length = argument_and_result(pair)
+        return [Exchange(f"RPUSH {key} {element}", length)]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value

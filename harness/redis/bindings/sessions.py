@@ -12,7 +12,8 @@ import redis.exceptions as rx
 
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
-from harness.history.operations import Op
+from harness.history.exchanges import UNRECORDED, Exchange, argument_and_result
+from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.bindings.write_variants import (
     FORMS,
@@ -21,6 +22,7 @@ from harness.redis.bindings.write_variants import (
     WOKEN,
     WRITE_VARIANTS,
     append_via_blocked_move,
+    describe_write,
     send_write,
     temporary_list_key,
 )
@@ -60,6 +62,15 @@ class RedisSessions(Sessions, UsesCommands):
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        if pair.invoke.f == "read":
+            return [Exchange(f"LRANGE {key} 0 -1", pair.value[1])]
+        element, length = argument_and_result(pair)
+        write = describe_write(pair.invoke.how, f"RPUSH {key} {element}", length or UNRECORDED)
+        if pair.invoke.how == WOKEN:
+            write = Exchange(f"BLMOVE tmp {key}", element)
+        return [write, Exchange("WAIT", "all replicas")] if pair.outcome.everywhere else [write]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value

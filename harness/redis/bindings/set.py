@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
-from harness.history.operations import Op
+from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
     RedisConnection,
@@ -37,6 +38,13 @@ class RedisSet(Set, UsesCommands):
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        if pair.invoke.f == "read":
+            return [Exchange(f"SMEMBERS {key}", pair.value[1])]
+        element, result = argument_and_result(pair)
+        command = "SADD" if pair.invoke.f == "add" else f"SMOVE {key}"
+        return [Exchange(f"{command} {key} {element}", result)]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value

@@ -17,7 +17,8 @@ from msgspec.structs import replace
 from harness.checkers.durability.recreated_state import CreatedOnce
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, invocation
-from harness.history.operations import Op
+from harness.history.exchanges import UNRECORDED, Exchange
+from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims, transaction_scripts
 from harness.redis.bindings.transaction_commands import (
@@ -49,6 +50,7 @@ from harness.workloads.transactions import (
     ReadsAndWrites,
     TransactionWorkload,
 )
+from harness.workloads.values import Values
 
 SCRIPTS_PERCENT = 30  # share of write transactions sent as Lua scripts
 WATCHED_PERCENT = 15  # share of write transactions that use WATCH
@@ -182,6 +184,27 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
 
     def other_keys(self) -> Iterable[str]:
         return self._other_keys
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        f, (group, steps) = pair.invoke.f, pair.value
+        if f == "mget":
+            names = " ".join(f"{key}/{k}" for _, k, _ in steps)
+            return [Exchange(f"MGET {names}", [value for _, _, value in steps])]
+        script = "FCALL" if "FCALL" in (pair.outcome.how or "") else "EVAL"
+        form = {"script": script, "watched": "WATCH … EXEC"}.get(f, "MULTI … EXEC")
+        found = [Exchange(form, UNRECORDED if f == "read" else "executed")]
+        appends = self.writes == "append"
+        writes = WriteCommands(Values(size=0), appends=appends)
+        for kind, k, value in steps:
+            name, part = f"{key}/{k}", f"{group}/{k}"
+            if kind == "r":
+                found.append(
+                    Exchange(f"LRANGE {name} 0 -1" if appends else f"GET {name}", value, key=part)
+                )
+            else:
+                commands = (" ".join(map(str, each)) for each in writes.commands(name, value))
+                found += [Exchange(each.replace(f"{name}-", "tmp"), key=part) for each in commands]
+        return found
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         group, steps = op.value

@@ -8,6 +8,8 @@ from typing import Any, Final
 
 import redis.exceptions as rx
 
+from harness.history.exchanges import Exchange
+from harness.history.operations import Pair
 from harness.redis.bindings.transaction_scripts import ScriptRunner
 from harness.redis.client import (
     ConnectFailed,
@@ -42,6 +44,33 @@ OPTIONAL_COMMANDS: Final[Mapping[str, str]] = {
 }  # fmt: skip
 BLOCK_TIMEOUT_S: Final = 0.2
 PUSH_DELAY_S: Final = 0.002  # gives BLMOVE time to block before the push wakes it
+
+
+def describe_write(how: str | None, command: str, reply: Any) -> Exchange:
+    """Return a write that was sent in the variant `how`, for a drawing."""
+    if how == FAILING_SCRIPT:
+        return Exchange(f"{command} in EVAL")
+    suffix = {EXEC: " in MULTI", EXEC_WITH_ERROR: " in MULTI", SCRIPT: " in EVAL"}.get(
+        how or "", ""
+    )
+    return Exchange(command + suffix, reply)
+
+
+def describe_set_and_wait(pair: Pair, key: str) -> list[Exchange]:
+    """Return a GET, or a SET and its WAIT. The history has WAIT's count only if it fell short."""
+    if pair.invoke.f == "read":
+        return [Exchange(f"GET {key}", pair.value[1])]
+    write = describe_write(pair.invoke.how, f"SET {key} {pair.value[1]}", "OK")
+    if pair.type == "ok":
+        return [
+            write,
+            Exchange("WAIT", "all replicas" if pair.outcome.everywhere else "≥ 1 replica"),
+        ]
+    error = (pair.done and pair.done.error) or ""
+    if error.startswith("WAIT reached "):
+        reached = error.removeprefix("WAIT reached ")
+        return [write._replace(certain=True), Exchange("WAIT", reached, certain=True)]
+    return [write]
 
 
 async def send_write(connection: RedisConnection, how: str | None, *command: Any) -> Any:

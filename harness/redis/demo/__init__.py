@@ -1,4 +1,4 @@
-"""The demo: a lost read on Redis, a blocked read on MemoryDB, and a stale MemoryDB replica.
+"""The demo: a lost write on Redis, a blocked read on MemoryDB, and a stale MemoryDB replica.
 
 Each is an ordinary run whose workload is a fixed script. The modules are:
 

@@ -1,4 +1,4 @@
-"""`harness demo`: the lost-read example."""
+"""`harness demo`: the lost-write example."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from harness.redis.demo import run
 )
 @RESULTS
 def command(binary: str | None, results_dir: Path) -> int:
-    """Show a lost read on Redis, and how MemoryDB prevents it.
+    """Show a lost write on Redis, and how MemoryDB prevents it.
 
     Runs the same scenario on a real redis-server and on the reference MemoryDB. On Redis, a client
     reads a value that a failover then loses. On MemoryDB, that read blocks. A third run shows

@@ -1,4 +1,4 @@
-"""The scripts of the demo: a lost read, a blocked read, and a stale read at a replica."""
+"""The scripts of the demo: a lost write, a blocked read, and a stale read at a replica."""
 
 from __future__ import annotations
 
@@ -16,15 +16,18 @@ from harness.checkers.verdict import Checker
 from harness.db import Failover
 from harness.environments.protocol import CanKill, CanPartition
 from harness.history.events import FinalBegan, Healed
+from harness.history.exchanges import Exchange
+from harness.history.operations import Pair
 from harness.history.sentences import format_count
 from harness.models.list_append import ListAppend
+from harness.redis.bindings.write_variants import describe_set_and_wait
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.database import RedisDatabase
 from harness.redis.demo.script import KEY, POLL_S, Client, Script, ScriptRecorder, held_bytes
 from harness.redis.demo.transcript import STALE
 from harness.workloads.base import ScriptContext
 
-# The lost read on a real redis-server.
+# The lost write on a real redis-server.
 #
 # A writes and waits for a replica. B reads A's value while A is still waiting. The primary is
 # killed, a replica that never received the write is promoted, and the value that B read is lost.
@@ -39,6 +42,9 @@ class LostRead(Script):
 
     name = "lost-read-on-redis"
 
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        return describe_set_and_wait(pair, key)
+
     async def steps(self, stage: ScriptContext, story: ScriptRecorder) -> None:
         env, target = stage.env, stage.target
         assert isinstance(env, CanKill)
@@ -47,7 +53,8 @@ class LostRead(Script):
         a, b = await story.connect("A", "n1"), await story.connect("B", "n1")
         await _write_and_wait(story, a, 1, 2, FOREVER, asyncio.Event())
 
-        story.began("partition", kind="n1 to n2 and n3")
+        grudge = {node: sorted(sources) for node, sources in ISOLATE_PRIMARY.items()}
+        story.began("partition", kind="n1 to n2 and n3", grudge=grudge)
         await env.network.apply(ISOLATE_PRIMARY)
         story.announce("Partition", "the primary cannot reach its replicas")
         executed = asyncio.Event()
@@ -106,7 +113,7 @@ async def _write_and_wait(
         recorder.complete(client, op, "info", error=error)
 
 
-# The steps of the lost read on the reference MemoryDB, where the read blocks instead.
+# The steps of the lost write on the reference MemoryDB, where the read blocks instead.
 #
 # The primary is partitioned from the transaction log, so A's write cannot commit, and the primary
 # holds the replies to both A's write and B's read. A replica takes over, the old primary

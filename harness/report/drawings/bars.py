@@ -20,7 +20,7 @@ from harness.checkers.linearizability.operation_text import (
 from harness.history.columns import OPEN, freeze
 from harness.history.names import client_name
 from harness.history.operations import Pair
-from harness.history.sentences import format_count
+from harness.history.sentences import format_count, format_value
 from harness.report.drawings.text_metrics import escape
 
 MAX_STEPS: Final = 4  # limits the reads and writes of a transaction that a label shows
@@ -50,6 +50,9 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         place: Its position in an order of operations, if it has one.
         parts: The label lines of each occurrence, if the operation occurs twice in an order, as
             when a lock is acquired and its lease later expires.
+        client: The display name of its client, if that is not derived from `process` alone.
+        meaning: The label in the model's terms, if `lines` are commands and replies.
+        remark: What the reply shows, such as "41 is missing".
     """
 
     index: int
@@ -65,6 +68,9 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     values: frozenset[str] = frozenset()
     place: str = ""
     parts: tuple[list[str], ...] = ()
+    client: str = ""
+    meaning: Sequence[str] = ()
+    remark: str = ""
 
     @property
     def label_lines(self) -> list[str]:
@@ -73,8 +79,12 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
         return [f"{self.place}. {first}" if self.place else first, *others]
 
     @property
+    def lane(self) -> str:
+        return self.client or client_name(self.process)
+
+    @property
     def who(self) -> str:
-        return f"{client_name(self.process)} {self.at}".rstrip()
+        return f"{self.lane} {self.at}".rstrip()
 
     @property
     def notes(self) -> list[str]:
@@ -203,12 +213,11 @@ def operation_label_lines(evidence: Mapping[str, Any], keys: Collection[str] = (
         which = f" {value['number']}:" if "number" in value else ""
         return [f"transfer{which} {value['amount']} from {value['from']} to {value['to']}"]
     if f.startswith("cas") and isinstance(value, list) and len(value) in (2, 3):
-        if len(value) == 3 and value[2] != value[0]:
-            return [f"cas {value[0]} to {value[1]}, saw {value[2]}"]
-        return [f"cas {value[0]} to {value[1]}"]
+        old, new, *seen = map(format_value, value)
+        return [f"cas {old} to {new}" + (f", saw {seen[0]}" if seen and seen != [old] else "")]
     if f in ("append", "add") and isinstance(value, list) and len(value) == 2 and known:
         return [
-            f"{f} {value[0]}"
+            f"{f} {format_value(value[0])}"
             + (
                 ""
                 if value[1] is None or value[1] is True
@@ -265,7 +274,7 @@ def _summarize_value(value: Any) -> str:
         if len(value) > MAX_LIST_ITEMS:
             return f"{format_count(len(value), 'value')}, last {_summarize_value(value[-1])}"
         return " ".join(map(_summarize_value, value))
-    return str(value)
+    return format_value(value)
 
 
 def _nested_scalars(value: Any) -> Iterator[str]:
@@ -277,7 +286,7 @@ def _nested_scalars(value: Any) -> Iterator[str]:
         for each in value:
             yield from _nested_scalars(each)
     elif isinstance(value, str | int | float) and not isinstance(value, bool):
-        yield str(value)
+        yield format_value(value)
 
 
 _TOKEN_CHAR: Final = r"[^\s,;:()\[\]]"

@@ -24,6 +24,7 @@ from harness.report.drawings.text_metrics import escape, shortened, width
 
 MAX_NODES: Final = 8
 MAX_LABEL_PX: Final = 190
+MAX_COMMAND_PX: Final = 340  # replaces MAX_LABEL_PX in a ring of at most two columns
 ROW_GAP_PX: Final = 46  # leaves space for an arrow's label
 ARROWHEAD_HALF_WIDTH_PX: Final = 5
 NAMES: Final = {"realtime": "real time"}
@@ -89,11 +90,9 @@ def ring(
     nodes, names = _transactions_and_edge_labels(edges, operations)
     if not 2 <= len(nodes) == len(edges) <= MAX_NODES:
         return None
-    wide = (
-        max(width(text) for o in nodes for text in _label_lines(o, MAX_LABEL_PX))
-        + 2 * BAR_PADDING_PX
-    )
-    tall = max(len(_label_lines(o, MAX_LABEL_PX)) for o in nodes) * LINE_HEIGHT_PX + 8
+    max_px = MAX_COMMAND_PX if len(nodes) <= 4 and nodes[0].meaning else MAX_LABEL_PX
+    wide = max(width(text) for o in nodes for text in _label_lines(o, max_px)) + 2 * BAR_PADDING_PX
+    tall = max(len(_label_lines(o, max_px)) for o in nodes) * LINE_HEIGHT_PX + 8
     gap = max(map(width, names)) + 40
     top_row_count = len(nodes) if len(nodes) == 2 else -(-len(nodes) // 2)
     boxes = []
@@ -109,9 +108,7 @@ def ring(
         if len(nodes) == 2:  # offset the two opposite arrows
             y = to_y = y + (-tall / 5 if i == 0 else tall / 5)
         parts.append(_draw_arrow(i, [(x, y), (to_x, to_y)], name))
-    parts += [
-        _draw_transaction(o, box, MAX_LABEL_PX, style) for o, box in zip(nodes, boxes, strict=True)
-    ]
+    parts += [_draw_transaction(o, box, max_px, style) for o, box in zip(nodes, boxes, strict=True)]
     high = max(box.y + box.tall for box in boxes) + 2
     needed = int(max(box.x + box.wide for box in boxes)) + 2
     return Drawing(needed, int(high), _wrap_in_svg("across", parts, needed, high))

@@ -11,8 +11,8 @@ from typing import Final
 
 import msgspec
 
-from harness.history import sentences
-from harness.history.events import Event, Primaries
+from harness.checkers.durability.promotions import Promotions
+from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
 from harness.judging.violation_time import LossWindow
 from harness.report.drawings.bars import Operation
@@ -27,44 +27,32 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
     """A fault or promotion, marked in a drawing.
 
     Attributes:
-        time: In nanoseconds.
-        fault: The fault's number; None if the target initiated the change of primary.
+        time: When the injection began, in ns.
+        end: When the injection was complete; None for an instantaneous event.
+        fault: The fault's number; None for an election, and in an imported history.
     """
 
     label: str
     time: int
+    end: int | None = None
     fault: int | None = None
-
-
-class _FaultInterval(msgspec.Struct, frozen=True):
-    """A fault and the time at which it was healed."""
-
-    mark: Mark
-    until: int
 
 
 class FaultMarks:
     """A run's faults and promotions of replicas, for marking on a drawing's time axis."""
 
     def __init__(self, recorded: Recorded) -> None:
-        self._promotions: list[Mark] = []
-        self._faults: list[_FaultInterval] = []
-        for began, healed in recorded.events.faults():
-            if not began.happened:
-                continue
-            until = recorded.ended_at if healed is None else healed.ended or healed.time
-            what, at = began.what, began.time if began.ended is None else began.ended
-            if new := what.did.get("new"):
-                mark = Mark(label=f"{new} was promoted", time=at, fault=what.number)
-                self._promotions.append(mark)
-            else:
-                label = sentences.describe_fault_action(what.fault, what.did).what
-                mark = Mark(label=label, time=began.time, fault=what.number)
-                self._faults.append(_FaultInterval(mark, until))
-        self._promotions += list(
-            _automatic_failovers(recorded.events.of(Primaries), self._promotions)
-        )
-        self._promotions.sort(key=lambda mark: mark.time)
+        self._faults = [each for each in recorded.faults if each.effective and not each.promoted]
+        self._injected = [each for each in recorded.faults if each.promoted]
+        self._elections = [
+            term
+            for term in Promotions(recorded).failovers()
+            if not any(
+                each.promoted == term.node
+                and each.began <= term.since < each.injected + ROUTING_DELAY_NS
+                for each in self._injected
+            )
+        ]
 
     def between(
         self, operations: Sequence[Operation], loss_window: LossWindow | None = None
@@ -85,36 +73,41 @@ class FaultMarks:
             [seen, *(o.call for o in before)] if before else [min(o.call for o in operations)]
         )
         until = last.call if last.ret is None else last.ret
-        promoted = [mark for mark in self._promotions if since <= mark.time <= until]
+        promoted = sorted(self._promotions(since, until, last), key=lambda mark: mark.time)
         in_window = [
             mark for mark in promoted if loss_window is not None and mark.time <= loss_window.until
         ]
         promoted = in_window[:MAX_PROMOTION_MARKS] or promoted[:1]
+        end = until if loss_window is None else min(until, loss_window.until)
         if promoted:
-            begin = end = promoted[0].time
+            end = promoted[0].end or promoted[0].time
+        # Without timestamps, a fault that followed the last reply has the time of that reply.
+        active = [each for each in self._faults if each.overlaps(since, min(end, until - 1))]
+        if promoted:
+            preferred = [each for each in active if each.overlaps(promoted[0].time, end)]
         else:
-            begin, end = since, until if loss_window is None else min(until, loss_window.until)
-        active = [
-            each.mark for each in self._faults if each.mark.time <= end and each.until >= begin
-        ]
-        if not promoted:  # prefer faults that began while the counterexample unfolded
-            active = [mark for mark in active if mark.time >= since][:MAX_FAULT_MARKS] or active
-        return sorted([*active[-MAX_FAULT_MARKS:], *promoted], key=lambda mark: mark.time)
+            preferred = [each for each in active if each.injected >= since][:MAX_FAULT_MARKS]
+        if not active and not promoted:
+            begin = min(o.call for o in operations)
+            active = [each for each in self._faults if each.overlaps(begin, until - 1)]
+        faults = map(_mark, (preferred or active)[-MAX_FAULT_MARKS:])
+        return sorted([*faults, *promoted], key=lambda mark: mark.time)
+
+    def _promotions(self, since: int, until: int, last: Operation) -> Iterator[Mark]:
+        """Yield the promotions in an interval, which ends with the reply to `last`."""
+        for each in self._injected:
+            if since <= each.injected and each.began <= until:
+                yield _mark(each)
+        for term in self._elections:
+            label = f"{term.node} became the primary"
+            if since <= term.since <= until:
+                yield Mark(label=label, time=term.since)
+            # The harness notices an election late, so the new primary may reply before that.
+            elif term.after < until < term.since and last.at == f"at {term.node}":
+                yield Mark(label=label, time=max(since, term.after), end=until)
 
 
-def _automatic_failovers(
-    seen: Sequence[Event[Primaries]], promoted: Sequence[Mark]
-) -> Iterator[Mark]:
-    """Yield the changes of primary that the target initiated, rather than the nemesis."""
-    for event in seen:
-        primary_by_shard: dict[str, str] = {}
-        for time, shard, node in event.what.changes:
-            if node is None or primary_by_shard.get(shard) == node:
-                continue
-            by_fault = any(
-                mark.label.startswith(f"{node} ") and abs(time - mark.time) < ROUTING_DELAY_NS
-                for mark in promoted
-            )
-            if shard in primary_by_shard and not by_fault:
-                yield Mark(label=f"{node} became the primary", time=time)
-            primary_by_shard[shard] = node
+def _mark(fault: FaultSpan) -> Mark:
+    label = f"{fault.promoted} was promoted" if fault.promoted else fault.label
+    end = fault.injected if fault.injected > fault.began else None
+    return Mark(label=label, time=fault.began, end=end, fault=fault.number)

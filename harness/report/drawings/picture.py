@@ -17,7 +17,6 @@ from typing import Final, NamedTuple
 import msgspec
 from markupsafe import Markup
 
-from harness.history.names import client_name
 from harness.history.wording import timestamp_decimals
 from harness.printing import escape_unprintable
 from harness.report.drawings.bars import Operation, ValueHighlighter
@@ -56,6 +55,11 @@ class DrawingStyle(msgspec.Struct, frozen=True, kw_only=True):
     def moment(self, time: int, position: int) -> str:
         """Format a point on the time axis: its timestamp, or its history index if untimed."""
         return f"{time / 1e9:.{self.digits}f} s" if self.timed else f"event {position}"
+
+    def period(self, mark: Mark) -> str:
+        """Format the time in which a fault was injected; empty without timestamps."""
+        ends = dict.fromkeys(self.moment(time, 0) for time in (mark.time, mark.end or mark.time))
+        return " to ".join(ends) if self.timed else ""
 
 
 def draw(operations: Sequence[Operation], marks: Sequence[Mark], style: DrawingStyle) -> Markup:
@@ -140,6 +144,12 @@ def _ordered_moments(
     return sorted([*known, *mark_moments.values()]), mark_moments
 
 
+def _injection_end(mark: Mark, start: _Moment, moments: Iterable[_Moment]) -> _Moment:
+    """Return the last point of the time axis that lies within the injection of a fault."""
+    end = -1 if mark.end is None else mark.end
+    return max([start, *(each for each in moments if each != END and each.time <= end)])
+
+
 def draw_horizontal(
     operations: Sequence[Operation],
     marks: Sequence[Mark],
@@ -151,7 +161,7 @@ def draw_horizontal(
     lanes: dict[str, list[Operation]] = {}
     for o in operations:
         lanes.setdefault(o.process, []).append(o)
-    left = max(width(_client_label(name)) for name in lanes) + BAR_GAP_PX
+    left = max(width(_client_label(lane[0])) for lane in lanes.values()) + BAR_GAP_PX
     for max_label_px in LABEL_WIDTHS_PX:
         spans = _min_distances(lanes.values(), marks, mark_moments, max_label_px)
         x = _x_positions(moments, spans)
@@ -257,11 +267,11 @@ class _HorizontalLayout:
     def drawn(self, mark_moments: Mapping[int, _Moment]) -> Drawing:
         top = y = LINE_HEIGHT_PX + 6 if self._marks else 2
         parts = []
-        for name, lane in self._lanes.items():
+        for lane in self._lanes.values():
             tall = max(_bar_height(o) for o in lane)
             parts.append(
                 f'<text class="client" x="{-self._left:.0f}" y="{y + LINE_HEIGHT_PX + 1}">'
-                f"{escape(_client_label(name))}</text>"
+                f"{escape(_client_label(lane[0]))}</text>"
             )
             for o, until, gap in _bar_extents(lane):
                 parts.append(self._draw_bar(o, self._x[_call_moment(o)], self._x[until] - gap, y))
@@ -278,8 +288,12 @@ class _HorizontalLayout:
         parts = []
         for i, moment in mark_moments.items():
             x, label = self._as_percent(self._x[moment]), self._marks[i].label
+            last = _injection_end(self._marks[i], moment, self._x)
+            wide = self._as_percent(self._x[last] - self._x[moment] + MIN_EVENT_GAP_PX / 2)
             parts.append(
                 f'<g class="mark" data-op="{moment.time}-ns">'
+                f'<rect x="{x}" y="{LINE_HEIGHT_PX}" width="{wide}" '
+                f'height="{bottom - LINE_HEIGHT_PX}"/>'
                 f'<line x1="{x}" x2="{x}" y1="2" y2="{bottom}"/><text x="{x}" dx="4" y="12">'
                 f"{escape(shortened(escape_unprintable(label), 2 * self._max_label_px))}</text></g>"
             )
@@ -323,13 +337,14 @@ class _HorizontalLayout:
         return wrap_operation(o, rect + "".join(lines), self._style)
 
 
-def _client_label(process: str) -> str:
-    return shortened(client_name(escape_unprintable(process)), 110)
+def _client_label(o: Operation) -> str:
+    return shortened(escape_unprintable(o.lane), 110)
 
 
 def _label_lines(o: Operation) -> list[tuple[str, str]]:
     """Return each text line of an operation's bar, and the SVG attribute that styles it."""
     lines = [(line, "") for line in o.label_lines]
+    lines += [(o.remark, ' class="remark"')] if o.remark else []
     lines += [(note, ' class="note"') for note in o.notes]
     return [(escape_unprintable(line), attributes) for line, attributes in lines]
 
@@ -362,36 +377,34 @@ def draw_vertical(
     column, columns = _assign_columns(operations)
     left = columns * COLUMN_WIDTH_PX + 8
     max_label_px = NARROW_PAGE_PX - left
-    y, top, texts, ends = 4, {}, [], {}
+    y, top, ends, extents = 4, {}, {}, {}
     for moment in moments:
+        begin = y
         if moment in mark_at:
-            text = (
-                f"{escape_unprintable(mark_at[moment].label)}, "
-                f"{style.moment(moment.time, moment.position)}"
-            )
-            texts.append(
-                f'<g class="mark" data-op="{moment.time}-ns">'
-                f'<line x1="0" x2="{left - 4}" y1="{y + 8}" y2="{y + 8}"/>'
-                f'<text x="{left}" y="{y + 12}">{escape(shortened(text, max_label_px))}</text></g>'
-            )
-            y += LINE_HEIGHT_PX + 6
+            y += LINE_HEIGHT_PX * (1 + style.timed) + 6
         elif moment.position in by_call:
             o = by_call[moment.position]
             top[o.index] = y
-            y += LINE_HEIGHT_PX * (len(o.lines) + 1) + 6
+            y += LINE_HEIGHT_PX * (len(o.lines) + bool(o.remark) + 1) + 6
         if moment not in mark_at:
             ends[moment.position] = y - 6
+        extents[moment] = begin, y - 4
+    texts = []
+    for moment, mark in mark_at.items():
+        begin, end = extents[moment][0], extents[_injection_end(mark, moment, moments)][1]
+        label = shortened(escape_unprintable(mark.label), max_label_px)
+        texts.append(
+            f'<g class="mark" data-op="{moment.time}-ns">'
+            f'<rect x="0" y="{begin - 1}" width="100%" height="{end - begin}"/>'
+            f'<text x="{left}" y="{begin + 12}">{escape(label)}</text>'
+            f'<text x="{left}" y="{begin + 12 + LINE_HEIGHT_PX}">{style.period(mark)}</text></g>'
+        )
     for o in operations:
         begin, end = top[o.index], y - 6 if o.end is None else ends[o.end]
         x = column[o.index] * COLUMN_WIDTH_PX
         when = style.moment(o.call, o.index)
-        note = ", ".join(
-            filter(None, [f"{_client_label(o.process)} {o.at}".rstrip(), o.ending, when])
-        )
-        label_lines = [
-            *((escape_unprintable(line), "") for line in o.label_lines),
-            (note, ' class="note"'),
-        ]
+        note = ", ".join(filter(None, [f"{_client_label(o)} {o.at}".rstrip(), o.ending, when]))
+        label_lines = [*_label_lines(o)[: -1 if o.notes else None], (note, ' class="note"')]
         lines = [
             f'<text x="{left}" y="{begin + 12 + LINE_HEIGHT_PX * i}"{attributes}>'
             f"{style.values.marked(shortened(text, max_label_px), 'tspan')}</text>"

@@ -6,11 +6,10 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
+from harness.history.names import CONNECTION_NUMBER_MODULUS
 from harness.history.operations import Pair
 from harness.history.script_events import strip_call_numbers
 
-# A history's process number, modulo this value, is the number of the connection.
-CONNECTION_NUMBER_MODULUS: Final = 1_000_000
 # The display limit for a command's key, and separately for its remaining arguments.
 MAX_ARGUMENT_CHARS: Final = 48
 MAX_REPLY_CHARS: Final = 80
