@@ -25,7 +25,7 @@ from harness.verdicts import CRASH, INTERRUPTED, UNREACHABLE, USAGE
 COMMANDS: Mapping[str, tuple[str | None, str]] = {
     "run": ("run", "Run a workload under faults and check the history for violations."),
     "init": ("init", "Write a commented test file to start from."),
-    "demo": (None, "Show a lost read on Redis, and how MemoryDB prevents it."),
+    "demo": (None, "Show a lost write on Redis, and how MemoryDB prevents it."),
     "hunt": ("hunt", "Fuzz a target with random workloads, faults and settings."),
     "check": ("check", "Check recorded histories, including those of other tools."),
     "list": ("list_", "List the available targets, workloads, faults and models."),

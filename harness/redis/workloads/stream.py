@@ -17,7 +17,8 @@ from msgspec.structs import replace
 from harness.checkers.durability.recreated_state import CreatedOnce
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.operations import Op
+from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.points import sometimes
 from harness.redis.bindings.queue import (
@@ -215,6 +216,15 @@ class Stream(RedisQueue):
 
     def keys_of(self, op: Op) -> list[str]:
         return [self._queue_key(op.value[0])]
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        f, value = pair.invoke.f, pair.value[1]
+        if f == "push":
+            return [Exchange(f"XADD {key} * {FIELD} {value}", "an entry id")]
+        if f == "ack":
+            element, result = argument_and_result(pair)
+            return [Exchange(f"XACK {key} (id of {element})", result)]
+        return [Exchange(f"XREADGROUP {key}", value)] if f == "pop" else []
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value

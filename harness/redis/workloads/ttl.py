@@ -18,7 +18,8 @@ from msgspec.structs import replace
 from harness.checkers.verdict import Checker
 from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.operations import Op
+from harness.history.exchanges import Exchange
+from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.ttl import ExpiryTimes, LinearizableExpiry
@@ -151,6 +152,14 @@ class Ttl(UsesCommands):
     def keys_of(self, op: Op) -> list[str]:
         name = self._key_name(op.value[0])
         return [name, companion_key(name)] if op.f == "touch" else [name]
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        f, (number, value) = pair.invoke.f, pair.value
+        if f == "set":
+            return [Exchange(f"SET {key} {number} PX {value}", "OK")]
+        if f == "left":
+            return [Exchange(f"PTTL {key}", -2 if value is None else value)]
+        return [] if f == "touch" else [Exchange(f"GET {key}", value)]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value

@@ -18,7 +18,8 @@ from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import NANOS, AnyOf, Context, Generator, On, Step, invocation, split_workers
-from harness.history.operations import Op
+from harness.history.exchanges import Exchange
+from harness.history.operations import Op, Pair
 from harness.models.register import Register as RegisterModel
 from harness.points import sometimes
 from harness.redis.bindings import log_claims, write_variants
@@ -161,6 +162,9 @@ class Wait(KeyedWorkload, UsesCommands):
 
     def keys_of(self, op: Op) -> list[str]:
         return [f"{self.options.prefix}w{op.value[0]}"]
+
+    def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
+        return write_variants.describe_set_and_wait(pair, key)
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value

@@ -581,6 +581,9 @@ declare namespace data {
    *     place: Its position in an order of operations, if it has one.
    *     parts: The label lines of each occurrence, if the operation occurs twice in an order, as
    *         when a lock is acquired and its lease later expires.
+   *     client: The display name of its client, if that is not derived from `process` alone.
+   *     meaning: The label in the model's terms, if `lines` are commands and replies.
+   *     remark: What the reply shows, such as "41 is missing".
    */
   interface Operation {
     index: number;
@@ -596,18 +599,23 @@ declare namespace data {
     values: any;
     place: string;
     parts: Array<Array<string>>;
+    client: string;
+    meaning: Array<string>;
+    remark: string;
   }
 
   /**
    * A fault or promotion, marked in a drawing.
    *
    * Attributes:
-   *     time: In nanoseconds.
-   *     fault: The fault's number; None if the target initiated the change of primary.
+   *     time: When the injection began, in ns.
+   *     end: When the injection was complete; None for an instantaneous event.
+   *     fault: The fault's number; None for an election, and in an imported history.
    */
   interface Mark {
     label: string;
     time: number;
+    end: number | null;
     fault: number | null;
   }
 
