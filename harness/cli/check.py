@@ -389,6 +389,11 @@ class _BatchChecker:
         results = Results(valid=verdict.valid, why=verdict.why, expect="valid",
                           claims={how.model: verdict}, warnings=list(found.warnings))  # fmt: skip
         lines += explanation_lines(verdict) if self._explain else []
+        if verdict.valid is False and (self._explain or self._report is not None):
+            from harness.checkers.history_files.imported_faults import fault_lines, load_faults
+
+            load_faults(subject)
+            lines += fault_lines(subject, verdict) if self._explain else []
         return Row(file=name, results=results, operations=found.operations, explanation=lines,
                    notes=subject.known_layout.notes)  # fmt: skip
 

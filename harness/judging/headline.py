@@ -23,6 +23,7 @@ from harness.history.sentences import format_count, join_with_and
 from harness.history.wording import label_faults
 from harness.judging.causes import likely_cause
 from harness.judging.impact import lost_of_acknowledged
+from harness.judging.short_names import with_short_names
 from harness.judging.violation_time import endpoints, loss_window_of
 from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
@@ -65,7 +66,8 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
         first = _with_size_of_loss(first, found[0], results)
     headline = _run_headline(results, first, claims)
     records = [each.record() for each in found]
-    return replace(results, claims=claims, why=why, headline=headline, violations=records)
+    results = replace(results, claims=claims, why=why, headline=headline, violations=records)
+    return with_short_names(results, recorded)
 
 
 def _cite_worst_violation(why: str, found: Sequence[Violation]) -> str:
