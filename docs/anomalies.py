@@ -290,8 +290,8 @@ OBJECTS = (
         ],
     ),
     AnomalyExample(
-        "lost-read",
-        "Observed value lost",
+        "lost-write",
+        "Lost write",
         "A client reads a value whose write is not yet acknowledged, and a failover then loses "
         "that value. MemoryDB prevents this anomaly by delaying the read's reply until the write "
         "is in the transaction log. `harness demo` shows both behaviors.",

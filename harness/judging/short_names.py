@@ -1,6 +1,7 @@
-"""Replaces the harness's internal numbers of keys and clients in the messages about a run.
+"""Gives keys, clients and anomalies the names that all messages about a run use.
 
-Checkers cannot do that, because they also check imported histories, whose numbers are the user's.
+Checkers cannot do that: they do not see failovers, and they also check imported histories, whose
+numbers are the user's.
 """
 
 from __future__ import annotations
@@ -23,10 +24,19 @@ def shorten_names(text: str, recorded: Recorded) -> str:
     return re.sub(r"(?<=\b[Kk]ey )\d{10}\b", lambda m: key_name(int(m[0])), text)
 
 
+def name_anomaly(sentence: str, type_id: str) -> str:
+    """Correct the name of a dependency cycle if the run shows that its write is lost."""
+    return (
+        sentence.replace(", stale read)", ", lost write)") if type_id == "lost-write" else sentence
+    )
+
+
 def with_short_names(results: Results, recorded: Recorded) -> Results:
     """Return a run's results with short names in their messages. Other fields keep the numbers."""
 
     def short(text: str) -> str:
+        for each in results.violations:
+            text = text.replace(each.sentence, name_anomaly(each.sentence, each.id))
         return shorten_names(text, recorded)
 
     claims = {

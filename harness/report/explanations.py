@@ -23,7 +23,7 @@ from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_value
 from harness.history.timestamps import has_real_timestamps
-from harness.judging.short_names import shorten_names
+from harness.judging.short_names import name_anomaly, shorten_names
 from harness.judging.violation_time import LossWindow
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
@@ -88,6 +88,12 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     others: Sequence[str] = ()
     timed: bool = True
     reproduction: Sequence[str] = ()
+
+    @property
+    def has_slow_injection(self) -> bool:
+        """Whether an operation began or completed while a marked fault was being injected."""
+        times = [time for o in self.operations for time in (o.call, o.ret) if time is not None]
+        return any(mark.time < time <= (mark.end or 0) for mark in self.marks for time in times)
 
     def drawn(self, link: str) -> Markup:
         """Return the SVG drawings. `link` is an operation's URL, with `{}` for its index."""
@@ -171,7 +177,8 @@ class Explainer:
     def violation(self, violation: Violation, loss_window: LossWindow | None = None) -> Explanation:
         """Explain a violation. `loss_window` is the interval in which its write was lost."""
         if violation.witness is not None:
-            return self.witness(violation.witness, violation.sentence, loss_window=loss_window)
+            sentence = name_anomaly(violation.sentence, violation.id)
+            return self.witness(violation.witness, sentence, loss_window=loss_window)
         operations_shown = []
         for did in violation.operations:
             pair, stuck = self._recorded.by_index[did.index], did.index == violation.wrong
@@ -206,6 +213,7 @@ class Explainer:
             lines=commands or o.lines,
             meaning=o.lines if commands else (),
             remark=remark,
+            kind="stuck" if remark else o.kind,
         )
 
     def _build_explanation(
@@ -390,12 +398,8 @@ def _with_marks(
         # Without timestamps, a fault has the time of the event that precedes it.
         while remaining and remaining[0].time < step.time + style.timed:
             mark = remaining.pop(0)
-            overlaps = any(mark.time < each.time < (mark.end or 0) for each in steps)
-            then = "this took effect at some point in the shaded interval" if overlaps else ""
-            yield Step(
-                kind="mark", what=mark.label, when=style.period(mark), time=mark.time, then=then,
-                fault=mark.fault,
-            )  # fmt: skip
+            when = style.period(mark)
+            yield Step(kind="mark", what=mark.label, when=when, time=mark.time, fault=mark.fault)
         yield step
 
 

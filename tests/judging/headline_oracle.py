@@ -11,6 +11,7 @@ import re
 from itertools import product
 
 from harness.history.events import Primaries
+from harness.history.names import key_name
 
 CAUSE_PATTERN = re.compile(
     r"(?P<way>[Aa]fter|[Ww]hile) (?:(?P<count>\d+) (?:failovers or )?restarts of the primary"
@@ -84,7 +85,7 @@ class ViolationHistory:
         self.shown = [recorded.by_index[index] for index in violation.operations]
         keys = {str(p.invoke.value[0]) for p in self.shown}
         self.ops = [p for p in recorded.pairs if str(p.invoke.value[0]) in keys]
-        self.keys = keys
+        self.keys = keys | {key_name(p.invoke.value[0]) for p in self.shown}
 
     def has_keys(self, heading):
         """Return whether every key that the heading names occurs in the counterexample."""

@@ -14,7 +14,7 @@ from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.replication.divergence import ReplicasMatchPrimary
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
-from harness.history.events import Difference, FaultBegan, Primaries, ReplicasCompared
+from harness.history.events import Difference, FaultBegan, FinalBegan, Primaries, ReplicasCompared
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.judging.impact import UNCOUNTED, summarize_impact
@@ -303,3 +303,24 @@ def test_the_impact_summary_flags_violations_that_it_cannot_count() -> None:
     assert impact_summary_for(routes={"wrong": ["n1 …", "n2 …"]}) == [
         "At least 2 replies were wrong"
     ]
+
+
+def test_a_promotion_that_only_the_nemesis_recorded_makes_a_missing_write_lost() -> None:
+    rows = [key_0_operation("write", 1, 1, 2), key_0_operation("read", None, 30, 31, "n2")]
+    recorded = primary_history(rows, (10, FaultBegan(fault="failover", did={"new": "n2"})))
+    results = check_history(recorded, {"linearizable": Linearizable(CasRegister()).check(recorded)})
+    assert (results.headline or "").startswith("A lost write on key 0 after n2 was promoted")
+
+
+@pytest.mark.parametrize("outcome", ["ok", "info"])
+def test_final_reads_that_disagree_do_not_date_a_loss(outcome: str) -> None:
+    rows = [
+        key_0_operation("write", 1, 1, 2, type=outcome),
+        key_0_operation("read", 1, 90, 91),
+        key_0_operation("read", None, 92, 93, "n2"),
+    ]
+    recorded = primary_history(rows, (80, FinalBegan()))
+    results = check_history(recorded, {"linearizable": Linearizable(CasRegister()).check(recorded)})
+    when = violation_interval(results, recorded)
+    assert when is not None
+    assert when.begin <= 2 * MS

@@ -63,7 +63,7 @@ def test_the_promotion_that_lost_a_write_is_marked_with_the_active_faults() -> N
             *fault_start_events(50, "kill", 5, {"node": "n3"}),
         ]
     )
-    assert labels == ["5 n1 was partitioned from n2 and n3", "21 n2 was promoted"]
+    assert labels == ["5 n1 was partitioned from n2 and n3", "20 n2 was promoted"]
 
 
 def test_without_a_promotion_new_faults_are_marked() -> None:
@@ -79,4 +79,13 @@ def test_an_elected_primary_is_marked_once() -> None:
     routed = Primaries(changes=[(0, "s1", "n1"), (22 * MS, "s1", "n2"), (60 * MS, "s1", "n3")])
     assert fault_mark_labels([], routed) == ["22 n2 became the primary"]
     promoted = fault_start_events(20, "failover", 1, {"old": "n1", "new": "n2"})
-    assert fault_mark_labels(promoted, routed) == ["21 n2 was promoted"]
+    assert fault_mark_labels(promoted, routed) == ["20 n2 was promoted"]
+
+
+def test_an_election_that_was_noticed_after_the_last_reply_elsewhere_is_not_marked() -> None:
+    assert fault_mark_labels([], Primaries(changes=[(0, "s1", "n1"), (95 * MS, "s1", "n2")])) == []
+
+
+def test_a_promotion_is_marked_if_its_injection_overlaps_the_last_reply() -> None:
+    start, (_, *done) = fault_start_events(80, "failover", 1, {"old": "n1", "new": "n2"})
+    assert fault_mark_labels([start, (99, *done)]) == ["80 n2 was promoted"]

@@ -66,7 +66,7 @@ def test_operations_that_violate_an_isolation_level_are_drawn(tmp_path: Path) ->
 @pytest.mark.parametrize(
     ("f", "value", "outcome", "lines"),
     [
-        ("read", [["GET", "a"], "1"], "ok", ["GET a: 1"]),
+        ("read", [["GET", "a"], "1"], "ok", ['GET a: "1"']),
         ("write", [["LPOP", "a"], None], "info", ["LPOP a"]),
         ("txn", [["r", "x", "a"], ["w", "y", "b"]], "ok", ["read x: a", "write y: b"]),
         ("txn", [["r", "x", None], ["append", "y", "b"]], "info", ["append y: b"]),
@@ -78,9 +78,9 @@ def test_operations_that_violate_an_isolation_level_are_drawn(tmp_path: Path) ->
         ("add", [7, True], "ok", ["add 7"]), ("append", 41, "info", ["append 41"]),
         ("cas", [1, 2], "info", ["cas 1 to 2"]), ("cas", [1, 2, 1], "ok", ["cas 1 to 2"]),
         ("cas", [1, 2, 3], "ok", ["cas 1 to 2, saw 3"]), ("write", 9, "ok", ["write 9"]),
-        ("read", [["XRANGE", "a"], [["0-1", ["f", None]]]], "ok", ["XRANGE a: 0-1 f nothing"]),
+        ("read", [["XRANGE", "a"], [["0-1", ["f", None]]]], "ok", ['XRANGE a: "0-1" f nothing']),
         ("watched", [["WATCH", "a", ["GET", "a"], ["DEL", "b"]], ["1", None], 5, 6], "ok",
-         ["WATCH a", "GET a: 1", "EXEC of DEL b: aborted"]),
+         ["WATCH a", 'GET a: "1"', "EXEC of DEL b: aborted"]),
         ("listen", {"SUBSCRIBE a": {"since": 9, "heard": [4]}, "SUBSCRIBE b": {"since": 9}}, "ok",
          ["SUBSCRIBE a received 4", "SUBSCRIBE b received nothing"]),
     ],

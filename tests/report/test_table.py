@@ -75,7 +75,7 @@ def test_long_values_are_truncated_and_marked() -> None:
     summary = json.loads(long[1:])
     assert summary["bytes"] == 2_000_002
     assert summary["begins"] == '"' + "é" * ((MAX_VALUE_BYTES - 1) // 2)
-    assert summary["words"].startswith("write é")
+    assert summary["words"].startswith('write "é')
 
 
 RECORD = RunRecord(
@@ -199,7 +199,7 @@ def test_the_table_describes_each_operation(table) -> None:
         "read x: 7, write y: 2": ("txn", [1, [["r", "x", 7], ["w", "y", 2]]], "ok", None),
         "read 12 values, last 11": ("read", [1, list(range(12))], "ok", None),
         "write 1180591620717411303424": write(2**70),
-        "write <b>\\u202e": write("<b>\u202e"),
+        'write "<b>\\u202e"': write("<b>\u202e"),
     }
     browser = table(sequential_history(*calls_by_label.values()))
     assert column(browser, "what") == list(calls_by_label)

@@ -96,9 +96,11 @@ class RedisRegister(Register, UsesCommands):
         f, (number, value) = pair.invoke.f, pair.value
         if number >= cold_keys.FIRST_BATCH:
             if f == "write":
-                return [Exchange(f"SET each key of {key}", "OK")]
+                return [Exchange(f"SET each key of batch {key} (recorded as {value})", "OK")]
             return [
-                Exchange(f"GET each key of {key}", "all exist" if value else "at least one nil")
+                Exchange(
+                    f"GET each key of batch {key}", "all exist" if value else "at least one nil"
+                )
             ]
         if f in ("read", "write"):
             return [

@@ -213,7 +213,7 @@ def operation_label_lines(evidence: Mapping[str, Any], keys: Collection[str] = (
         which = f" {value['number']}:" if "number" in value else ""
         return [f"transfer{which} {value['amount']} from {value['from']} to {value['to']}"]
     if f.startswith("cas") and isinstance(value, list) and len(value) in (2, 3):
-        old, new, *seen = map(format_value, value)
+        old, new, *seen = map(_summarize_value, value)
         return [f"cas {old} to {new}" + (f", saw {seen[0]}" if seen and seen != [old] else "")]
     if f in ("append", "add") and isinstance(value, list) and len(value) == 2 and known:
         return [

@@ -173,6 +173,10 @@ const INVISIBLE = /[\p{Cc}\p{Cs}\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\uff
 const EXACT = /\d{16}|\.0\b|\d[eE]/;
 const NUMBERS = /("(?:[^"\\]|\\.)*")|-?\d[\d.eE+-]*/g;
 const MAX_ITEMS = 4; // list items or transaction steps that are shown
+// Begins a number that is kept as a string, so that it loses no digits.
+const NUMBER_TAG = "\ufdd0";
+// Matches a string that needs no quotes. Mirrors `format_value` in harness/history/sentences.py.
+const PLAIN_WORD = /^(?!(?:nil|null|none|nothing|true|false|inf|nan)$)[a-z][\p{L}\p{N}_:./-]*$/iu;
 const STEP_NAMES = /** @type {Record<string, string>} */ ({ r: "read", w: "write" });
 
 /**
@@ -204,8 +208,11 @@ function describeValue(all, row) {
   const f = all.names.f[all.f[row]];
   try {
     const exact = EXACT.test(text);
-    const value = JSON.parse(exact ? text.replace(NUMBERS, (each, is) => is ?? `"${each}"`) : text);
-    return { text, words: operationLabel(f, value, all.outcome[row] === 0), cut: 0 };
+    const value = JSON.parse(
+      exact ? text.replace(NUMBERS, (each, is) => is ?? `"${NUMBER_TAG}${each}"`) : text,
+    );
+    const words = operationLabel(f, value, all.outcome[row] === 0).replaceAll(NUMBER_TAG, "");
+    return { text, words, cut: 0 };
   } catch {
     return { text, words: `${f} ${text}`, cut: 0 }; // not valid JSON, such as NaN
   }
@@ -244,9 +251,9 @@ function operationLabel(f, value, answered) {
     return `transfer${which} ${value.amount} from ${value.from} to ${value.to}`;
   }
   if (f.startsWith("cas") && (list.length === 2 || list.length === 3))
-    return `cas ${brief(first)} to ${second}${list.length === 3 && third !== first ? `, saw ${brief(third)}` : ""}`;
+    return `cas ${brief(first)} to ${brief(second)}${list.length === 3 && third !== first ? `, saw ${brief(third)}` : ""}`;
   if ((f === "append" || f === "add") && list.length === 2 && answered)
-    return `${f} ${first}${second === null || second === true ? "" : `, got ${brief(second)}`}`;
+    return `${f} ${brief(first)}${second === null || second === true ? "" : `, got ${brief(second)}`}`;
   if (answered && list.length === 2 && f in RESULT_FORMATS)
     return `${f} ${RESULT_FORMATS[f](first, second)}`;
   return value === null && !answered ? f : `${f} ${brief(value)}`;
@@ -316,6 +323,8 @@ function brief(value) {
     return value.length > MAX_ITEMS
       ? `${value.length} values, last ${brief(value[value.length - 1])}`
       : value.map(brief).join(" ");
+  if (typeof value === "string" && !value.startsWith(NUMBER_TAG) && !PLAIN_WORD.test(value))
+    return JSON.stringify(value);
   if (typeof value !== "object") return String(value);
   return Object.entries(value)
     .map(([key, each]) => `${key}: ${brief(each)}`)

@@ -1,0 +1,57 @@
+"""Drawings show the commands and replies of a run, with short names for keys and clients."""
+
+from __future__ import annotations
+
+import pytest
+
+from harness.history import History, Op, Pair
+from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
+from harness.history.recorded import Recorded
+from harness.judging.short_names import shorten_names
+from harness.redis.bindings.set import RedisSet
+from harness.report.drawings.commands import CommandLabels
+from harness.running.resolving import complete_record
+from harness.spec import Spec
+
+
+class OtherCommands(RedisSet):
+    async def apply(self, connection, op, /):
+        raise NotImplementedError
+
+
+def record_of(workload: str) -> RunRecord:
+    return RunRecord(
+        spec=Spec(workload=workload), command="", target=TargetInfo(target="redis", version="7"),
+        environment=EnvironmentInfo(environment="local"),
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(("workload", "f", "argument", "result", "label"), [
+    ("wait", "write", 4, "WAIT reached 0 of 2 replicas", "SET k1 4 → OK; WAIT → 0 of 2 replicas"),
+    ("wait", "write", 4, "timeout", "SET k1 4; → timeout"),
+    ("register", "read", None, None, "GET k1 → nil"),
+    ("register", "cas-watch", [1, 2], [1, 2, 3], "WATCH k1, GET k1 → 3; UNWATCH"),
+    ("set", "add", 4, [4, True], "SADD k1 4 → 1"),
+    ("set", "read", None, list(range(9)), "SMEMBERS k1 → […, 4, …, 7, 8]"),
+    ("counter", "add", 2, [2, 9], "INCRBY k1 2 → 9"),
+    ("lock", "release", 3, [3, False], "EVAL release k1 3 → 0"),
+    ("queue", "push", 4, [4, 2], "RPUSH k1 4 → 2"),
+    ("list-append", "read", [["r", 2, None]], [["r", 2, [4]]],
+     "MULTI … EXEC; LRANGE k1/2 0 -1 → [4]"),
+    (f"{__name__}:OtherCommands", "add", 4, [4, True], ""),
+])  # fmt: skip
+def test_operations_are_labelled_with_commands(workload, f, argument, result, label) -> None:
+    invoke = Op(0, 0, "invoke", 0, f, [1, argument])
+    done = invoke.completed("ok", value=[1, result])
+    if isinstance(result, str):
+        done = invoke.completed("info", error=result)
+    labels = CommandLabels(complete_record(record_of(workload)))
+    assert "; ".join(labels.lines(Pair(invoke, done), focus=4)) == label
+
+
+def test_only_the_harness_s_own_numbers_are_shortened() -> None:
+    text = "key 1000000004: client 87000004 read 1000000004"
+    run, traffic = (Recorded(History(), record_of(name)) for name in ("register", "application"))
+    assert shorten_names(text, run) == "key q4: client 87000004 read 1000000004"
+    assert shorten_names(text, traffic) == "key 1000000004: connection 4 read 1000000004"
+    assert shorten_names(text, Recorded(History())) == text
