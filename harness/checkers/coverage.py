@@ -19,6 +19,7 @@ from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import blind_spots_of_faults, omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history import remedies
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
 from harness.history.observations import (
@@ -31,7 +32,7 @@ from harness.history.observations import (
     BlindSpot,
 )
 from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
-from harness.history.record import Scope
+from harness.history.record import RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_effect, format_count
 from harness.history.wording import label_faults
@@ -133,7 +134,7 @@ class Coverage:
         self, ok: int, faults: Mapping[str, FaultCount], recorded: Recorded
     ) -> Iterator[str]:
         if ok < self._min_ok:
-            why = most_common_failure(recorded.pairs)
+            why = most_common_failure(recorded.pairs, recorded.record)
             yield (
                 f"only {format_count(ok, 'operation')} succeeded, but --require-ok is "
                 f"{self._min_ok}: "
@@ -156,7 +157,7 @@ class Coverage:
         for f, needed in self._minimum.items():
             succeeded = counts.get(f, {}).get("ok", 0)
             if succeeded < needed:
-                why = most_common_failure([p for p in tried if p.invoke.f == f])
+                why = most_common_failure([p for p in tried if p.invoke.f == f], recorded.record)
                 # `check` reports a client exception once, so do not repeat it for each kind.
                 why = "" if CRASHED in why else f": {why}"
                 count = (
@@ -218,7 +219,7 @@ def error_pattern(error: str) -> str:
     return _NUMBER.sub("0", error)
 
 
-def most_common_failure(pairs: Sequence[Pair]) -> str:
+def most_common_failure(pairs: Sequence[Pair], record: RunRecord | None = None) -> str:
     """Describe the most common error among unsuccessful operations."""
     reasons = [
         "no reply before the run ended"
@@ -229,7 +230,9 @@ def most_common_failure(pairs: Sequence[Pair]) -> str:
         if p.type != "ok"
     ]
     if not reasons:
-        return "no more operations were attempted; increase --time-limit or --rate"
+        spec = record.spec if record else None
+        advice = f"{remedies.run_longer(spec)} or {remedies.more_load(spec)}"
+        return f"no more operations were attempted; {advice}"
     by_pattern = Counter(map(error_pattern, reasons))
     pattern, count = by_pattern.most_common(1)[0]
     example = next(reason for reason in reasons if error_pattern(reason) == pattern)

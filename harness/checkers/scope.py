@@ -17,6 +17,7 @@ from typing import Final, Protocol, runtime_checkable
 
 from harness.checkers.durability.ledger import Ledger
 from harness.checkers.durability.write_risk import RiskWindow, failovers, primary_terms
+from harness.history import remedies
 from harness.history.application_events import TrafficSeen
 from harness.history.events import (
     Event,
@@ -112,7 +113,7 @@ def untested(found: Scope, record: RunRecord) -> Iterator[str]:
     ):
         yield (
             "--max-loss was not tested: no acknowledged write was at risk of being lost in the "
-            f"run's {format_count(len(recorded_failovers), 'failover')}; increase --rate"
+            f"run's {format_count(len(recorded_failovers), 'failover')}; {remedies.more_load(spec)}"
         )
 
 
@@ -124,7 +125,7 @@ def barely_tested(scope: Scope, record: RunRecord) -> Iterator[str]:
     for node in _listed_by_user(scope.nodes.asked, record):
         yield (
             f"{node} is listed in --nodes, but was only queried for its role; in a cluster, a "
-            "longer --time-limit may send operations to its slots"
+            "longer run may send operations to its slots"
         )
 
 
@@ -266,7 +267,7 @@ def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[Failo
     """Return the failovers by time; None if the history does not record the primaries."""
     found = failovers(recorded, workload.reads)
     if not found:
-        return [] if primary_terms(recorded) else None
+        return [] if any(primary_terms(recorded).values()) else None
     ledger = Ledger.by_kind(recorded.primary_pairs, workload.reads)
     names_keys = any(workload.keys_of(p.invoke) for p in recorded.primary_pairs)
 

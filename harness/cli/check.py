@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 import msgspec
+from click.core import ParameterSource
 
 from harness.checkers.history_files.check import HistoryFileOptions, check_file, explanation_lines
 from harness.checkers.history_files.initial_values import read_per_key
@@ -30,6 +31,7 @@ from harness.history.recorded import Recorded
 from harness.history.results import Results, Verdict
 from harness.history.sentences import format_count
 from harness.inputs.files import create_folder_of
+from harness.printing import echo
 from harness.verdicts import UNKNOWN, worst_code
 
 # The run and report modules are imported lazily: loading them takes longer than checking most
@@ -197,7 +199,9 @@ def command(
     paths = _find_histories(files, params["format_name"])
     if model is None and (options or merge):
         raise UsageError("--field, --operation, --outcome and --merge require --model")
-    if model is not None:
+    if model is None:
+        _warn_about_ignored_options({"initial", "differed", *params} - {"format_name"})
+    else:
         value = None if initial is None else _parse_json_or_string(initial)
         observe = differed == "observe"
         reading = HistoryFileOptions(
@@ -245,6 +249,15 @@ def command(
         create_folder_of("--junit", junit)
         write_junit(junit, [Suite(name=row.file, results=row.results) for row in checker.rows])
     return worst_code([row.exit_code for row in checker.rows])
+
+
+def _warn_about_ignored_options(names: set[str]) -> None:
+    """Warn about passed options that do not apply to a run, which its workload checks."""
+    ctx = click.get_current_context()
+    for option in ctx.command.params:
+        name = str(option.name)
+        if name in names and ctx.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+            echo(f"harness: ignoring {option.opts[0]}, which applies only with --model", err=True)
 
 
 def _find_histories(files: Sequence[Path], format_name: str | None) -> list[Path]:

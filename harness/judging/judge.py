@@ -175,6 +175,7 @@ def _scope_caveats(
         checked["availability"],
         faults=bool(record.faults) and not is_stuck,
         by_driver=driver_errors.may_explain_outages,
+        spec=record.spec,
     )
     # A workload that is a fixed script blocks its few clients on purpose, so low availability does
     # not weaken its result.

@@ -13,10 +13,11 @@ import msgspec
 import pytest
 
 from harness.checkers.health.availability import low_availability_warning
+from harness.checkers.scope import scope_of
 from harness.cli import run as run_module
 from harness.cli.commands import cli
 from harness.errors import UsageError
-from harness.history import remedies
+from harness.history import events, remedies
 from harness.history.operations import History
 from harness.history.record import (
     FailoverRecord,
@@ -175,3 +176,11 @@ def test_a_loss_limit_is_suggested_with_a_workload_that_supports_it() -> None:
     (warning,) = expected_loss_warnings(results_of(False, FAILOVER), record, fenced=False)
     assert "pass --workload set --max-loss 2s" in warning
     assert "--nemesis" not in record.command
+
+
+@pytest.mark.parametrize(("primary", "failovers"), [("n1", []), (None, None)])
+def test_failovers_are_unknown_without_a_leader(primary: str | None, failovers) -> None:
+    record = record_of("--nemesis kill")
+    seen = events.operations(events.Primaries(changes=[(0, "s1", primary)]), None, 0, 0)
+    scope = scope_of(Recorded(History([*seen]), record), workload_of(record), record.nodes)
+    assert scope.failovers == failovers

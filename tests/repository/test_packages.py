@@ -58,7 +58,8 @@ def test_the_wheel_contains_only_the_packages(built: Path) -> None:
     assert [link for link in links if not link.startswith("https://")] == []
     top = suffixes_by_top_level_name(names)
     assert top.keys() == {"consistency_harness", "harness", "targets", info}
-    assert top["harness"] == SUFFIXES | {""}
+    assert top["harness"] == SUFFIXES | {"", ".svg", ".json"}
+    assert {f"harness/{p.relative_to(ROOT)}" for p in ROOT.glob("docs/**/*.md")} <= set(names)
     assert "harness/native/harness-supervisor" in names
     assert top["targets"] == {".py", ".lua"}
     assert f"{info}/licenses/LICENSE" in names

@@ -27,6 +27,7 @@ from harness.campaigns.hunt.space import Fields, SearchSpace, scenario_setup
 from harness.errors import UsageError
 from harness.hunting import HuntScenario
 from harness.inputs.fault_parameters import parse_nemesis
+from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
 from harness.random_streams import stream
 from harness.registry import load
@@ -137,6 +138,8 @@ class SpecGenerator:
                 spec, parts = self._with_time_for_all_faults(spec)
                 if not self._space.fixed.keys() & {"nemesis", "plan"} and _has_futile_fault(parts):
                     continue
+            except UnknownName:
+                raise  # no other choice can correct a name
             except UsageError as e:
                 error = e
             else:

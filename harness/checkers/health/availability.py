@@ -21,6 +21,7 @@ from harness.checkers.health.outages import (
 )
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
+from harness.history import remedies
 from harness.history.application_events import ApplicationEnded, DriverCalled
 from harness.history.attempts import Attempt
 from harness.history.client_activity import HALF_OPEN
@@ -29,6 +30,7 @@ from harness.history.observations import CONNECTION_ATTEMPTS, OPERATIONS, TIMING
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
+from harness.spec import Spec
 from harness.topology import slot_of
 
 MIN_OUTAGE_NS = 500_000_000
@@ -440,7 +442,7 @@ def _available_share(windows: Sequence[tuple[int, int]], begin: int, end: int) -
 
 
 def low_availability_warning(
-    verdict: Verdict, *, faults: bool = False, by_driver: bool = False
+    verdict: Verdict, *, faults: bool = False, by_driver: bool = False, spec: Spec | None = None
 ) -> str | None:
     """Return a warning if no primary was available for most of the run, else None.
 
@@ -462,7 +464,7 @@ def low_availability_warning(
             f"no operation succeeded{where} for {1 - share:.0%} of the time, so this run tested "
             "little; the driver program may be the cause: see logs/driver.log"
         )
-    advice = "increase --interval or choose other faults" if faults else "see the server logs"
+    advice = remedies.fewer_faults(spec) if faults else "see the server logs"
     return (
         f"{worst or 'the database'} was unavailable for {1 - share:.0%} of the time, so "
         f"this run tested little: {advice}"
