@@ -224,9 +224,23 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
             timed=violation.rank == "time",
             span=(violation.start_ns, violation.end_ns),
         )
+        successor = node_of(exposing)
+        if found and found.clause == f"after {successor} was promoted":
+            return f" {found.clause}{_partition_clause(recorded, node, successor, found.time)}"
     else:
         return ""
     return "" if found is None else f" {found.clause}"
+
+
+def _partition_clause(recorded: Recorded, old: str | None, new: str | None, time: int) -> str:
+    """Name a partition that kept the old primary's writes from the new primary at its promotion."""
+    is_blocked = any(
+        old in began.what.did.get("grudge", {}).get(new, ())
+        for began, healed in recorded.events.faults()
+        if began.happened and began.ended is not None and healed and healed.what.effective
+        if began.ended <= time <= healed.time and _is_partition(began.what.fault)
+    )
+    return f" while partitioned from {old}" if is_blocked else ""
 
 
 def _headline_from_sentence(violation: Violation, cause: str) -> str:

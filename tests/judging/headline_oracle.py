@@ -16,6 +16,7 @@ from harness.history.names import key_name
 CAUSE_PATTERN = re.compile(
     r"(?P<way>[Aa]fter|[Ww]hile) (?:(?P<count>\d+) (?:failovers or )?restarts of the primary"
     r"|(?P<node>n\d) was (?P<fault>promoted|killed|paused|partitioned from n\d))"
+    r"(?: while partitioned from (?P<old>n\d))?"
 )
 ANY_CAUSE_PATTERN = re.compile(r"^(After|While) |\d (after|while) ")
 KEYS_PATTERN = re.compile(r"\b(?:[Kk]ey|[Ll]ock)s? ([\w/]+(?:(?:, | and )\d[\w/]*)*)")
@@ -108,7 +109,11 @@ class ViolationHistory:
         if cause["count"]:
             return len(promoted) >= int(cause["count"])
         if cause["fault"] == "promoted":
-            return cause["node"] in promoted
+            grudges = [
+                began.what.did.get("grudge", {}) for began, _ in self.recorded.events.faults()
+            ]
+            blocked = [old for grudge in grudges for old in grudge.get(cause["node"], ())]
+            return cause["node"] in promoted and cause["old"] in (None, *blocked)
         for began, healed in self.recorded.events.faults():
             if (
                 began.what.fault != FAULT_BY_VERB[cause["fault"].split()[0]]

@@ -13,7 +13,7 @@ from harness.checkers.coverage import Coverage
 from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import FaultBegan, Primaries, operations
+from harness.history.events import FaultBegan, FaultEnded, Primaries, operations
 from harness.history.record import FaultCoverage, NodeCoverage, Results, Scope
 from harness.history.recorded import Recorded
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
@@ -262,3 +262,14 @@ def test_an_unknown_headline_names_the_interruption_before_its_symptoms() -> Non
     verdict = Coverage(minimum={"cas": 5}, faults=["kill"], final=True).check(recorded)
     headline = check_history(recorded, {"coverage": verdict}).headline or ""
     assert "interrupted" in headline.partition(";")[0]
+
+
+@pytest.mark.parametrize(("healed_ms", "named"), [(18, False), (25, True)])
+def test_a_partition_during_the_promotion_is_named(healed_ms: int, named: bool) -> None:
+    recorded = with_events(
+        lost_write_history(),
+        (5, FaultBegan(fault="partition", number=1, did=PARTITION_DETAILS)),
+        (healed_ms, FaultEnded(fault="partition", number=1, effective=True)),
+        (40, Primaries(changes=[(0, "s1", "n1"), (20 * MS, "s1", "n2")])),
+    )
+    assert ("while partitioned from n1" in (check_history(recorded).headline or "")) is named

@@ -84,7 +84,7 @@ def action_text(e: Entry) -> str:
     # True] equal to [False, 1].
     if e.pair is not None and (recorded := freeze(shown_value(e))) == value:
         value = recorded
-    if isinstance(e.model, Registers) and e.f in ("read", "write") and e.pair is not None:
+    if _is_register(e.model) and e.f in ("read", "write") and e.pair is not None:
         return f"{PAST_TENSE.get(e.f, e.f)} {abbreviate(freeze(shown_value(e)))}"
     if sent_command(e):
         sent = f"sent {command_text(value[0])}"
@@ -100,15 +100,7 @@ def action_text(e: Entry) -> str:
             return f"compared with {abbreviate(value[0])} and saw {abbreviate(value[2])}"
         return f"compared and set {abbreviate(value[0])} to {abbreviate(value[1])}"
     if e.f in TRANSFERS and isinstance(e.model, Bank | None):
-        transfer = dict(value)
-        between = f"{transfer['from']} to {transfer['to']}"
-        after = transfer.get("balances") or ()
-        left = f", which left {' and '.join(map(format_value, after))}" if after else ""
-        if transfer["amount"] == 0:
-            return (
-                f"found insufficient funds to transfer from {between}{left.replace('left', 'had')}"
-            )
-        return f"transferred {transfer['amount']} from {between}{left}"
+        return _transfer_text(dict(value))
     if e.f == "contains" and e.known and isinstance(value, tuple) and len(value) == 2:
         return f"found {format_value(value[0])} {'present' if value[1] else 'absent'}"
     if (
@@ -144,6 +136,15 @@ def action_text(e: Entry) -> str:
     if value is None and not e.known and e.f in REMOVALS:
         return f"{verb} an unknown value"
     return f"{verb} {abbreviate(value)}"
+
+
+def _transfer_text(transfer: dict[str, Any]) -> str:
+    between = f"{transfer['from']} to {transfer['to']}"
+    after = transfer.get("balances") or ()
+    left = f", which left {' and '.join(map(format_value, after))}" if after else ""
+    if transfer["amount"] == 0:
+        return f"found insufficient funds to transfer from {between}{left.replace('left', 'had')}"
+    return f"transferred {transfer['amount']} from {between}{left}"
 
 
 def _result_suffix(f: str, result: Any) -> str:
@@ -212,10 +213,14 @@ def _transaction_text(e: Entry, steps: Sequence[Any]) -> str:
     return " and ".join([", ".join(done[:-1]), done[-1]] if len(done) > 1 else done) or "read"
 
 
+def _is_register(model: object) -> bool:
+    return isinstance(model, Registers)
+
+
 def sent_command(e: Entry) -> bool:
     """Return whether an operation is a command. A frozen map or a `cas` can have the same shape."""
     is_map = e.pair is not None and isinstance(shown_value(e), dict)
-    return is_command(e.value) and not is_map and not isinstance(e.model, Registers)
+    return is_command(e.value) and not is_map and not _is_register(e.model)
 
 
 def is_command(value: Any) -> bool:
