@@ -212,7 +212,8 @@ def _related_guarantees(
     related = _faults_of_worst_violation(results, recorded)
     kinds: dict[Promise, list[str]] = {}
     for kind, guarantee in guarantees.items():
-        if kind in related if results.valid is False else not guarantee.binds:
+        is_related = kind in related if results.valid is False else not guarantee.binds
+        if is_related:
             kinds.setdefault(guarantee, []).append(kind)
     return [
         f"Under {join_with_and(names)} faults{'' if each.binds else ', nothing is guaranteed'}: "

@@ -36,12 +36,12 @@ def with_principal_results(
     """
     labels = dict(getattr(workload, "principal", {}))
     # A subclass may have replaced all the checks that it inherits labels for.
-    if labels.keys().isdisjoint(own_checks) and not (
-        labels and labels.keys() <= results.claims.keys()
-    ):
+    is_complete = labels and labels.keys() <= results.claims.keys()
+    if not is_complete and labels.keys().isdisjoint(own_checks):
         labels = {name: title(name, decided=False) for name in [*own_checks][:DEFAULT_COUNT]}
     # With a write concern, this check decides the verdict in place of `linearizable`.
-    labels = {"acknowledged": "Confirmed writes", **labels}
+    if "linearizable" in own_checks:
+        labels = {"acknowledged": "Confirmed writes", **labels}
     common = {"loss": "Lost writes", "availability": "Availability"}
     others = {name: label for name, label in common.items() if name not in labels}
     return replace(

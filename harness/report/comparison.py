@@ -108,7 +108,7 @@ def fairness_remarks(records: Mapping[str, RunRecord]) -> Iterator[str]:
     automatic = [name for name, asked in declared.items() if asked.fails_over]
     if automatic and (others := [name for name in declared if name not in automatic]):
         yield (
-            f"Automatic failover is a declared feature of {join_with_and(automatic)}, but not of "
+            f"Automatic failover is promised by {join_with_and(automatic)}, but not by "
             f"{join_with_and(others)}."
         )
     for name, record in records.items():

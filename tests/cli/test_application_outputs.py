@@ -14,6 +14,7 @@ from harness import pipeline
 from harness.campaigns.outcome import outcome_of
 from harness.cli import run_command
 from harness.judging.application_result import with_application_result
+from harness.manual import with_installed_pages
 from harness.pipeline import CheckedRun
 from harness.report.overview import differences, table, write_overview
 from harness.report.overview import tests as group_into_tests
@@ -131,7 +132,7 @@ def test_service_that_ran_until_the_end_is_shown_as_passed(run):
 def test_possible_finding_is_stated_once(run):
     first, second = "possible: q1 stalled", "possible: q2 stalled"
     _, out, (checked,) = run("", {**PASSED, "stalled": client_check(True, first, first, second)})
-    assert f"possible  stalled: q1 stalled (see {GUIDE})" in out
+    assert with_installed_pages(f"possible  stalled: q1 stalled (see {GUIDE})") in out
     assert f"warning   {second}" in out
     page = checked.run.report.read_text()
     section = page[page.index('<h2 id="application"') :].partition("</section>")[0]
@@ -161,7 +162,7 @@ def test_json_has_both_results_and_explains_the_exit_code(run):
 def test_possible_finding_is_a_warning_that_fails_nothing(run):
     code, out, (checked,) = run(f"--junit j.xml --summary s.md {MUST_PASS}", POSSIBLE)
     assert code == 0
-    assert f"warning   possible: INCR ran twice (see {GUIDE})" in out
+    assert with_installed_pages(f"warning   possible: INCR ran twice (see {GUIDE})") in out
     assert "The application passed, with 1 possible problem" in out
     for path in (Path("j.xml"), Path("s.md"), checked.run.report):
         assert "possible: INCR ran twice" in path.read_text()

@@ -263,7 +263,7 @@ def test_a_matrix_quotes_control_characters_in_its_commands(
     record = msgspec.structs.replace(invalid.read_record(), command="harness run --plan 'a\tb'")
     monkeypatch.setattr(Run, "read_record", lambda run: record)
     matrix._print_plain(found, root)
-    lines = lines_printed_by(lambda: matrix._print_for_terminal(found, root, Outputs()))
+    lines = lines_printed_by(lambda: matrix._print_for_terminal(found, [], root, Outputs()))
     for output in (capsys.readouterr().out.splitlines(), lines):
         assert r"again harness run --plan $'a\tb'" in join_lines(output)
 

@@ -44,7 +44,7 @@ from tests.support.external_servers import addresses, cluster, send_command, sen
 from tests.support.live_redis import redis_server
 
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 2}
-WITH_VERDICT = ("run", "check", "down")
+WITH_VERDICT = ("run", "check", "down", "matrix --target")
 TIME_LIMIT_S = "1"
 # Files and programs that the pages assume the reader has: one folder per page, plus `bin`.
 READER_FILES = Path(__file__).with_name("reader_files")
@@ -245,6 +245,8 @@ def run_shell_block(reader: PageRunner, block: Block, time_limit: str) -> bool:
     check_results = time_limit != "night"
     if not check_results:
         time_limit = TIME_LIMIT_S
+        # A comparison of targets cannot be shortened, because each target must fail over.
+        commands = [each for each in commands if not each.startswith("harness matrix --target")]
         # --for sets how long an application runs
         commands = [re.sub(r"(--application .* --for) \S+", r"\1 1s", each) for each in commands]
     for command in block.values("before"):
