@@ -150,9 +150,9 @@ class Grid(NamedTuple):
     application_results: Sequence[str] = ()
 
 
-def grid(found: Sequence[Entry]) -> Grid:
+def grid(found: Sequence[Entry], first_targets: Sequence[str] = ()) -> Grid:
     """Arrange runs in a grid, with a row per workload and nemesis and a column per target."""
-    targets = sorted({run.target for run in found})
+    targets = list(dict.fromkeys([*first_targets, *sorted(run.target for run in found)]))
     by_name: dict[tuple[str, str], list[Entry]] = {}
     for run in sorted(found, key=lambda run: (run.seed, run.started)):
         by_name.setdefault((run.workload, run.nemesis), []).append(run)
@@ -262,7 +262,7 @@ def write_overview(
         tests=tests(found),
         groups=group_failures(found),
         text=_format_optional,
-        shown=grid(found),
+        shown=grid(found, [column.run.target for each in compared for column in each.columns]),
         counted=format_verdict_counts(found),
         figures=FIGURES,
         address=_report_url,

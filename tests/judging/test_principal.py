@@ -84,9 +84,10 @@ def folder(tmp_path_factory) -> Path:
             node: [each for each in peers if target == "memorydb" or "az" not in each]
             for node, peers in grudge.items()
         }
+        cut = {"kind": "one", "grudge": links}
         faults = (
-            PlannedFault(at_s=0.5, fault="partition", arguments={"grudge": links}, until_s=1.5),
-            PlannedFault(at_s=2, fault="partition", arguments={"grudge": links}, until_s=3),
+            PlannedFault(at_s=0.5, fault="partition", arguments=cut, until_s=1.5),
+            PlannedFault(at_s=2, fault="partition", arguments=cut, until_s=3),
             PlannedFault(at_s=2.5, fault="failover", until_s=3),
         )
         spec = Spec(target=target, environment="simulated", workload="replica-reads", nodes=3,

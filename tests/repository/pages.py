@@ -129,7 +129,8 @@ def missing_line(sample: str, output: str, varies: str = "") -> str | None:
     Padding is ignored: the documentation may show a terminal, whose columns are wider than a
     pipe's.
     """
-    printed = iter(output.splitlines())
+    # A terminal shows the principal results without their label.
+    printed = (line.removeprefix("  result ") for line in output.splitlines())
     for line in sample.splitlines():
         if line.strip() in ("", "…"):
             continue

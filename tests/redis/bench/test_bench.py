@@ -19,6 +19,7 @@ from selenium.webdriver import Chrome
 from harness.cli import run_command
 from harness.native import _core
 from harness.redis.bench import measure
+from harness.redis.bench.command import _print_comparison
 from harness.redis.bench.measure import (
     Latency,
     Plan,
@@ -28,7 +29,8 @@ from harness.redis.bench.measure import (
     SnapshotLatencies,
 )
 from harness.redis.bench.page import render
-from harness.redis.bench.paper_comparison import compare_with_paper
+from harness.redis.bench.paper_comparison import PaperComparison, compare_with_paper
+from harness.redis.binaries import VARIABLE
 from tests.cli.test_command_line import restore_signal_handlers
 from tests.conftest import processes_using_folder, require_server_binary
 from tests.support.conditions import wait_until
@@ -311,3 +313,14 @@ def test_a_server_crash_prints_a_one_line_error(nothing_left: Path) -> None:
     assert process.returncode == 255
     assert err.startswith("harness: the load generator for port ")
     assert err.count("\n") == 1
+
+
+def test_the_terminal_shows_the_papers_figures_and_a_stand_in(monkeypatch, capsys) -> None:
+    monkeypatch.delenv(VARIABLE["redis"], raising=False)
+    row = PaperComparison("Peak writes", "0.62", "0.50", holds=True)
+    monkeypatch.setattr("harness.redis.bench.command.compare_with_paper", lambda results: [row])
+    _print_comparison(Results(plan=None, machine="", versions={"redis": "Valkey 9.1.0"}))
+    out = " ".join(capsys.readouterr().out.split())
+    assert "property paper measured agrees Peak writes 0.62 0.50 yes" in out
+    assert "Valkey 9.1.0 stands in for Redis" in out
+    assert "--binary" not in out
