@@ -56,8 +56,7 @@ MATRIX_OPTIONS = frozenset(
     },
     examples={
         "Compare two targets under the same faults": (
-            "harness matrix --target redis --target memorydb --workload replica-reads "
-            "--nemesis partition,failover"
+            "harness matrix --target redis --target memorydb --nemesis partition,failover"
         ),
         "Try five seeds, with ten seconds per run": (
             "harness matrix --workload set --nemesis kill --runs 5 -- --time-limit 10"
