@@ -6,6 +6,8 @@ import ast
 import contextlib
 from pathlib import Path
 
+import pytest
+
 from harness.points import collect_marks, sometimes
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -33,6 +35,7 @@ def test_nested_listener_does_not_hide_marks_from_the_outer_listener() -> None:
     assert outer == {"first", "second", "third"}
 
 
+@pytest.mark.slow
 def test_every_mark_is_a_string_literal() -> None:
     """A coverage mark whose text includes runtime values would count as new in every run."""
     found = 0

@@ -243,6 +243,7 @@ combinators = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(generator=combinators, workers=st.integers(2, 4), seed=st.integers(0, 3))
 def test_any_combination_ends_and_is_reproducible(
     generator: Generator, workers: int, seed: int

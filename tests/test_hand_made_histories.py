@@ -197,6 +197,7 @@ def check_run_folder(
     return pipeline.judge(Run(folder)).results
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", HISTORIES)
 def test_a_history_written_by_hand_gets_the_right_verdict(tmp_path: Path, name: str) -> None:
     workload, lines, valid = HISTORIES[name]

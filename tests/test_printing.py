@@ -84,6 +84,7 @@ def test_a_printed_command_can_be_pasted() -> None:
     assert [os.fsdecode(word) for word in done.stdout.split(b"\0")] == [*arguments, ""]
 
 
+@pytest.mark.slow
 @given(TEXTS)
 def test_json_keeps_its_values(text: str) -> None:
     printed: list[str] = []

@@ -173,6 +173,7 @@ def test_the_error_names_the_operation(
     assert error in output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("depth", range(196, 202))
 def test_a_value_nested_as_deeply_as_the_scanner_allows_gets_a_verdict(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], depth: int

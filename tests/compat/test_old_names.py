@@ -32,6 +32,7 @@ def test_old_cli_name_maps_to_a_registered_name(old: str) -> None:
     assert ENTRY_POINTS[old] in names(group)
 
 
+@pytest.mark.slow
 def test_old_import_warns_once_and_names_its_replacement() -> None:
     for old in [*MODULES, *NAMES]:
         check_old_import(old)

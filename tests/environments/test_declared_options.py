@@ -73,6 +73,7 @@ def test_an_installed_environment_is_listed_with_its_options(installed: Path) ->
     assert any(line.startswith("  redis-model ") and "racks" in line for line in lines)
 
 
+@pytest.mark.slow
 def test_parsing_the_command_line_does_not_import_the_environments() -> None:
     code = "import sys, harness.cli.run; print(*sys.modules)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)

@@ -145,6 +145,7 @@ TRANSACTIONS_HEADER = "session,txn,op,key,value,status\n"
 EVENTS_HEADER = "time,client,type,op,value\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "model", "code"),
     [
@@ -226,6 +227,7 @@ def test_incomplete_row_is_rejected(
 TIMES = st.tuples(st.integers(0, 2), st.integers(0, 6), st.integers(0, 3))
 
 
+@pytest.mark.slow
 @given(st.lists(TIMES, max_size=8))
 def test_operations_follow_each_other_only_if_their_times_show_it(
     found: list[tuple[int, int, int]],

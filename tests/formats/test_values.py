@@ -67,6 +67,7 @@ def write_register_history(tmp_path: Path, name: str, written: str, read: str) -
     return path
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a.edn", "a.json", "a.jsonl", "a.csv"])
 @pytest.mark.parametrize(
     ("written", "read", "equal"),
@@ -132,6 +133,7 @@ def test_an_unused_field_may_contain_any_clojure_form(tmp_path: Path, printed: s
     assert run_command(["check", "--model", "register", str(path)]) == 1
 
 
+@pytest.mark.slow
 @given(VALUES)
 def test_a_value_in_a_cell_is_read_back(value: Any) -> None:
     assert tables.parse_cell(tables.format_cell(value)) == value

@@ -5,6 +5,8 @@ from __future__ import annotations
 import random
 import time
 
+import pytest
+
 from harness.checkers.linearizability.checker import OPEN, Budget, Entry, decide_by_key
 from harness.models.unordered_queue import UnorderedQueue
 
@@ -70,6 +72,7 @@ def test_verdicts_match_brute_force_search() -> None:
     assert min(verdicts.values()) > 500, verdicts
 
 
+@pytest.mark.slow
 def test_a_long_history_is_decided_without_search() -> None:
     """With 50 concurrent clients and empty dequeues, a search would have too many orders to try."""
     entries, at = [], 0

@@ -59,6 +59,7 @@ def test_describing_a_fault_does_not_import_user_classes(monkeypatch: pytest.Mon
         assert not has_tag(name, "kills")
 
 
+@pytest.mark.slow
 def test_the_core_faults_load_without_the_redis_library() -> None:
     program = (
         "import sys; sys.modules['redis'] = None\n"

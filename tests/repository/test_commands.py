@@ -353,6 +353,7 @@ def assert_program_exists(command: str) -> None:
             assert (ROOT / script).exists(), f"no such file: {command}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", PAGES)
 def test_every_command_of_a_page_is_tested_or_marked(page: str) -> None:
     text, with_expected_results = prose(page), blocks_with_expected_results(page)
@@ -413,6 +414,7 @@ def skipped_commands() -> Iterator[object]:
             yield pytest.param(harness_arguments(complete), id=f"{page}: {command}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [*skipped_commands()])
 def test_a_command_that_is_not_run_is_resolved(
     arguments: list[str], monkeypatch: pytest.MonkeyPatch

@@ -31,6 +31,7 @@ def options_mentioned_in(text: str) -> set[str]:
     return found
 
 
+@pytest.mark.slow
 def test_only_environments_name_their_options() -> None:
     sources = [*ROOT.glob("harness/**/*.py"), *ROOT.glob("consistency_harness/**/*.py"),
                *ROOT.glob("targets/**/*.py")]  # fmt: skip

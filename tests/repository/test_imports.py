@@ -25,6 +25,7 @@ def test_imports_have_no_cycles() -> None:
     assert [sorted(each) for each in nx.strongly_connected_components(graph) if len(each) > 1] == []
 
 
+@pytest.mark.slow
 def test_the_core_imports_neither_the_redis_plug_in_nor_a_redis_library() -> None:
     imports = grimp.build_graph("harness", include_external_packages=True, cache_dir=None)
     redis_code = {"redis", "hiredis", "harness.redis", *imports.find_descendants("harness.redis")}

@@ -18,6 +18,7 @@ exec {python} "$@"
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("word", "said"),
     [

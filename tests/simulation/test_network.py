@@ -416,6 +416,7 @@ def test_shaped_links_delay_throttle_and_drop_segments() -> None:
     w.run(main())
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.one_of(

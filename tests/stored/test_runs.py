@@ -162,6 +162,7 @@ def test_there_are_samples_of_each_release_with_each_verdict(samples: Path) -> N
         assert {results.valid for results in found} >= {True, False}
 
 
+@pytest.mark.slow
 def test_the_faults_of_a_stored_run_can_be_injected_again(samples: Path, tmp_path: Path) -> None:
     """The stored plan is accepted and contains every fault that the run injected."""
     for name in [each for each in SAMPLES if "redis-wait" not in each]:

@@ -119,6 +119,7 @@ def test_listings_do_not_need_etcd(monkeypatch: pytest.MonkeyPatch, capfd: Any) 
     assert listings() == expected
 
 
+@pytest.mark.slow
 def test_doctor_says_how_to_install_etcd(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "aetcd", None)
     monkeypatch.setenv("PATH", str(tmp_path))

@@ -66,6 +66,7 @@ async def settle(timeout_s: float) -> None:
     await asyncio.sleep(0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(20))
 def test_the_history_has_complete_faults_that_do_not_overlap(system: Any, seed: int) -> None:
     rng = random.Random(seed)

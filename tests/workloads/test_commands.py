@@ -156,6 +156,7 @@ def test_a_transaction_writes_only_if_watch_guards_all_keys_of_its_operation(
     assert all(inside == ["TYPE", key] for _, key, _, inside in several)
 
 
+@pytest.mark.slow
 def test_generator_favours_commands_that_have_had_few_effects(honest: list[Op]) -> None:
     """Without this bias, XACK and others never changed or found data in 2,500 operations.
 

@@ -107,6 +107,7 @@ def test_default_length_runs_keep_time_scaled_scenarios() -> None:
     assert {spec.time_limit_s for spec in specs} == {12}
 
 
+@pytest.mark.slow
 def test_simulated_runs_are_short() -> None:
     specs = sample_specs("memorydb")[:60]
     assert sum(spec.time_limit_s for spec in specs) < 5 * len(specs)
@@ -128,10 +129,12 @@ def test_slow_scenarios_get_a_longer_time_limit(given: dict[str, Any]) -> None:
     assert {spec.time_limit_s for spec in generate_specs("memorydb", 5, **given)} == {12}
 
 
+@pytest.mark.slow
 def test_nemesis_all_generates_the_runs_of_the_default_hunt() -> None:
     assert generate_specs("memorydb", 30, nemesis="all") == sample_specs("memorydb")[:30]
 
 
+@pytest.mark.slow
 def test_runs_get_overtime_unless_the_user_sets_their_length() -> None:
     assert all(spec.overtime_s for spec in sample_specs("memorydb"))
     assert not any(spec.overtime_s for spec in generate_specs("memorydb", 8, time_limit_s=3.0))
@@ -147,10 +150,12 @@ def test_faults_that_cannot_have_an_effect_are_not_generated() -> None:
         assert "move-slots" not in faults or "engine-version" not in spec.options
 
 
+@pytest.mark.slow
 def test_same_seed_generates_the_same_specs() -> None:
     assert generate_specs("memorydb", 60) == sample_specs("memorydb")[:60]
 
 
+@pytest.mark.slow
 def test_short_hunts_with_different_seeds_try_different_faults() -> None:
     other = SpecGenerator("memorydb", 2)
     others = [other.next().nemesis for _ in range(12)]

@@ -116,6 +116,7 @@ def test_the_command_on_the_page_repeats_the_hunt(
     assert parsed_options[1] == parsed_options[0]
 
 
+@pytest.mark.slow
 def test_an_interrupted_hunt_has_a_page(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     def interrupt(*_: object) -> bool:
         raise KeyboardInterrupt

@@ -122,6 +122,7 @@ def test_unsupported_uses_are_errors(
     assert error in output
 
 
+@pytest.mark.slow
 def test_replacing_nil_by_initial_values_keeps_every_verdict() -> None:
     first = {"x": -1, "y": -2}
     initial = PerKey(first)

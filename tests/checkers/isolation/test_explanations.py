@@ -124,6 +124,7 @@ def random_operations(rng: random.Random) -> list[tuple[int, str, str, Any]]:
     return ops
 
 
+@pytest.mark.slow
 def test_explanations_of_consistency_violations_are_true() -> None:
     violations: Counter[str] = Counter()
     for seed in (*seeds(200), LONG_CYCLE):

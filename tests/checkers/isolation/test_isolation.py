@@ -390,6 +390,7 @@ def test_a_verdict_names_the_strongest_valid_and_weakest_violated_levels() -> No
     assert min(weakest_counts[1], weakest_counts[2]) > 5
 
 
+@pytest.mark.slow
 def test_strong_partition_serializability_of_single_operations_equals_linearizability(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -251,6 +251,7 @@ SHAPES: dict[str, Callable[[], Events]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", SHAPES)
 def test_many_steps_on_one_key_or_in_one_transaction_are_checked(shape: str) -> None:
     events = SHAPES[shape]()

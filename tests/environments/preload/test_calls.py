@@ -113,6 +113,7 @@ def test_random_call_sequences_revert_to_the_last_sync(bench: PreloadedDisk, pro
         ), steps
 
 
+@pytest.mark.slow
 def test_synced_changes_survive_power_loss(bench: PreloadedDisk, program: str) -> None:
     for steps in (
         "open-dsync write",
@@ -155,6 +156,7 @@ BYPASSES = {
 }
 
 
+@pytest.mark.slow
 def test_after_a_bypass_nothing_is_undone_and_the_reason_is_given(
     bench: PreloadedDisk, program: str
 ) -> None:

@@ -165,6 +165,7 @@ def test_a_kill_may_precede_the_record_of_a_creation_that_reuses_an_inode() -> N
     assert (loss.bypassed, loss.bytes) == ((), 0)
 
 
+@pytest.mark.slow
 def test_unobservable_writes_are_reported(disk: SupervisedDisk, static: str) -> None:
     for steps, reason in {
         "open mmap": "mapped a data file",

@@ -49,6 +49,7 @@ def generated(grammar, scope, rounds):
                     yield round_, each
 
 
+@pytest.mark.slow
 def test_a_seed_determines_the_commands():
     first, again, other = (
         [command for _, command in generated(grammar_with(), OWNED, rounds)]

@@ -109,6 +109,7 @@ def test_placeholders(tmp_path, template, expected):
     assert (process.argv[1:], process.files) == ([expected], {"db.conf": expected.encode()})
 
 
+@pytest.mark.slow
 def test_a_hunt_varies_the_choices_that_the_user_has_not_set(tmp_path):
     text = """start = "true {option.a} {option.b}"
         protocol = "redis"

@@ -75,6 +75,7 @@ def test_a_failed_leader_query_is_reported_before_a_followers_reply(tmp_path):
         asyncio.run(database.leaders())
 
 
+@pytest.mark.slow
 def test_a_node_counts_as_removed_only_if_a_majority_confirms_it(tmp_path):
     """The command `remove` always fails here, so only the members' lists can confirm a removal."""
     lists = {}

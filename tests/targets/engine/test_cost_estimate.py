@@ -29,6 +29,7 @@ def run_command(engine: PythonEngine, command: str) -> None:
     engine.execute(tuple(command.encode().split()), Context(0, random.Random(0)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "least", "most"),
     [

@@ -101,6 +101,7 @@ def is_trackable(steps):
     )
 
 
+@pytest.mark.slow
 def test_a_correct_server_is_not_invalid_and_its_writes_are_checked(tmp_path):
     for seed in seeds(15, 1000):
         rng = random.Random(seed)

@@ -46,6 +46,7 @@ CASES = {
 }  # fmt: skip
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 def test_guessing_lets_a_surviving_write_be_verified(tmp_path, monkeypatch, case):
     assert overall_validity(check_failover(tmp_path / "guessed", *CASES[case], lost=False)) is True
@@ -53,6 +54,7 @@ def test_guessing_lets_a_surviving_write_be_verified(tmp_path, monkeypatch, case
     assert overall_validity(check_failover(tmp_path / "plain", *CASES[case], lost=False)) == UNKNOWN
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 def test_a_guess_neither_hides_a_loss_nor_proves_it(tmp_path, case):
     assert overall_validity(check_failover(tmp_path, *CASES[case], lost=True)) == UNKNOWN

@@ -134,6 +134,7 @@ def test_a_partial_script_cannot_hide_a_loss(tmp_path, writes, later, observed):
     assert not observed or UNCHECKED_READ in found["judged-keys"].why
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("writes", "later", "shows_loss"),
     [

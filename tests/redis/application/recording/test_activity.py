@@ -52,6 +52,7 @@ def test_patterns_match_as_in_redis(pattern, channel, matches):
     assert bool(glob_regex(pattern).fullmatch(channel)) is matches
 
 
+@pytest.mark.slow
 def test_the_busiest_queues_are_kept_and_the_others_are_counted(tmp_path):
     run = Scenario(tmp_path)
     connection = run.connect(0)

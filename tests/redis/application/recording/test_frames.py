@@ -31,6 +31,7 @@ def written(*each: Frame) -> bytes:
     return file.getvalue()
 
 
+@pytest.mark.slow
 @given(st.lists(FRAMES, max_size=5), st.data())
 def test_a_truncated_file_yields_all_its_complete_frames(tmp_path_factory, each, data):
     content = written(*each)

@@ -135,6 +135,7 @@ def test_a_command_with_rejected_arguments_writes_nothing(tmp_path):
 DELETE = "for _, k in ipairs(redis.call('keys', ARGV[1])) do redis.call('del', k) end"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "reply", "a", "valid"),
     [
@@ -175,6 +176,7 @@ def scan_reply(cursor, *keys):
     return b"*2\r\n" + bulk(cursor) + keys_reply(*keys)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("commands", "valid"),
     [

@@ -260,6 +260,7 @@ def test_every_command_has_an_arity_and_is_found_by_name() -> None:
     assert find(TABLE, (b"NOSUCH",)) is None
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(st.binary(max_size=20), min_size=1, max_size=5), max_size=5),
        st.lists(st.integers(1, 40), max_size=20))  # fmt: skip
 @settings(max_examples=amount(150))

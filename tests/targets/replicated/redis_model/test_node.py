@@ -317,6 +317,7 @@ def test_a_kill_loses_no_write_in_the_append_only_file(policy: str) -> None:
     n.play(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(20))
 def test_a_power_loss_loses_no_acknowledged_write_with_fsync_always(seed: int) -> None:
     n = nodes_with_aof("always")
