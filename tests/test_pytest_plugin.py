@@ -28,9 +28,9 @@ def test_plugin_reports_verdicts_and_usage_errors_in_a_sample_project(
         check=False,
     )  # fmt: skip
     assert re.search(r"4 failed, 3 passed.* 1 error", done.stdout), done.stdout + done.stderr
-    assert "--nemesis was passed 2 times: pass one list" in done.stdout
+    assert "--workload was passed 2 times: pass it once" in done.stdout
     assert "harness takes only keyword arguments, such as target=" in done.stdout
-    assert "harness_target: Expected `str`, got `bool` - at `$.options[...]`" in done.stdout
+    assert "harness_target: appendonly must be a string, a number, true or false" in done.stdout
     assert "TestOfUnittest::test_nothing_is_lost - Failed: inval" in done.stdout
     assert re.search(r"FAILED .*test_nothing_is_lost - Failed: invalid: set: in \d", done.stdout)
     report = re.search(r"^report  (.*)$", done.stdout, re.MULTILINE)

@@ -197,10 +197,8 @@ def command(
     """
     reading, options = None, field_options(params)
     paths = _find_histories(files, params["format_name"])
-    if model is None and (options or merge):
-        raise UsageError("--field, --operation, --outcome and --merge require --model")
     if model is None:
-        _warn_about_ignored_options({"initial", "differed", *params} - {"format_name"})
+        _check_options_without_model(params, maps_fields=bool(options or merge))
     else:
         value = None if initial is None else _parse_json_or_string(initial)
         observe = differed == "observe"
@@ -251,8 +249,11 @@ def command(
     return worst_code([row.exit_code for row in checker.rows])
 
 
-def _warn_about_ignored_options(names: set[str]) -> None:
-    """Warn about passed options that do not apply to a run, which its workload checks."""
+def _check_options_without_model(params: dict[str, Any], *, maps_fields: bool) -> None:
+    """Refuse or warn about the options that do not apply to a run, which its workload checks."""
+    if maps_fields:
+        raise UsageError("--field, --operation, --outcome and --merge require --model")
+    names = {"initial", "differed", *params} - {"format_name"}
     ctx = click.get_current_context()
     for option in ctx.command.params:
         name = str(option.name)

@@ -107,7 +107,6 @@ SYNONYMS = (
     "--interval --nemesis-interval",
     "--keys --key-count",
     "--user --username",
-    "--hosts --nodes-file",
     "--binary --bin",
 )
 

@@ -116,19 +116,9 @@ def assemble(
     moves_slots = spec.nemesis != ALL and any(
         f.traits.moves_slots for f in resolved.faults.values()
     )
-    workload = _create_workload(
-        spec,
-        env,
-        target,
-        folder,
-        resolved.workload,
-        resolved.protocol,
-        moving=moves_slots,
-        fault_free=not fixed_faults,
+    workload = _checked_workload(
+        resolved, env, target, folder, moving=moves_slots, fault_free=not fixed_faults
     )
-    if isinstance(workload, RestrictsTargets):
-        workload.require_target(target)
-    _check_client_processes(spec, env, workload)
     if resolved.concern is not None and isinstance(env, CanStart):
         _check_replicas(spec, resolved.concern, target)
     any_node = routing_of(spec, target) == "any"
@@ -157,14 +147,10 @@ def validate_variant(parts: RunParts, spec: Spec, folder: Path) -> None:
     """
     workload = parts.workload
     if spec.workload != parts.spec.workload:
-        resolved = resolve(spec, plan=())
-        workload = _create_workload(
-            spec, parts.env, parts.target, folder, resolved.workload, resolved.protocol,
+        workload = _checked_workload(
+            resolve(spec, plan=()), parts.env, parts.target, folder,
             moving=any(f.traits.moves_slots for f in parts.faults), fault_free=not parts.faults,
         )  # fmt: skip
-        if isinstance(workload, RestrictsTargets):
-            workload.require_target(parts.target)
-        _check_client_processes(spec, parts.env, workload)
     if spec.plan is None and spec.nemesis != ALL:
         enough_s = VALIDATED_INTERVALS * max(spec.fault_interval_s, spec.rest_s or 0, 0.3)
         spec = spec.changed(**spec.lasting(min(spec.time_limit_s, enough_s))) or spec
@@ -268,6 +254,18 @@ def workload_for(parts: RunParts, spec: Spec, folder: Path) -> Workload:
         moving=moving,
         fault_free=not parts.faults,
     )
+
+
+def _checked_workload(
+    resolved: Resolved, env: Environment, target: Database, folder: Path, **traits: bool
+) -> Workload:
+    """Create a workload. Raises `UsageError` unless it suits the target and the options."""
+    spec, kind = resolved.spec, resolved.workload
+    workload = _create_workload(spec, env, target, folder, kind, resolved.protocol, **traits)
+    if isinstance(workload, RestrictsTargets):
+        workload.require_target(target)
+    _check_client_processes(spec, env, workload)
+    return workload
 
 
 def _create_workload(

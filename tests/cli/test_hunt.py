@@ -149,7 +149,10 @@ def test_a_run_in_which_a_node_crashed_is_kept(
     ("args", "expected_error"),
     [
         (["--target", "mars"], "unknown target 'mars'"),
-        (["--target", "memorydb", "--bug", "no-such-bug", "--runs", "1"], "--bug no-such-bug"),
+        (
+            ["--target", "memorydb", "--bug", "no-such-bug", "--runs", "1"],
+            "unknown bug 'no-such-bug'",
+        ),
         (["--resume"], "no hunt found in results/hunt"),
         (["--resume", "."], "cannot read hunt.json"),
         (["--resume", "--workload", "set"], "remove --workload"),

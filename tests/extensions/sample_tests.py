@@ -15,7 +15,9 @@ def test_reads_are_linearizable():
     pass
 
 
-@pytest.mark.harness(target="redis-model", workload="set", nemesis="partition,failover", **SHORT)
+@pytest.mark.harness(
+    target="redis-model", workload="set", nemesis=["partition", "failover"], **SHORT
+)
 def test_nothing_is_lost():
     pass
 
@@ -32,8 +34,8 @@ def test_a_client_of_ours_survives_a_failover(harness_database):
         assert client().get("a") == b"1"
 
 
-@pytest.mark.harness(target="redis-model", workload="set", nemesis=["kill", "pause"], **SHORT)
-def test_a_list_of_faults_is_refused():
+@pytest.mark.harness(target="redis-model", workload=["set", "bank"], **SHORT)
+def test_a_list_of_workloads_is_refused():
     pass
 
 
@@ -59,6 +61,6 @@ def test_faults_take_their_own_arguments(harness_database):
             pass
 
 
-@pytest.mark.harness_target(options={"appendonly": True})
+@pytest.mark.harness_target(options={"appendonly": []})
 def test_options_are_texts(harness_database):
     pass

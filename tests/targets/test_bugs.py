@@ -141,7 +141,7 @@ def test_bug_hits_are_logged_at_growing_intervals() -> None:
 @pytest.mark.parametrize(
     ("target", "bug", "expected_error"),
     [("redis", "reads-not-held", "target redis has no deliberate bugs"),
-     ("memorydb", "no-such-bug", "memorydb; choose from: reply-before-commit, reads-not-held")],
+     ("memorydb", "no-such-bug", "unknown bug 'no-such-bug'.*harness list bugs")],
 )  # fmt: skip
 def test_unknown_bugs_are_refused(
     tmp_path: Path, target: str, bug: str, expected_error: str
