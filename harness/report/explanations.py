@@ -392,11 +392,16 @@ def _row_steps(
 def _with_marks(
     marks: Sequence[Mark], steps: Sequence[Step], style: picture.DrawingStyle
 ) -> Iterator[Step]:
-    """Interleave faults and promotions with the steps, in time order."""
+    """Interleave faults and promotions with the steps, each once its injection is complete.
+
+    An injection that overlaps the last step precedes that step, whose reply it may explain.
+    """
     remaining = list(marks)
     for step in steps:
         # Without timestamps, a fault has the time of the event that precedes it.
         while remaining and remaining[0].time < step.time + style.timed:
+            if (remaining[0].end or 0) > step.time and step is not steps[-1]:
+                break
             mark = remaining.pop(0)
             when = style.period(mark)
             yield Step(kind="mark", what=mark.label, when=when, time=mark.time, fault=mark.fault)

@@ -53,5 +53,5 @@ def test_only_the_overlapping_fault_is_shown(tmp_path: Path, name: str, timed: b
     when = ", from 0.070 s to 0.130 s" if timed else ""
     assert fault_lines(found.subject, found.verdict) == [f"during these operations: {label}{when}"]
     (explained,) = explanations(found.verdict, found.recorded)
-    assert [step.what for step in explained.steps] == ["write 7", label, "write 8", "read 7"]
+    assert [step.what for step in explained.steps] == ["write 7", "write 8", label, "read 7"]
     assert explained.has_slow_injection

@@ -81,7 +81,7 @@ class RedisBank(Bank, UsesCommands):
         source, target = (f"{key}/{value[side]}" for side in ("from", "to"))
         number, balances = value[NUMBER_FIELD], value.get("balances", ["…", "…"])
         if pair.invoke.f == "transfer-script":
-            command = f"EVAL transfer {source} {target} {pair.invoke.value[1]['amount']} {number}"
+            command = f"EVAL transfer {source} {target} {pair.invoke.value[1]['amount']} #{number}"
             return [Exchange(command, [value["amount"], *balances])]
         if not value["amount"]:
             return [Exchange(f"MGET {source} {target}", balances)]

@@ -110,7 +110,7 @@ class RedisRegister(Register, UsesCommands):
             ]
         old, new, seen = (*value, value[0])[:3]
         if f == "cas":
-            return [Exchange(f"EVAL compare-and-set {key} {old} {new}", seen)]
+            return [Exchange(f"EVAL cas {key} {old} {new}", seen)]
         swap = Exchange(f"MULTI, SET {key} {new}, EXEC", "[OK]")
         return [
             Exchange(f"WATCH {key}, GET {key}", seen),

@@ -90,6 +90,10 @@ class FaultMarks:
         if not active and not promoted:
             begin = min(o.call for o in operations)
             active = [each for each in self._faults if each.overlaps(begin, until - 1)]
+        # Until a failover is healed, the old primary may still serve clients.
+        promoted = (
+            promoted or [_mark(each) for each in self._injected if each.overlaps(since, end)][-1:]
+        )
         faults = map(_mark, (preferred or active)[-MAX_FAULT_MARKS:])
         return sorted([*faults, *promoted], key=lambda mark: mark.time)
 
