@@ -49,6 +49,12 @@ def has_tag(fault: str, tag: Tag) -> bool:
     return found is not None and tag in found.tags
 
 
+def may_stop_processes(fault: str) -> bool:
+    """Return whether a fault may erase the memory of a process, as any user's fault may."""
+    traits = getattr(definition(fault), "traits", None)
+    return has_tag(fault, "kills") or getattr(traits, "ends_processes", True)
+
+
 # Key in `FaultEnded.effect` that lists the nodes that replied although they were paused.
 REPLIED: Final = "replied"
 # Key in `FaultEnded.effect` that marks a fault whose wait for an election used up its duration.

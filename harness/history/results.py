@@ -186,7 +186,7 @@ class Results(msgspec.Struct, kw_only=True):
         expect: The verdict that the run's configuration expects.
         bug_hits: A lower bound on how often the bug enabled by --bug was triggered; None if there
             is no such bug or the count is unknown.
-        by_settings: The target's persistence settings may explain the violation.
+        by_settings: The target's persistence settings may explain the most severe violation.
         tested: The run's coverage; None if no run was checked, and in earlier releases.
         headline: The verdict in a short sentence, followed by the application's result if there is
             one; None in earlier releases.

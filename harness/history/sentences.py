@@ -99,7 +99,7 @@ def _format_collection(value: Any, max_chars: int, depth: int) -> str:
     is_map = isinstance(value, dict) or _is_frozen_map(value)
     items = list(dict(value).items() if is_map else value)
     if isinstance(value, set | frozenset):
-        items.sort(key=repr)
+        items.sort(key=lambda item: format_value(item, max_chars, depth))
     shown = items if len(items) <= MAX_LISTED_VALUES else [*items[:2], *items[-2:]]
     texts = [
         ": ".join(format_value(part, max_chars, depth) for part in (item if is_map else [item]))

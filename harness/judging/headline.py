@@ -24,7 +24,7 @@ from harness.history.wording import label_faults
 from harness.judging.causes import likely_cause
 from harness.judging.impact import lost_of_acknowledged
 from harness.judging.short_names import with_short_names
-from harness.judging.violation_time import endpoints, loss_window_of
+from harness.judging.violation_time import endpoints, loss_window_of, lost_at_stale_primary
 from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
 from harness.violations.wording import node_of, subject
@@ -225,6 +225,8 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
             span=(violation.start_ns, violation.end_ns),
         )
         successor = node_of(exposing)
+        if found is None and lost_at_stale_primary(violation, first, exposing, recorded):
+            return f" at the stale primary {node_of(first)}, which {successor} had replaced"
         if found and found.clause == f"after {successor} was promoted":
             return f" {found.clause}{_partition_clause(recorded, node, successor, found.time)}"
     else:

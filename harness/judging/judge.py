@@ -65,6 +65,7 @@ from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.judging.principal import with_principal_results
+from harness.judging.violation_time import may_involve_restart
 from harness.spec import ALL, Spec
 from harness.violations.titles import title
 from harness.workloads.base import Scripted, Workload
@@ -134,6 +135,9 @@ def judge(
     why = decisive[first] if valid is False else "; ".join(decisive.values())
     # Persistence settings can explain only the failure of a check on the data.
     by_settings = valid is False and record.volatile is not None and first in {*lossy, "waited"}
+    by_settings = by_settings and may_involve_restart(
+        Results(valid=valid, why=why, expect=spec.expect, claims=claims), recorded
+    )
     why = (
         f"the target's settings allow data loss when a node is killed: {why}"
         if by_settings

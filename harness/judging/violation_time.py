@@ -15,6 +15,8 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.accesses import accesses
+from harness.checkers.durability.promotions import Promotions
+from harness.history.faults import may_stop_processes
 from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.record import Results
@@ -96,6 +98,42 @@ def violation_interval(results: Results, recorded: Recorded) -> ViolationInterva
     return ViolationInterval(begin, end, sorted(annotations), loss)
 
 
+def may_involve_restart(results: Results, recorded: Recorded) -> bool:
+    """Return False if the most severe violation is known to need no stopped process."""
+    worst = next(iter(violations(results, recorded)), None)
+    found = None if worst is None else endpoints(worst, recorded)
+    # A single operation does not show when the data was lost.
+    if worst is None or found is None or found[0] is found[1]:
+        return True
+    if lost_at_stale_primary(worst, *found, recorded):
+        return False
+    times = [time for pair in found for time in (pair.invoke.time, pair.outcome.time)]
+    begin, end = min(times), max(times)
+    if loss := loss_window_of(worst, *found, recorded):
+        begin, end = min(begin, loss.since), loss.until
+    active = [each.fault for each in recorded.faults if each.overlaps(begin, end)]
+    return not active or any(map(may_stop_processes, active))
+
+
+def lost_at_stale_primary(
+    violation: Violation, write: Pair, exposing: Pair, recorded: Recorded
+) -> bool:
+    """Return whether the node that lacks a write had already replaced the node that accepted it."""
+    old = node_of(write)
+    if violation.id != "lost-write" or old is None or not _writes(write, violation.value):
+        return False
+    promotions, time = Promotions(recorded), write.invoke.time
+    current = promotions.other_primary(old, time) if promotions.term_count_at(old, time) else None
+    return current is not None and current[1] == node_of(exposing)
+
+
+def _writes(pair: Pair, value: Any) -> bool:
+    return _is_keyed(pair) and any(
+        not access.read and access.value == value
+        for access in accesses(pair.invoke.f, in_group(*pair.value))
+    )
+
+
 def endpoints(violation: Violation, recorded: Recorded) -> tuple[Pair, Pair] | None:
     """Return a violation's first operation and the operation with the incorrect reply.
 
@@ -158,8 +196,7 @@ def _write_of(value: Any, read: Pair, recorded: Recorded) -> Pair | None:
         for pair in reversed(recorded.pairs)
         if pair.invoke.index <= read.invoke.index and pair.type != "fail"
         if _is_keyed(pair) and _is_keyed(read) and pair.value[0] == read.value[0]
-        for access in accesses(pair.invoke.f, in_group(*pair.value))
-        if not access.read and access.value == value
+        if _writes(pair, value)
     )
     return next(writes, None)
 

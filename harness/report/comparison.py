@@ -13,6 +13,7 @@ from harness.history.results import PrincipalResult
 from harness.history.sentences import join_with_and
 from harness.results import Run
 from harness.results.listing import VERDICTS, Entry
+from harness.violations import type_of
 
 
 class Column(NamedTuple):
@@ -22,19 +23,16 @@ class Column(NamedTuple):
         run: The first of the target's runs with the worst verdict.
         verdict: That verdict and, with several seeds, its frequency.
         results: The results of `run`, by label.
+        anchors: For each failed result, by label, the id of its evidence in the report of `run`.
     """
 
     run: Entry
     verdict: str
     results: Mapping[str, PrincipalResult]
+    anchors: Mapping[str, str]
 
     def text(self, label: str) -> str:
         return self.results[label].text if label in self.results else "not measured"
-
-    def failed(self, label: str) -> bool:
-        """Return whether a result is a failure, for which the run's report has the evidence."""
-        found = self.results.get(label)
-        return found is not None and found.valid is False and self.run.verdict == "invalid"
 
 
 class Comparison(NamedTuple):
@@ -74,13 +72,27 @@ def _compare(title: str, by_target: Mapping[str, Sequence[Entry]], folder: Path)
         if len(runs) > 1:
             count = sum(each.verdict == run.verdict for each in runs)
             verdict += f" in {count} of {len(runs)} runs; seed {run.seed} is shown"
-        results = {}
+        rows, anchors = {}, {}
         with contextlib.suppress(HarnessError):
             stored = Run(folder / run.path)
-            results = {each.label: each for each in _rows(stored.read_results())}
+            results = stored.read_results()
+            rows = {each.label: each for each in _rows(results)}
+            anchors = {label: at for label, row in rows.items() if (at := _anchor(row, results))}
             records[target] = stored.read_record()
-        columns.append(Column(run, verdict, results))
+        columns.append(Column(run, verdict, rows, anchors))
     return Comparison(title, columns, list(dict.fromkeys(fairness_remarks(records))))
+
+
+def _anchor(row: PrincipalResult, results: Results) -> str | None:
+    """Return the id of a failed result's counterexample or, without one, of its check."""
+    failed = [name for name in row.checks if results.claims[name].valid is False]
+    if not failed or results.valid is not False:
+        return None
+    found = [each for each in results.violations if each.claim in failed]
+    # Without --max-loss, `loss` only counts the lost writes that other checks report.
+    if "loss" in failed:
+        found += [each for each in results.violations if type_of(each.kind, each.id).rank == "lost"]
+    return f"violation-{found[0].claim}-{found[0].id}" if found else f"check-{failed[0]}"
 
 
 def _rows(results: Results) -> Iterator[PrincipalResult]:

@@ -18,6 +18,7 @@ from harness.history.record import FaultCoverage, NodeCoverage, Results, Scope
 from harness.history.recorded import Recorded
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.judging.impact import summarize_impact
+from harness.judging.violation_time import may_involve_restart
 from harness.models.register import CasRegister, Register
 from harness.models.transactions import Transactions
 from tests.support.headlines import headline_problems
@@ -90,6 +91,16 @@ def test_a_fault_is_named_only_if_it_began_between_the_write_and_the_read(
     killed = FaultBegan(fault="kill", did={"node": "n1", "was_primary": True})
     found = check_history(with_events(lost_write_history(), (at_ms, killed)))
     assert ("after n1, the primary, was killed" in (found.headline or "")) is named
+
+
+@pytest.mark.parametrize(("promoted_ms", "stale"), [(5, True), (20, False)])
+def test_a_write_lost_at_a_replaced_primary_names_it(promoted_ms: int, stale: bool) -> None:
+    primaries = Primaries(changes=[(0, "s1", "n1"), (promoted_ms * MS, "s1", "n2")])
+    recorded = with_events(lost_write_history(), (40, primaries))
+    recorded.final_index = recorded.pairs[-1].invoke.index
+    found = check_history(recorded)
+    assert ("at the stale primary n1, which n2 had replaced" in found.headline) is stale
+    assert may_involve_restart(found, recorded) is not stale
 
 
 def test_a_promotion_after_the_reply_is_not_named() -> None:

@@ -13,12 +13,14 @@ from msgspec.structs import replace
 
 from harness import pipeline
 from harness.cli import matrix
+from harness.cli.commands import run_command
 from harness.cli.output import screen
 from harness.cli.output.results import Outputs
+from harness.history.fault_timeline import FaultSpan
 from harness.history.record import Plan, PlannedFault, Results, Verdict
 from harness.judging import principal
 from harness.registry import load, names
-from harness.report.comparison import comparisons, fairness_remarks
+from harness.report.comparison import _anchor, comparisons, fairness_remarks
 from harness.report.overview import failure_signature, write_overview
 from harness.report.staleness import staleness_plot
 from harness.results import Run
@@ -27,6 +29,7 @@ from harness.spec import Spec
 from harness.violations.titles import TITLES
 from harness.workloads.base import Workload
 from harness.workloads.register import Register
+from tests.support.check_history import judge
 
 
 def describe(name: str, valid, evidence: dict) -> str:
@@ -141,6 +144,35 @@ def test_a_comparison_links_failures_and_names_unequal_faults(folder, capsys) ->
     assert not comparisons(found[:1], folder)
     record = Run(folder / "memorydb").read_record()
     assert not list(fairness_remarks({"one": record, "other": record}))
+
+
+@pytest.mark.system
+def test_a_failed_result_links_to_its_own_evidence(folder) -> None:
+    results = Run(folder / "redis-model").read_results()
+    _, replicas, loss = results.principal
+    assert _anchor(loss, results) == "violation-linearizable-lost-write"
+    assert _anchor(replicas, results) is None
+    results.claims["converged"] = Verdict(valid=False, why="")
+    assert _anchor(replicas, results) == "check-converged"
+    results.violations.append(replace(results.violations[0], claim="converged", id="other"))
+    assert _anchor(replicas, results) == "violation-converged-other"
+    assert run_command(["report", str(folder / "redis-model")]) == 0
+    page = Run(folder / "redis-model").report.read_text()
+    for anchor in (_anchor(loss, results), "check-converged"):
+        assert page.count(f'id="{anchor}"') == 1
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("fault", "until_s", "blamed"), [("kill", 0.1, False), ("kill", 3, True), ("custom", 3, True)]
+)
+def test_persistence_is_blamed_only_for_a_loss_near_a_kill(folder, fault, until_s, blamed) -> None:
+    recorded = pipeline.judge(Run(folder / "redis-model")).recorded
+    span = FaultSpan(fault=fault, label="", began=0, injected=0, healed=int(until_s * 1e9))
+    recorded.faults.insert(0, span)
+    results = judge(recorded, replace(recorded.record, volatile="it runs without persistence"))
+    assert (results.valid, results.by_settings) == (False, blamed)
+    assert blamed or "persistence" not in results.headline
 
 
 @pytest.mark.system

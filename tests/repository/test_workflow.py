@@ -40,6 +40,8 @@ def test_the_tour_runs_and_finds_a_violation_on_an_external_redis(
     tour = (ROOT / "docs/tour.md").read_text()
     blocks = re.findall(r"```sh\n(.*?)```", tour, re.DOTALL)
     commands = "".join(blocks).replace("\\\n", " ").splitlines()
+    # The comparisons take minutes, and test_commands.py runs them.
+    commands = [each for each in commands if not each.startswith("harness matrix ")]
     assert len(commands) == 15
     (orders,) = re.findall(r"```python\n(.*?)```", tour, re.DOTALL)
     (clean.home / "orders.py").write_text(orders)

@@ -17,10 +17,17 @@ function parsedFragment() {
   return { anchor, state };
 }
 
+/** Expands the counterexample that the fragment names, if it is collapsed. */
+function expandLinkedViolation() {
+  parsedFragment().anchor?.querySelector(":scope > details.violation")?.setAttribute("open", "");
+}
+
 /** Loads the view state from the URL fragment, and updates the views when the fragment changes. */
 function watchFragment() {
   viewState = parsedFragment().state;
+  expandLinkedViolation();
   window.addEventListener("hashchange", () => {
+    expandLinkedViolation();
     const { anchor, state } = parsedFragment();
     if (anchor && !String(state)) {
       // A link to a section replaces the whole fragment, and must not reset the view.

@@ -36,6 +36,14 @@ def test_different_values_are_formatted_differently() -> None:
     assert format_value(freeze({"b": "1", "a": [2]})) == '{a: [2], b: "1"}'
 
 
+@pytest.mark.parametrize("collection", [list, tuple, frozenset])
+def test_a_deeply_nested_value_is_abbreviated(collection) -> None:
+    value = 1
+    for _ in range(2000):
+        value = collection([value])
+    assert format_value(value) == "[[[[…]]]]"
+
+
 @pytest.mark.parametrize(
     ("model", "history"),
     [
