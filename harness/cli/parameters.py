@@ -104,6 +104,7 @@ SYNONYMS = (
     "--no-shrink --no-minimize",
     "--until-invalid --repeat --fail-fast --exitfirst",
     "--tls --ssl",
+    "--env --environment",
     "--interval --nemesis-interval",
     "--keys --key-count",
     "--user --username",

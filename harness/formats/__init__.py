@@ -173,7 +173,7 @@ def read_files(paths: Sequence[Path], forms: Sequence[Format], how: ReaderOption
 
 # Patterns for the start of each format, used when the file's suffix is ambiguous.
 _START_PATTERNS: Final = (
-    ("dbcop", r'(\{[^\[]*"data"\s*:\s*)?\[\s*\[[\[\],\s]*\{\s*"(events|committed)"'),
+    ("dbcop", r'(\{(?s:.*?)"data"\s*:\s*)?\[\s*\[[\[\],\s]*\{\s*"(events|committed)"'),
     ("jsonl", r'\{"index":'),
     ("json", r'[\[\s]*\{\s*"'),
     ("kv", r"\{.*:key\s"),

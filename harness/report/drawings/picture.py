@@ -58,8 +58,11 @@ class DrawingStyle(msgspec.Struct, frozen=True, kw_only=True):
 
     def period(self, mark: Mark) -> str:
         """Format the time in which a fault was injected; empty without timestamps."""
-        ends = dict.fromkeys(self.moment(time, 0) for time in (mark.time, mark.end or mark.time))
-        return " to ".join(ends) if self.timed else ""
+        if not self.timed:
+            return ""
+        begin, end = (self.moment(time, 0) for time in (mark.time, mark.end or mark.time))
+        # A bare interval would read as the duration of the fault.
+        return begin if begin == end else f"onset {begin} to {end}"
 
 
 def draw(operations: Sequence[Operation], marks: Sequence[Mark], style: DrawingStyle) -> Markup:

@@ -139,7 +139,7 @@ def test_dbcop_json(check, wrapped, committed) -> None:
         return [{"events": [{kind: {"variable": 0, "version": version}}], "committed": committed}]
 
     data = [[], session("Write", 1, committed), *(session("Read", v) for v in (1, None, 0))]
-    text = json.dumps({"params": {"id": 0}, "data": data} if wrapped else data, indent=1)
+    text = json.dumps({"params": {"ids": [0]}, "data": data} if wrapped else data, indent=1)
     assert check("serializable", text).valid is committed
     with pytest.raises(UsageError, match="not a valid dbcop history"):
         check("serializable", text.replace("Write", "Delete"))
