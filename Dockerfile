@@ -3,7 +3,7 @@
 #     docker build --tag harness .
 #     docker run --rm --volume "$PWD/results:/work/results" harness run --nemesis partition
 #
-# and for containers of an engine in a virtual machine, whose links nft and tc cut, see docs/environments.md.
+# and for containers of an engine in a virtual machine, whose links nft and tc cut, see docs/reference/environments.md.
 FROM python:3.11-bookworm AS build
 COPY . /harness
 RUN pip wheel --no-deps --wheel-dir /wheels /harness

@@ -8,13 +8,13 @@ from sphinx.application import Sphinx
 
 project = "harness"
 extensions = ["myst_parser"]
-exclude_patterns = ["conf.py", "generate.py", "anomalies.py", "demo_picture.py"]
+exclude_patterns = ["scripts"]
 myst_heading_anchors = 4
 html_theme = "furo"
 html_title = "harness"
 html_copy_source = False
 
-LINK_OUTSIDE_DOCS = re.compile(r"\[([^]]+)\]\(\.\./[^)]+\)")
+LINK_OUTSIDE_DOCS = re.compile(r"\[([^]]+)\]\(\.\./\.\./[^)]+\)")
 
 
 def setup(app: Sphinx) -> None:

@@ -10,7 +10,7 @@ This module exports the library's public names, and imports each on first use.
     history, warnings = harness.read_history(path)
     verdict = harness.check_linearizable(history, harness.load("harness.models", "register")())
 
-docs/architecture.md describes the packages. `compat` keeps earlier releases' names working.
+docs/design/architecture.md describes the packages. `compat` keeps earlier releases' names working.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Finds the pages of the manual that messages cite.
 
-A message cites a page as in "see docs/ci.md". Stored results keep that form, because they move
-between machines. The terminal shows the path of the installed page instead.
+A message cites a page as in "see docs/guides/ci.md". Stored results keep that form, because they
+move between machines. The terminal shows the path of the installed page instead.
 """
 
 from __future__ import annotations

@@ -123,7 +123,9 @@ def test_example_store_is_short_and_uses_only_documented_names() -> None:
     for kind in ast.parse(source).body:
         members = kind.body if isinstance(kind, ast.ClassDef) else []
         used |= {m.name for m in members if isinstance(m, ast.FunctionDef | ast.AsyncFunctionDef)}
-    pages = "".join((ROOT / "docs" / page).read_text() for page in ("library.md", "workloads.md"))
+    pages = "".join(
+        (ROOT / "docs/reference" / page).read_text() for page in ("library.md", "workloads.md")
+    )
     inline_code = " ".join(re.findall(r"`([^`\n]+)`", pages))
     assert used <= set(re.findall(r"\w+", inline_code))
 

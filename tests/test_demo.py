@@ -23,7 +23,7 @@ from harness.results import plan_run
 from harness.spec import Spec
 from tests.support.browsing import NARROW, Page
 
-PICTURE = Path(__file__).parents[1] / "docs" / "demo.svg"
+PICTURE = Path(__file__).parents[1] / "docs/images/demo.svg"
 FAULTS = {
     "demo-redis": {"partition": 1, "kill": 1, "failover": 1},
     "demo-memorydb": {"partition-log": 1},
@@ -116,7 +116,7 @@ def test_the_checkers_find_the_replica_stale_and_converged(outcomes: list[Outcom
 def test_readme_picture_is_up_to_date(outcomes: list[Outcome]) -> None:
     """The picture comes from real servers, so this also compares the simulation with them."""
     svg = drawing.standalone_svg(panels_of(outcomes[:2]))
-    assert svg == PICTURE.read_text(encoding="utf-8"), "run: python docs/demo_picture.py"
+    assert svg == PICTURE.read_text(encoding="utf-8"), "run: python docs/scripts/demo_picture.py"
     assert ElementTree.fromstring(svg).get("width") == "830"
 
 

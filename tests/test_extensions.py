@@ -1,8 +1,9 @@
 """Each extension in `tests/extensions` works as a single file, without changes to the harness.
 
-The workload, checker, fault, model and database of docs/extending.md must each pass on a correct
-target and detect a defect. The other extensions are an environment, a minimizer of fault plans, a
-report format, a two-shard target, a transaction log, a command engine, a listener and a run phase.
+The workload, checker, fault, model and database of docs/guides/extending.md must each pass on a
+correct target and detect a defect. The other extensions are an environment, a minimizer of fault
+plans, a report format, a two-shard target, a transaction log, a command engine, a listener and a
+run phase.
 """
 
 from __future__ import annotations

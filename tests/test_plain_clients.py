@@ -1,4 +1,4 @@
-"""Runs against a database that implements only `Client`, as docs/workloads.md describes it."""
+"""Runs against a database that implements only `Client`; see docs/reference/workloads.md."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-// A driver for `harness run --driver`, see docs/drivers.md: performs commands through redigo, set up
+// A driver for `harness run --driver`, see docs/guides/drivers.md: performs commands through redigo, set up
 // as its documentation shows.
 package main
 

@@ -1,4 +1,4 @@
-"""A driver for redis-py's asyncio cluster client. See docs/drivers.md for the protocol."""
+"""A driver for redis-py's asyncio cluster client. See docs/guides/drivers.md for the protocol."""
 
 import asyncio
 import json

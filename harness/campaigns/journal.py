@@ -1,7 +1,8 @@
 """Stores the progress of a campaign in its folder, for `--resume`.
 
 A journal consists of a `StateFile`, which is replaced atomically, or a log with one line of JSON
-per completed job, or both. Either survives a kill at any moment. docs/results.md has the formats.
+per completed job, or both. Either survives a kill at any moment. docs/reference/results.md has the
+formats.
 """
 
 from __future__ import annotations

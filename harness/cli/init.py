@@ -29,8 +29,8 @@ target = "memorydb"
 # To test servers that are already running, set target = "redis" and list their addresses.
 # Faults can destroy data, so never list a production server.
 # nodes = ["localhost:6379"]
-# To test any other database, replace the target with a table [database]; see docs/my-database.md.
-# `harness doctor` shows where the manual is installed.
+# To test any other database, replace the target with a table [database];
+# see docs/guides/my-database.md. `harness doctor` shows where the manual is installed.
 
 # The operations to run and check; see `harness list workloads`.
 workload = "register"

@@ -147,7 +147,7 @@ def require_single_value(
     default=None,
     metavar="'COMMAND …'",
     help="Run your own program as the workload. It finds the database through REDIS_URL and other "
-    "environment variables; see docs/my-application.md.",
+    "environment variables; see docs/guides/my-application.md.",
 )
 @APPLICATION_MUST_PASS_OPTION
 @MAY_LOSE_OPTION
@@ -179,8 +179,8 @@ def require_single_value(
     metavar="DRIVER",
     help="Run the workload (set, queue, counter, lock or cache) through a client library: "
     "redis-py, redis-py-url, valkey-glide, ioredis, node-redis, or your own 'COMMAND …'. See "
-    "docs/drivers.md. For a database other than Redis, the command is its client, in any "
-    "language; see docs/my-database.md.",
+    "docs/guides/drivers.md. For a database other than Redis, the command is its client, in any "
+    "language; see docs/guides/my-database.md.",
 )
 @click.option(
     "--nemesis",

@@ -61,7 +61,7 @@ DATABASE_OPTION = click.option(
     metavar="FILE",
     callback=lambda context, option, path: None if path is None else read_description(path),
     help="Test the cluster that the table [database] of a test file describes. Passing the test "
-    "file itself implies this option. See docs/my-database.md.",
+    "file itself implies this option. See docs/guides/my-database.md.",
 )
 WITHOUT_OPTION = click.option(
     "--without",

@@ -1,6 +1,6 @@
 """The names of earlier releases, each with its replacement. Keep the rows sorted.
 
-Add rows only for public names, which docs/library.md defines.
+Add rows only for public names, which docs/reference/library.md defines.
 """
 
 from typing import Final

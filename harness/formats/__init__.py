@@ -4,7 +4,7 @@ These are Jepsen's EDN, JSON and logs, Porcupine's test data, the transaction fo
 Plume, and tables such as CSV.
 
 A reader returns the `History` in a file; values are JSON data, with keywords as strings. Errors
-name the file, the line, and what was expected. docs/histories.md describes the formats.
+name the file, the line, and what was expected. docs/reference/histories.md describes the formats.
 """
 
 from __future__ import annotations

@@ -24,7 +24,9 @@ HALF_OPEN: Final = "/half-open"
 
 def unobserved_attempts(where: str, since: int, until: int | None) -> BlindSpot:
     """Return the blind spot for a node's refused connections, or its half-open connections."""
-    what = f"refused connections to {where} could not all be observed (see docs/faults.md)"
+    what = (
+        f"refused connections to {where} could not all be observed (see docs/reference/faults.md)"
+    )
     if where.endswith(HALF_OPEN):
         node = where.removesuffix(HALF_OPEN)
         what = f"requests on half-open connections to {node} could not be observed"

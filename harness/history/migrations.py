@@ -4,8 +4,8 @@ The format number in test.json applies to all files of a run. Each step converts
 next format before it is decoded, so checkers, reports and replays handle only the current format.
 Files are never rewritten, because the folder may be read-only or shared with other releases.
 
-docs/formats.md lists the formats and explains how to add one. Format 1 had no number and no plan. A
-standalone history of that format is recognized by the values of its events.
+docs/reference/formats.md lists the formats and explains how to add one. Format 1 had no number and
+no plan. A standalone history of that format is recognized by the values of its events.
 """
 
 from __future__ import annotations

@@ -44,7 +44,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Description(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """How to operate a cluster. The fields are the keys in docs/database-reference.md.
+    """How to operate a cluster. The fields are the keys in docs/reference/database-reference.md.
 
     Attributes:
         file: The test file, as the user named it.

@@ -40,7 +40,7 @@ def read_description(path: str) -> Description:
     file = TomlFile(Path(path))
     table = file.content.get(TABLE)
     if not isinstance(table, dict):
-        raise UsageError(f"{path} has no table [{TABLE}]; see docs/my-database.md")
+        raise UsageError(f"{path} has no table [{TABLE}]; see docs/guides/my-database.md")
     try:
         fields = _read_table((), table, _READERS)
         actions: dict[str, Any] = {name: fields.pop(name) for name in ACTIONS if name in fields}
@@ -283,5 +283,5 @@ def _check_template(
             raise _Mistake(
                 key,
                 f"unknown placeholder {{{name}}}{did_you_mean(name, known)}; "
-                f"{{{{{name}}}}} is the literal text; see docs/database-reference.md",
+                f"{{{{{name}}}}} is the literal text; see docs/reference/database-reference.md",
             )

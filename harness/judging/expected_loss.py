@@ -43,7 +43,7 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
         yield (
             "data loss in a failover is expected if replication is asynchronous, as in Redis and "
             f"Valkey: {confirm}pass --may-lose or --max-loss to tolerate a limited loss; see "
-            "docs/red-to-green.md"
+            "docs/guides/red-to-green.md"
         )
     elif lossy_failover:
         yield (

@@ -161,7 +161,7 @@ def _loss_policy_advice(record: RunRecord, results: Results) -> Iterator[Advice]
     yield Advice(
         text=f"Declare the loss that you accept: {'' if record.spec.driver else confirm}list "
         "expendable keys with --may-lose, or limit the loss window with --max-loss. See "
-        "docs/red-to-green.md."
+        "docs/guides/red-to-green.md."
     )
 
 

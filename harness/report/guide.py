@@ -13,7 +13,7 @@ import msgspec
 
 from harness.manual import find_page
 
-_REFERENCE: Final = re.compile(r"docs/([a-z-]+\.md)#([a-z0-9-]+)")
+_REFERENCE: Final = re.compile(r"docs/([a-z/-]+\.md)#([a-z0-9-]+)")
 _HEADING: Final = re.compile(r"(#+) (.*)")
 _BLOCK: Final = re.compile(r"^```[^\n]*\n(.*?)^```$|((?:^(?!```)[^\n]+\n?)+)", re.M | re.S)
 
@@ -31,7 +31,7 @@ class Block(msgspec.Struct, frozen=True):
 
 
 class GuideSection(msgspec.Struct, frozen=True, kw_only=True):
-    """A section of the manual. `reference` is its page and anchor, as in `docs/ci.md#setup`."""
+    """A section of the manual. `reference` has the form `docs/guides/ci.md#setup`."""
 
     reference: str
     title: str

@@ -1,4 +1,4 @@
-"""The harness's side of the line protocol of drivers; see docs/driver-protocol.md."""
+"""The harness's side of the line protocol of drivers; see docs/reference/driver-protocol.md."""
 
 from __future__ import annotations
 

@@ -225,7 +225,7 @@ def _choose_protocol(spec: Spec, target: type[Database]) -> str:
     if is_database_neutral and spec.database is not None:
         raise UsageError(
             f'{spec.database.file} names no client: set driver = "COMMAND" above the first table, '
-            'or protocol = "redis" in [database]; see docs/my-database.md'
+            'or protocol = "redis" in [database]; see docs/guides/my-database.md'
         )
     advice = [f"choose --workload from: {', '.join(clients)}"] if clients else []
     advice += (

@@ -140,10 +140,10 @@ class Database:
     def fault(self, name: str, **arguments: Any) -> Iterator[dict[str, Any]]:
         """Inject a fault, and heal it at the end of the `with` block.
 
-        `arguments` are those of the fault (see docs/faults.md); omitted ones are chosen at random.
-        Yields a description of the injected fault, to which healing adds `effect`. Raises
-        `UsageError` if the fault is unsupported, currently impossible, or given invalid arguments.
-        Warns if a `command` fault has matched nothing.
+        `arguments` are those of the fault (see docs/reference/faults.md); omitted ones are chosen
+        at random. Yields a description of the injected fault, to which healing adds `effect`.
+        Raises `UsageError` if the fault is unsupported, currently impossible, or given invalid
+        arguments. Warns if a `command` fault has matched nothing.
         """
         fault = self._request("POST", "/faults", {**arguments, "fault": name})
         try:

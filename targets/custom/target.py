@@ -328,7 +328,7 @@ def _usable_description(env: Environment, options: TargetOptions) -> Description
     description = options.description
     if description is None:
         raise UsageError(
-            "this target needs a test file with a table [database]; see docs/my-database.md"
+            "this target needs a test file with a table [database]; see docs/guides/my-database.md"
         )
     file = description.file
     if env.simulated:

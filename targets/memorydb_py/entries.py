@@ -59,7 +59,7 @@ class Release(NamedTuple):
     successor: str | None
 
 
-# --- slot migration (docs/slot-migration.md); the first field of each entry names the migration
+# --- slot migration (docs/design/slot-migration.md); each entry's first field names the migration
 
 
 class Export(NamedTuple):

@@ -74,7 +74,9 @@ class Postgres(harness.Database):
             if value not in CHOICES.get(name, [value]):
                 raise UsageError(f"--option {name}={value}: choose from {', '.join(CHOICES[name])}")
             if name.lower().replace("-", "_") in RESERVED:
-                raise UsageError(f"--option {name}: the harness sets it; see docs/postgres.md")
+                raise UsageError(
+                    f"--option {name}: the harness sets it; see docs/reference/postgres.md"
+                )
         self.features = replace(self.features, consistency=CLAIMS[chosen["isolation"]])
         self._synchronous = chosen["replication"] == "sync"
         self._primary = env.nodes[0]

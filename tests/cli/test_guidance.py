@@ -106,7 +106,10 @@ def test_every_cited_page_exists() -> None:
 
 def test_an_error_names_the_installed_page(capsys) -> None:
     assert Path(error_of("run --target custom-redis", capsys).rpartition("see ")[2]).is_file()
-    assert manual.with_installed_pages("cannot read docs/ci.md") == "cannot read docs/ci.md"
+    assert (
+        manual.with_installed_pages("cannot read docs/guides/ci.md")
+        == "cannot read docs/guides/ci.md"
+    )
 
 
 def test_an_option_that_needs_a_model_is_not_ignored_silently(capsys) -> None:

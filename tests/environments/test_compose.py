@@ -195,7 +195,7 @@ def test_the_harness_runs_in_a_container_if_the_engine_network_is_unreachable(
 
 
 def test_suggested_command_matches_the_docs() -> None:
-    assert f"{RUN_ON_ENGINE_HOST} run " in (ROOT / "docs" / "environments.md").read_text()
+    assert f"{RUN_ON_ENGINE_HOST} run " in (ROOT / "docs/reference/environments.md").read_text()
 
 
 def test_a_network_is_local_if_its_gateway_is_a_local_address() -> None:

@@ -101,9 +101,9 @@ def test_an_image_may_be_a_tar_file_and_containers_lose_their_network(
 
 
 def documented_commands(section: str) -> list[list[str]]:
-    """Return the commands of the first block of a section of docs/environments.md."""
+    """Return the commands of the first block of a section of docs/reference/environments.md."""
     _, heading, text = (
-        (ROOT / "docs" / "environments.md").read_text().partition(f"\n### {section}\n")
+        (ROOT / "docs/reference/environments.md").read_text().partition(f"\n### {section}\n")
     )
     assert heading, section
     block = re.search(r"```sh\n(.*?)```", text, re.DOTALL)

@@ -51,7 +51,13 @@ def test_section_ends_at_the_next_heading_of_its_level(tmp_path, monkeypatch):
 
 @pytest.mark.parametrize(
     "reference",
-    ["", "docs/ci.md", "docs/ci.md#none", "docs/none.md#a", "docs/../README.md#harness"],
+    [
+        "",
+        "docs/guides/ci.md",
+        "docs/guides/ci.md#none",
+        "docs/none.md#a",
+        "docs/../README.md#harness",
+    ],
 )
 def test_reference_to_anything_else_has_no_section(reference):
     assert read_section(reference) is None
@@ -59,6 +65,6 @@ def test_reference_to_anything_else_has_no_section(reference):
 
 def test_every_section_that_the_source_cites_exists():
     sources = [path.read_text() for path in Path(harness.__file__).parent.rglob("*.py")]
-    cited = {each for text in sources for each in re.findall(r'"(docs/[\w-]+\.md#[\w-]+)"', text)}
+    cited = {each for text in sources for each in re.findall(r'"(docs/[\w/-]+\.md#[\w-]+)"', text)}
     assert cited
     assert [reference for reference in sorted(cited) if not read_section(reference)] == []

@@ -286,7 +286,7 @@ def assert_printed(block: Block, sample: str, output: str) -> None:
 
 def save_files(page: str, folder: Path) -> None:
     """Write the files that a page shows or assumes. README.md also gets those of tour.md."""
-    for block in blocks(page) + (blocks("docs/tour.md") if page == "README.md" else []):
+    for block in blocks(page) + (blocks("docs/guides/tour.md") if page == "README.md" else []):
         for name in block.values("file") + block.values("generated"):
             (folder / name).write_text(block.apply_replacements(block.text))
     if (own := READER_FILES / Path(page).stem).is_dir():
@@ -396,7 +396,7 @@ def test_every_command_of_a_page_is_tested_or_marked(page: str) -> None:
 def test_the_readme_runs_the_application_of_the_tour() -> None:
     (readme,), (tour,) = (
         [block for block in shell_blocks(page) if "orders.py" in block.text]
-        for page in ("README.md", "docs/tour.md")
+        for page in ("README.md", "docs/guides/tour.md")
     )
     assert readme.text == tour.text
     assert (readme.values("time limit"), readme.values("verdicts")) == (["full"], ["invalid"])

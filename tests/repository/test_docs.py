@@ -40,9 +40,10 @@ EXECUTED = {"checking.md", "drivers.md", "extending.md", "hunting.md", "library.
 def python_blocks(name: str) -> list[str]:
     """Return the Python blocks of a page, except for the copies of files in tests/extensions."""
     assert name in EXECUTED
+    (page,) = (each for each in pages.PAGES if each.endswith(f"/{name}"))
     return [
         block.apply_replacements(block.text)
-        for block in pages.blocks(f"docs/{name}")
+        for block in pages.blocks(page)
         if block.language == "python" and not block.values("generated")
     ]
 
@@ -77,7 +78,7 @@ def test_every_python_block_is_executed_by_a_test() -> None:
         shell += "".join(f" {module}.py" for module in modules)
         for block in found:
             assert block.language not in ("py", "python3", "pycon"), f"{block.where}: use python"
-            if block.language == "python" and page.removeprefix("docs/") not in EXECUTED:
+            if block.language == "python" and Path(page).name not in EXECUTED:
                 used = any(name in shell for name in block.values("file"))
                 assert used, f"{block.where}: execute it here, or as a file in a shell block"
 
@@ -232,7 +233,7 @@ def test_sphinx_builds_the_documents_without_broken_links(tmp_path: Path) -> Non
     command = [sys.executable, "-m", "sphinx", "-q", "-W", "--keep-going", DOCS, tmp_path]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
-    assert "Tutorial" in (tmp_path / "tour.html").read_text()
+    assert "Tutorial" in (tmp_path / "guides/tour.html").read_text()
 
 
 def test_every_exported_name_can_be_loaded() -> None:
@@ -242,7 +243,9 @@ def test_every_exported_name_can_be_loaded() -> None:
     package = Path(harness.__file__).parent
     modules = {path.stem for path in package.iterdir()}
     assert not modules & set(harness.__all__), "a module would shadow the export of that name"
-    shown = set(re.findall(r"harness\.([A-Z]\w+|[a-z_]+)\(", (DOCS / "library.md").read_text()))
+    shown = set(
+        re.findall(r"harness\.([A-Z]\w+|[a-z_]+)\(", (DOCS / "reference/library.md").read_text())
+    )
     assert shown <= set(harness.__all__)
 
 
@@ -260,8 +263,8 @@ def test_importing_the_library_loads_nothing_else() -> None:
 
 @pytest.fixture
 def generator(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
-    monkeypatch.syspath_prepend(DOCS)
-    spec = importlib.util.spec_from_file_location("generate", DOCS / "generate.py")
+    monkeypatch.syspath_prepend(DOCS / "scripts")
+    spec = importlib.util.spec_from_file_location("generate", DOCS / "scripts/generate.py")
     assert spec is not None
     assert spec.loader is not None
     module = importlib.util.module_from_spec(spec)
@@ -274,10 +277,12 @@ def test_the_generated_tables_are_up_to_date(generator: ModuleType) -> None:
     require_server_binary("redis-7.0")
     require_server_binary("valkey-9.1")
     found = set()
-    for path in sorted(DOCS.glob("*.md")):
+    for path in sorted(DOCS.rglob("*.md")):
         text = path.read_text()
         found |= {name for _, name, _ in generator.MARK.findall(text)}
-        assert generator.generated(text) == text, f"{path.name}: run python docs/generate.py"
+        assert generator.generated(text) == text, (
+            f"{path.name}: run python docs/scripts/generate.py"
+        )
     assert {name for name in found if not name.endswith(".py")} == set(generator.TABLES)
 
 
@@ -291,7 +296,9 @@ def test_the_catalogue_has_each_anomaly_as_the_checker_names_it(generator: Modul
     assert known <= {example.name for example in catalogue.TRANSACTIONS}
     assert {example.judged_by for example in catalogue.OBJECTS} >= set(GUARANTEES)
     drawings = catalogue.drawings()
-    assert {path.name: path.read_text() for path in (DOCS / "anomalies").iterdir()} == drawings
+    assert {
+        path.name: path.read_text() for path in (DOCS / "images/anomalies").iterdir()
+    } == drawings
 
 
 @pytest.mark.slow

@@ -27,7 +27,7 @@ def test_each_environment_variable_with_a_secret_is_documented() -> None:
 
 
 def test_faults_on_external_servers_are_documented() -> None:
-    page = (ROOT / "docs" / "environments.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/environments.md").read_text(encoding="utf-8")
     _, _, listed = page.partition("\n### Commands to the servers\n")
     faults = re.findall(r"^\| `([a-z-]+)` \|", listed, re.MULTILINE)
     assert faults

@@ -128,14 +128,14 @@ def test_the_help_of_a_command_is_its_docstring() -> None:
 
 
 def test_docs_name_every_workload_fault_model_and_error_code() -> None:
-    workloads = (ROOT / "docs/workloads.md").read_text()
+    workloads = (ROOT / "docs/reference/workloads.md").read_text()
     assert all(f"`{w}`" in workloads for w in names("harness.workloads"))
     assert all(code in workloads for codes in DEFINITE_CODES.values() for code in codes)
-    faults = (ROOT / "docs/faults.md").read_text()
+    faults = (ROOT / "docs/reference/faults.md").read_text()
     for fault in names("harness.faults"):
         kind = fault.removeprefix("partition")
         assert f"`{fault}`" in faults or f"`{kind}`" in faults, fault
-    checking = (ROOT / "docs/checking.md").read_text()
+    checking = (ROOT / "docs/reference/checking.md").read_text()
     assert all(f"`{m}`" in checking for m in names("harness.models"))
 
 
@@ -169,7 +169,7 @@ def test_links_between_documents_resolve() -> None:
 
 
 def test_the_architecture_page_is_short_and_its_paths_exist() -> None:
-    text = (ROOT / "docs/architecture.md").read_text()
+    text = (ROOT / "docs/design/architecture.md").read_text()
     assert len(re.findall(r"\S*\w\S*", text)) < 1500
     for section in text.split("\n## "):
         base = re.search(r"Paths are below `(.*?)`", section)

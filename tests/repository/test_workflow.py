@@ -34,10 +34,10 @@ def make_clean_system(folder: Path, wheel: Path, *packages: str) -> CleanSystem:
 def test_the_tour_runs_and_finds_a_violation_on_an_external_redis(
     tmp_path: Path, wheel: Path
 ) -> None:
-    """Runs each command of docs/tour.md verbatim, in one shell."""
+    """Runs each command of docs/guides/tour.md verbatim, in one shell."""
     clean = make_clean_system(tmp_path / "system", wheel, "redis-server")
     shutil.copy(wheel, clean.home)
-    tour = (ROOT / "docs/tour.md").read_text()
+    tour = (ROOT / "docs/guides/tour.md").read_text()
     blocks = re.findall(r"```sh\n(.*?)```", tour, re.DOTALL)
     commands = "".join(blocks).replace("\\\n", " ").splitlines()
     # The comparisons take minutes, and test_commands.py runs them.
@@ -59,7 +59,7 @@ def test_the_tour_runs_and_finds_a_violation_on_an_external_redis(
 def test_the_documented_github_workflow_succeeds(tmp_path: Path, wheel: Path) -> None:
     """Run each step verbatim, and emulate the GitHub actions."""
     clean = make_clean_system(tmp_path / "system", wheel, "sudo")
-    page = blocks("docs/ci.md")
+    page = blocks("docs/guides/ci.md")
     (text,) = (block.text for block in page if block.language == "yaml")
     (test_file,) = (block.text for block in page if block.values("file") == ["test.toml"])
     env = {"GITHUB_STEP_SUMMARY": "/root/summary.md"}

@@ -14,7 +14,7 @@ from harness.judging.application_result import with_application_result
 from harness.spec import Spec
 from harness.verdicts import Valid
 
-GUIDE = "docs/results.md#exit-codes"
+GUIDE = "docs/reference/results.md#exit-codes"
 
 
 def exit_check(repeat_s: float | None = None, **ended: Any) -> Verdict:

@@ -134,13 +134,13 @@ def _used_base_members(subclass: ast.ClassDef, bound: Mapping[str, str]) -> Iter
 
 def documented_snippets(root: Path) -> Iterator[str]:
     """Yield the Python code blocks of the README and the documents."""
-    for path in [root / "README.md", *sorted(root.glob("docs/*.md"))]:
+    for path in [root / "README.md", *sorted(root.glob("docs/**/*.md"))]:
         yield from re.findall(r"```python\n(.*?)```", path.read_text(), re.DOTALL)
 
 
 def names_in_prose(root: Path) -> Iterator[str]:
     """Yield the dotted names that the documents mention, such as `harness.db.Hunting`."""
-    for path in [root / "README.md", *sorted(root.glob("docs/*.md"))]:
+    for path in [root / "README.md", *sorted(root.glob("docs/**/*.md"))]:
         for name in re.findall(r"`((?:harness|targets)[\w.]*[.:][A-Z]\w*)", path.read_text()):
             with contextlib.suppress(ImportError, AttributeError):  # the match may be a file name
                 resolve_dotted_name(name.replace(":", "."))

@@ -25,7 +25,7 @@ WORKERS = 5
 
 
 class Store:
-    """A sequential implementation of the operations in docs/workloads.md."""
+    """A sequential implementation of the operations in docs/reference/workloads.md."""
 
     def __init__(self, workload: str) -> None:
         self.workload = workload

@@ -17,7 +17,7 @@ from harness.history.application_events import ApplicationEnded
 from harness.history.recorded import Recorded
 
 QUOTED_OUTPUT_LINES: Final = 2  # lines of output in the message; the evidence has more
-GUIDE: Final = "docs/results.md#a-program-that-is-stopped"
+GUIDE: Final = "docs/reference/results.md#a-program-that-is-stopped"
 # A repetition may hang if it has lasted this many times as long as any other, and this much longer.
 HANG_FACTOR, HANG_MARGIN_S = 2, 5.0
 

@@ -70,7 +70,7 @@ def remote_engine_error(reason: str) -> UsageError:
     """Return the error for an engine that does not run on this machine."""
     return UsageError(
         f"{reason}: the Docker engine runs on another machine or in a virtual machine; run the "
-        f"harness there from its Docker image (see docs/environments.md): "
+        f"harness there from its Docker image (see docs/reference/environments.md): "
         f"{RUN_ON_ENGINE_HOST} run …"
     )
 

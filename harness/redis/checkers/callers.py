@@ -22,7 +22,7 @@ STUCK_NS: Final = 10 * 10**9
 MIN_STUCK_CALLS: Final = 3
 MAX_ERROR_CHARS: Final = 80
 READS: Final = frozenset({"GET", "STRLEN"})
-GUIDE: Final = "docs/drivers.md#callers-that-never-recover"
+GUIDE: Final = "docs/guides/drivers.md#callers-that-never-recover"
 
 
 def _summary_of(recorded: Recorded) -> DriverCalled:

@@ -1,7 +1,7 @@
 """Drivers: programs that send commands through an unmodified client library.
 
-They use the line protocol in docs/drivers.md, as a user's own driver does. They import nothing from
-the harness, so that they can run with the user's version of the library.
+They use the line protocol in docs/guides/drivers.md, as a user's own driver does. They import
+nothing from the harness, so that they can run with the user's version of the library.
 """
 
 from __future__ import annotations

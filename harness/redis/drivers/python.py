@@ -1,6 +1,7 @@
 """A driver that sends commands through redis-py or valkey-glide, constructed as in their READMEs.
 
-Run it as `python harness/redis/drivers/python.py redis-py`. See docs/drivers.md for the protocol.
+Run it as `python harness/redis/drivers/python.py redis-py`. See docs/guides/drivers.md for the
+protocol.
 """
 
 from __future__ import annotations

@@ -268,7 +268,7 @@ declare namespace data {
   }
 
   /**
-   * How to operate a cluster. The fields are the keys in docs/database-reference.md.
+   * How to operate a cluster. The fields are the keys in docs/reference/database-reference.md.
    *
    * Attributes:
    *     file: The test file, as the user named it.
@@ -951,7 +951,7 @@ declare namespace data {
   }
 
   /**
-   * A section of the manual. `reference` is its page and anchor, as in `docs/ci.md#setup`.
+   * A section of the manual. `reference` has the form `docs/guides/ci.md#setup`.
    */
   interface GuideSection {
     reference: string;

@@ -2,11 +2,12 @@
 
 `targets.bugs` explains how one is enabled.
 
-Each bug breaks one rule of docs/memorydb-rules.md or docs/transaction-log.md, as an oversight
-might, and does nothing else. `harness selftest` hunts the bugs from outside, by runs with faults,
-to measure what the harness detects. (The mutants in tests/targets/memorydb_py break the same kind
-of rule, but for targeted tests.) A bug calls `hit`, which counts it as triggered, only when it
-changes the behaviour, because a run that never triggered the bug proves nothing about the checkers.
+Each bug breaks one rule of docs/design/memorydb-rules.md or docs/design/transaction-log.md, as an
+oversight might, and does nothing else. `harness selftest` hunts the bugs from outside, by runs with
+faults, to measure what the harness detects. (The mutants in tests/targets/memorydb_py break the
+same kind of rule, but for targeted tests.) A bug calls `hit`, which counts it as triggered, only
+when it changes the behaviour, because a run that never triggered the bug proves nothing about the
+checkers.
 """
 
 from targets.bugs import Bugs

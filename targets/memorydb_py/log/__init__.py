@@ -6,5 +6,5 @@
 - `store`, `storage/`: the durable log of one AZ.
 - `messages`, `wire`: the network protocol.
 
-See docs/transaction-log.md.
+See docs/design/transaction-log.md.
 """

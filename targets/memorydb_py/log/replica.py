@@ -1,6 +1,6 @@
 """The Raft replica of an AZ: connects the parts in `raft/` and dispatches messages to them.
 
-See docs/transaction-log.md for how it extends Raft to tolerate wiped disks.
+See docs/design/transaction-log.md for how it extends Raft to tolerate wiped disks.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A lease counts from before its renewal is sent, because the primary cannot know when the log commits
 it. Renewals are log entries, so any candidate has seen the last one, and waits longer than its
-duration (`election`). docs/memorydb-rules.md shows why two leases never overlap.
+duration (`election`). docs/design/memorydb-rules.md shows why two leases never overlap.
 
 The lease cannot be renewed while a command blocks the event loop. A renewal thread would let a hung
 primary keep its lease forever. Instead, the primary requests a long lease before it starts work

@@ -3,7 +3,8 @@
 A node becomes the primary by a conditional append, which only one contender can win, and remains
 the primary by appending lease renewals (section 4.1 of the MemoryDB paper, SIGMOD 2024). `election`
 decides when a replica campaigns and `lease` how long a primary serves. `follower` implements the
-replica's side of the log and `appends` the primary's. docs/memorydb-rules.md lists the rules.
+replica's side of the log and `appends` the primary's. docs/design/memorydb-rules.md lists the
+rules.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 Source and target must agree on which writes are forwarded and which keys are copied again, even
 after a failover of either, so `split_migrating_effects` decides that from the log alone. Imported
 keys are staged in a separate engine until this shard owns the slots. In the main engine they would
-show up in SCAN, expire, and be hard to remove after an abort. docs/slot-migration.md has the
+show up in SCAN, expire, and be hard to remove after an abort. docs/design/slot-migration.md has the
 protocol.
 """
 

@@ -330,7 +330,7 @@ def test_rows_with_repeated_values_get_the_verdict_of_the_oracle(tmp_path: Path)
 def test_the_example_in_the_manual_matches_the_output(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    page = (ROOT / "docs/histories.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/histories.md").read_text(encoding="utf-8")
     _, history, _, output, *_ = page.split("### Deletes and selects")[1].split("```")
     path = tmp_path / "rows.json"
     path.write_text(history.removeprefix("json"))

@@ -425,7 +425,7 @@ def test_values_of_other_shapes_have_a_witness(f: str, value: object) -> None:
 
 
 class MinimalRegister:
-    """The register of docs/checking.md, which has only the required members."""
+    """The register of docs/reference/checking.md, which has only the required members."""
 
     recurs = True
     steps = 0

@@ -1,4 +1,4 @@
-"""A tiny sequential server for each workload, written from docs/workloads.md.
+"""A tiny sequential server for each workload, written from docs/reference/workloads.md.
 
 Each server is a function (state, f, request, recorded_reply) -> (reply, new state). States are
 immutable. Requests and replies have the form that they have in a history, without their key. A

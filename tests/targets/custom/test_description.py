@@ -174,5 +174,5 @@ def test_a_crash_pattern_proves_a_crash():
 
 
 def test_the_reference_lists_every_key():
-    page = (ROOT / "docs/database-reference.md").read_text()
+    page = (ROOT / "docs/reference/database-reference.md").read_text()
     assert [key for key in _READERS if f"`{key}`" not in page] == []

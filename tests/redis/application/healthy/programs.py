@@ -5,7 +5,7 @@
 A program exits with 0 unless the database stays unusable for a minute.
 
 No phase has a time limit that can expire during an outage. Such a consumer has the same traffic as
-a consumer that died, and is a known false positive; see docs/client-failures.md.
+a consumer that died, and is a known false positive; see docs/reference/client-failures.md.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The replication protocol of the log under faults, as specified in docs/transaction-log.md."""
+"""The replication protocol of the log under faults; see docs/design/transaction-log.md."""
 
 from __future__ import annotations
 

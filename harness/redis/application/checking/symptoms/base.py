@@ -15,7 +15,7 @@ from harness.history.observations import CLIENT_ACTIVITY, OPERATIONS, BlindSpot
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.symptoms.recovery import MIN_GRACE_NS, Recovery
 
-GUIDE: Final = "docs/client-failures.md"
+GUIDE: Final = "docs/reference/client-failures.md"
 MAX_STORED_SYMPTOMS: Final = 20
 MAX_WARNINGS: Final = 3
 

@@ -61,7 +61,7 @@ def test_a_consumer_that_a_fault_ended_has_stalled(tmp_path, push, pop):
     assert verdict.why.startswith("the consumer of q")
     assert "work waited for 5.0 s" in verdict.why
     assert f"{pop.split()[0]} was sent until the kill fault at 2.0 s and never again" in verdict.why
-    assert verdict.evidence["guide"] == "docs/client-failures.md#stalled-consumer"
+    assert verdict.evidence["guide"] == "docs/reference/client-failures.md#stalled-consumer"
 
 
 @pytest.mark.parametrize(("push", "pop"), QUEUES)

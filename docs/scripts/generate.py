@@ -1,0 +1,188 @@
+"""Regenerates the documentation that is derived from code: tables, examples and anomalies.
+
+    python docs/scripts/generate.py
+
+Each generated part stands between `<!-- generated: NAME -->` and `<!-- end -->`. All targets must
+be available on the machine (see `harness doctor`).
+"""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+
+import anomalies
+
+from harness.cli.list_ import (
+    deployments_supporting,
+    environment_option_help,
+    find_deployments,
+    first_sentence,
+)
+from harness.nemesis import catalogue
+from harness.registry import load, names
+from harness.running.resolving import workload_class
+from harness.violations import TYPES, ViolationType
+from harness.workloads.base import WorkloadOptions
+
+DOCS = Path(__file__).resolve().parents[1]
+ROOT = DOCS.parent
+MARK = re.compile(r"(<!-- generated: ([a-z_. ]+) -->\n).*?(<!-- end -->)", re.DOTALL)
+
+
+def markdown_table(head: Iterable[str], rows: Iterable[Iterable[str]]) -> str:
+    cells = [list(head), *map(list, rows)]
+    cells.insert(1, ["---"] * len(cells[0]))
+    return "".join(f"| {' | '.join(_escape_cell(each) for each in row)} |\n" for row in cells)
+
+
+def _escape_cell(text: str) -> str:
+    return " ".join(text.split()).replace("|", "\\|")
+
+
+def faults_table() -> str:
+    """Return a row for each fault. `harness list faults NAME` prints the details."""
+    rows = []
+    for fault in catalogue.all_faults():
+        # The presets of `partition` take their only parameters from their names.
+        parameters = () if fault.name.startswith("partition-") else fault.takes.__annotations__
+        summary = f"{first_sentence(type(fault).__doc__)}."
+        rows.append([f"`{fault.name}`", summary, ", ".join(f"`{each}`" for each in parameters)])
+    return markdown_table(("fault", "what it does", "parameters"), rows)
+
+
+def models_table() -> str:
+    """Return a row for each model, without the paragraphs about its internal state."""
+    rows: dict[str, list[str]] = {}
+    for name in names("harness.models"):
+        paragraphs = inspect.cleandoc(load("harness.models", name).__doc__ or "").split("\n\n")
+        # Users do not write the histories of these two models, which only workloads record.
+        shown = paragraphs[:1] if name in ("application", "redis") else paragraphs
+        text = " ".join(each for each in shown if not each.startswith(("The state", "A state")))
+        rows.setdefault(text, []).append(f"`{name}`")
+    return markdown_table(("model", "operations"), ([", ".join(n), t] for t, n in rows.items()))
+
+
+def violations_table() -> str:
+    def describe_violation(type: ViolationType) -> str:
+        """Return the plural description of a violation type, or else its heading."""
+        if type.many != type.id:
+            return type.many
+        heading = re.sub(r" (on|of) \{\{ on \}\}", "", type.heading) or "A guarantee is broken"
+        return heading[0].lower() + heading[1:]
+
+    rows = ([f"`{each.id}`", each.rank, describe_violation(each)] for each in TYPES.values())
+    return markdown_table(("id", "rank", "meaning"), rows)
+
+
+def list_faults_excluded_from_all() -> str:
+    outside = [f.name for f in catalogue.all_faults() if not f.traits.in_all]
+    return ", ".join(f"`{name}`" for name in outside if not name.startswith("partition-")) + "\n"
+
+
+def guarantees_table() -> str:
+    """Return a table of each target's guarantees, with the supported faults that they cover."""
+    found, _ = find_deployments()
+    rows: dict[tuple[str, str], list[str]] = {}
+    for name, shown in (("cluster", "Redis, Valkey"), ("memorydb", "`memorydb`")):
+        under = load("harness.targets", name).promise_under
+        for fault in catalogue.all_faults():
+            if name in deployments_supporting(fault, found) and not fault.name.startswith(
+                "partition-"
+            ):
+                promise = under(fault.name, fault.traits.disturbs)
+                says = promise.says if promise.binds else f"**nothing**: {promise.says}"
+                rows.setdefault((shown, says), []).append(f"`{fault.name}`")
+    lines = [[shown, ", ".join(kinds), says] for (shown, says), kinds in rows.items()]
+    return markdown_table(("target", "faults", "guarantee"), lines)
+
+
+def workloads_table() -> str:
+    rows = []
+    for name in names("harness.workloads"):
+        options = WorkloadOptions(nodes=("n1", "n2", "n3"), concurrency=10)
+        claims = workload_class(name, "redis")(options).claims()
+        rows.append([f"`{name}`", ", ".join(f"`{claim}`" for claim in claims)])
+    return markdown_table(("workload", "checks"), rows)
+
+
+def isolation_levels_table() -> str:
+    heads = ("level", "guarantee", "forbids cycles of", "implies", "source",
+             "weakest level to forbid", "strongest level to allow")  # fmt: skip
+    return markdown_table(heads, anomalies.levels())
+
+
+def targets() -> str:
+    found, _ = find_deployments()
+    rows = [
+        [f"`{n}`", (load("harness.targets", n).__doc__ or "").split("\n\n")[0],
+         ", ".join(e.name for _, e in found.get(n, ())) or "all except simulated"]
+        for n in names("harness.targets")
+    ]  # fmt: skip
+    return markdown_table(("target", "what it is", "environments"), rows)
+
+
+def target_options_table() -> str:
+    settings = {name: load("harness.targets", name).settings for name in names("harness.targets")}
+    return markdown_table(("target", "--option", "description"), _merged_option_rows(settings))
+
+
+def environment_options_table() -> str:
+    found = {name: environment_option_help(name) for name in names("harness.environments")}
+    return markdown_table(("environment", "option", "description"), _merged_option_rows(found))
+
+
+def _merged_option_rows(options: Mapping[str, Mapping[str, str]]) -> list[list[str]]:
+    """Return a table row per option. Targets or environments with an equal option share a row."""
+    rows: dict[tuple[str, str], list[str]] = {}
+    for name, descriptions in options.items():
+        for option in descriptions.items():
+            rows.setdefault(option, []).append(f"`{name}`")
+    return [[", ".join(owners), f"`{option}`", text] for (option, text), owners in rows.items()]
+
+
+def example_code(name: str) -> str:
+    """Return a file of tests/extensions as a code block. `tests/test_extensions.py` runs it."""
+    return f"```python\n{(ROOT / 'tests' / 'extensions' / name).read_text()}```\n"
+
+
+TABLES: Mapping[str, Callable[[], str]] = {
+    "faults": faults_table,
+    "violations": violations_table,
+    "faults outside all": list_faults_excluded_from_all,
+    "promises": guarantees_table,
+    "workloads": workloads_table,
+    "models": models_table,
+    "levels of isolation": isolation_levels_table,
+    "targets": targets,
+    "target options": target_options_table,
+    "environment options": environment_options_table,
+    "anomalies of transactions": anomalies.section(anomalies.TRANSACTIONS),
+    "anomalies of objects": anomalies.section(anomalies.OBJECTS),
+}
+
+
+def generated(text: str) -> str:
+    """Return a document's text with all its generated parts rewritten."""
+
+    def content(name: str) -> str:
+        return example_code(name) if name.endswith(".py") else TABLES[name]()
+
+    return MARK.sub(lambda m: f"{m[1]}{content(m[2])}{m[3]}", text)
+
+
+def main() -> None:
+    for path in sorted(DOCS.rglob("*.md")):
+        text = path.read_text()
+        updated = generated(text)
+        if updated != text:
+            path.write_text(updated)
+            print(f"wrote {path.name}")
+    for name, text in anomalies.drawings().items():
+        (DOCS / "images/anomalies" / name).write_text(text)
+
+
+if __name__ == "__main__":
+    main()
