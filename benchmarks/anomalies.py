@@ -22,10 +22,8 @@ from harness.formats.lazy_history import LazyEventHistory
 from harness.history import Op, encode
 from harness.native import _core
 
-ANOMALY_POSITIONS = (
-    0.005,
-    0.995,
-)  # Where the anomaly is inserted, as a fraction of the history's length.
+# Where the anomaly is inserted, as a fraction of the history's length.
+ANOMALY_POSITIONS = (0.005, 0.995)
 INDEX_STRIDE = 100  # Gaps between event indices leave space for the anomaly's events.
 
 # The isolation level and transactions of each anomaly. A write is (key, number). A read is (key,

@@ -31,10 +31,8 @@ from harness.running.resolving import resolved
 from harness.spec import Spec
 
 PRIMARY = {"victim": "primary"}
-DURABLE_OPTIONS = {
-    "appendonly": "yes",
-    "appendfsync": "always",
-}  # so that only a failover loses writes
+# With these options, only a failover loses writes.
+DURABLE_OPTIONS = {"appendonly": "yes", "appendfsync": "always"}
 FAULT_START_S = 2.0
 # How long the primary stays down. The `redis` target has no failover and waits for the restart.
 DOWNTIME_S = {"redis": 2.0, "sentinel": 7.0, "cluster": 7.0}

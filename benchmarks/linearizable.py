@@ -246,9 +246,8 @@ def main() -> None:
             assert porcupine_result.verdict in ("Unknown", "Ok" if history.valid else "Illegal"), (
                 porcupine_result
             )
-        if isinstance(
-            history, ContainerHistory
-        ):  # Porcupine takes over 15 s for 1,000 queue operations.
+        # Porcupine takes over 15 s for 1,000 queue operations.
+        if isinstance(history, ContainerHistory):
             seconds, mark = None, "*"
         porcupine = f"{seconds:.3g}{mark}" if seconds else f"> 20{mark}"
         ratio = f"{(seconds or 20) / result.seconds:,.0f}"

@@ -24,10 +24,8 @@ from harness.environments.protocol import EnvironmentOptions
 from targets.memorydb_py.target import MemoryDB
 
 SHARDS = (1, 3, 6)
-REQUEST_FACTOR_BY_DEPTH = {
-    1: 1,
-    16: 6,
-}  # Maps the pipeline depth to a multiplier for the request count.
+# Maps the pipeline depth to a multiplier for the request count.
+REQUEST_FACTOR_BY_DEPTH = {1: 1, 16: 6}
 
 
 async def measure_write_rate(shards: int, pipeline: int, requests: int) -> float:

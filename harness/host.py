@@ -29,9 +29,8 @@ FSYNC_THREADS_PER_DISK = 2
 # Unlike CLOCK_MONOTONIC on Linux, CLOCK_BOOTTIME keeps running while the machine is suspended, so a
 # lease cannot outlast its duration because of a suspend.
 _LEASE_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-_FsyncRequest = tuple[
-    int, asyncio.AbstractEventLoop, "asyncio.Future[None]"
-]  # descriptor, loop, result
+# The file descriptor, the caller's loop and the result.
+_FsyncRequest = tuple[int, asyncio.AbstractEventLoop, "asyncio.Future[None]"]
 
 
 class Disk(Protocol):

@@ -69,9 +69,8 @@ def test_an_error_in_the_users_code_names_file_line_and_function(folder: Path) -
         locate_user_error(catch_user_exception("spec", "Mine", "spec"))
         == "spec.py:3, in spec: KeyError: 'port'"
     )
-    error = catch_user_exception(
-        "data", "read"
-    )  # raised in the standard library, which the user's code called
+    # The error is raised in the standard library, which the user's code called.
+    error = catch_user_exception("data", "read")
     assert (locate_user_error(error) or "").startswith(
         "data.py:5, in read: JSONDecodeError: Expecting"
     )

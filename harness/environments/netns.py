@@ -53,9 +53,8 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
         if not options.only_listed:
             _check_requirements()
         self._network_number: int | None = None  # N in 198.18.N.0/24
-        self._network_lock: int | None = (
-            None  # the file descriptor of the lock that reserves the network
-        )
+        # The file descriptor of the lock that reserves the network.
+        self._network_lock: int | None = None
         self._addresses: dict[str, str] = {}
 
     def dials_from(self, process: str) -> tuple[int, int] | None:

@@ -77,9 +77,8 @@ class ProcessManager:
         self._running: dict[str, _ServerInstance] = {}
         self._fork_servers: dict[Hashable, ForkServer] = {}
         self._fork_servers_lock = asyncio.Lock()
-        self._log_stats: dict[
-            str, tuple[int, int]
-        ] = {}  # inode and size of each log, when last read
+        # Inode and size of each log, when last read.
+        self._log_stats: dict[str, tuple[int, int]] = {}
 
     def __contains__(self, process: str) -> bool:
         return process in self._running

@@ -62,9 +62,8 @@ class RealTimeEnvironment:
         self._keeps_connections = False
         self.trusted: Path | None = None
         self._recording_path: Path | None = None
-        self._application_ports: dict[
-            str, int
-        ] = {}  # the proxy's port for applications, by process
+        # The proxy's port for applications, by process.
+        self._application_ports: dict[str, int] = {}
 
     def now(self) -> int:
         return time.monotonic_ns() - self._started

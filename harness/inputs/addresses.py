@@ -35,9 +35,8 @@ _LOGIN = r"(?:(?P<login>{})@)?(?P<rest>.*)"
 _URL = re.compile(rf"(?P<scheme>[a-z]+)://{_LOGIN.format('.*')}", re.IGNORECASE)
 _UNIX = re.compile(rf"(?P<scheme>unix)://{_LOGIN.format('[^/]*')}", re.IGNORECASE)
 _HOST = re.compile(r"\w(?:[\w.-]*\w)?\.?")
-_NEEDS_URL_QUOTING = re.compile(
-    r"[\s,;%?@]"
-)  # A socket path with these characters must be written as a URL.
+# A socket path with these characters must be written as a URL.
+_NEEDS_URL_QUOTING = re.compile(r"[\s,;%?@]")
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -434,9 +434,8 @@ class LostReplica:
         self.process = process
         self._system = system
         self._died = False
-        self._logs: NewProcessOutput | None = (
-            None  # log output since a bit was flipped; None before
-        )
+        # The log output since a bit was flipped; None until then.
+        self._logs: NewProcessOutput | None = None
         self._may_be_unsynced = False
 
     async def kill(self, *, drop_held: bool = False) -> None:

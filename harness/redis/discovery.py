@@ -43,11 +43,8 @@ from harness.redis.client.tls import tls_arguments
 
 SENTINEL_PORT = 26379
 PROBE_TIMEOUT_S = 2.0
-_NO_REPLY_ERRORS = (
-    rx.RedisError,
-    OSError,
-    ValueError,
-)  # redis-py raises ValueError for a malformed MOVED
+# redis-py raises ValueError for a malformed MOVED.
+_NO_REPLY_ERRORS = (rx.RedisError, OSError, ValueError)
 # How long after its start a container's server may take to respond, allowing for a busy machine.
 STARTUP_TIMEOUT_S = 25
 # Do not poll more often: polling takes CPU time from the servers that are starting.

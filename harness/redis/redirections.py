@@ -42,9 +42,8 @@ class AddressRewriter:
 
     def __init__(self) -> None:
         self._proxy_by_address: dict[tuple[bytes, bytes], tuple[bytes, bytes]] = {}
-        self._host_by_process: dict[
-            str, bytes
-        ] = {}  # substituted for an empty host in a process's replies
+        # These hosts replace an empty host in a process's replies.
+        self._host_by_process: dict[str, bytes] = {}
         self._address_pattern: re.Pattern[bytes] | None = None
 
     def add(self, process: str, hosts: Iterable[str], port: int, public: Address) -> None:

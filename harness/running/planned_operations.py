@@ -59,7 +59,7 @@ class PlanReplayer(msgspec.Struct, frozen=True):
 def replay_operations(operations: Sequence[PlannedOperation], workload: Workload) -> Generator:
     """Return the generator of the operations of a plan."""
     by_client: dict[int, list[PlannedOperation]] = {}
-    for each in sorted(operations, key=lambda queue: queue.at_s):
+    for each in sorted(operations, key=lambda operation: operation.at_s):
         by_client.setdefault(each.client, []).append(each)
     adapt_value = workload.asked_now
     return PlanReplayer(by_client, adapt_value)

@@ -32,9 +32,8 @@ MAX_TAIL_LINES, MAX_TAIL_LINE_CHARS, MAX_TAIL_BYTES = 8, 240, 1 << 16
 _ANSI_ESCAPE: Final = re.compile(r"\x1b\[[0-9;?]*[A-Za-z]")
 # The padding with which a program such as pytest fills a line to the terminal width.
 _LINE_PADDING: Final = re.compile(r"^=+ | =+$|(?<= ) +")
-_TERMINAL_WIDTH_VARIABLES: Final = {
-    "COLUMNS": "200"
-}  # without a terminal, pytest would truncate its summary lines
+# Without a terminal, pytest would truncate its summary lines.
+_TERMINAL_WIDTH_VARIABLES: Final = {"COLUMNS": "200"}
 
 # Given a process group and a flag, enables or disables killing that group when the harness exits.
 Guard = Callable[[int, bool], Awaitable[None]]

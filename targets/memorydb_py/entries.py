@@ -211,9 +211,8 @@ def _decode_control(fields: list[Any]) -> ControlEntry:
     if not isinstance(kind, int) or not 0 <= kind < len(_CONTROL_TYPES):
         raise ValueError(f"unknown entry type {kind!r}")
     entry_type = _CONTROL_TYPES[kind]
-    return msgspec.convert(
-        values[: len(entry_type._fields)], entry_type
-    )  # later versions may add fields
+    # Later versions may add fields.
+    return msgspec.convert(values[: len(entry_type._fields)], entry_type)
 
 
 # Replay checks that each entry can be applied, and verifies the running checksum. An AZ's checksum

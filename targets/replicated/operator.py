@@ -153,9 +153,8 @@ class OperatorFailover(ReplicatedDatabase):
         is_stale_primary = promoted != node and await self.control.is_primary(node)
         if is_stale_primary:
             await self.repoint([node])
-        elif (
-            is_stale_primary is not None
-        ):  # None means no reply, and then `settle` queries the node again
+        # None means no reply, and then `settle` queries the node again.
+        elif is_stale_primary is not None:
             self._unconfirmed.pop(node, None)
 
     async def settle(self, timeout_s: float) -> None:

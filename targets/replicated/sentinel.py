@@ -137,9 +137,8 @@ class Sentinel(Vanilla):
         self._primary_name, self._attached_sentinel_addresses = PRIMARY_NAME, dict[str, Address]()
         self._sentinel_credentials = self.options.credentials  # credentials for the Sentinels
         self._sentinels_started = False
-        self._query_coalescers: dict[
-            str, QueryCoalescer
-        ] = {}  # clients' discovery queries, by host
+        # Clients' discovery queries, by host.
+        self._query_coalescers: dict[str, QueryCoalescer] = {}
         self._epoch = 0  # the newest configuration epoch that any Sentinel reports
         self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
         self._configured: set[str] = set()  # processes whose configuration file exists

@@ -239,9 +239,8 @@ class Session(asyncio.Protocol):
         self._postponed = False  # whether the session is blocked by a command that will be retried
         self._reading = True
         self._scheduled = False  # whether execution is scheduled or running
-        self._writing_paused = (
-            False  # whether the transport has more than UNSENT_BYTES_MAX buffered
-        )
+        # Whether the transport has more than UNSENT_BYTES_MAX buffered.
+        self._writing_paused = False
         self.out_bytes = 0  # total size of `out`
         self._parked_bytes = 0
         self.soft_since: float | None = None  # when the soft output limit was first exceeded

@@ -34,9 +34,8 @@ from tests.extensions.environment import InProcess
 PORTS = ("client", "peer")
 SOURCE = Path(relay.__file__).read_bytes()
 TIMEOUT_S = 20
-PARTITIONED_TIMEOUT_S = (
-    0.1  # A partitioned link never replies, so a short timeout cannot fail the test.
-)
+# A partitioned link never replies, so a short timeout cannot fail the test.
+PARTITIONED_TIMEOUT_S = 0.1
 
 
 def make(name: str, folder: Path, **options):

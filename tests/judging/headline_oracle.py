@@ -192,9 +192,8 @@ class ViolationHistory:
         return any(value != str(r) for r in self.read_results(p)) and not self._includes(p, value)
 
     def _includes(self, p, value):
-        if _transaction_steps(
-            p
-        ):  # a transaction may read a key again after it has written the value
+        # A transaction may read a key again after it has written the value.
+        if _transaction_steps(p):
             first = self.read_results(p)[0]
             return value in map(str, first) if isinstance(first, list) else str(first) == value
         return self.occurrences(p, value) > 0

@@ -61,9 +61,8 @@ class ServerWithClients:
         self._next_send_ms = dict.fromkeys(range(1, self.clients + 1), 0)
         # By client, the execution time and the reply time of each command.
         self._sent: dict[int, list[tuple[int, int]]] = {client: [] for client in self._next_send_ms}
-        self._pending_watch: dict[
-            int, str
-        ] = {}  # by client, the ID of a WATCH whose EXEC is pending
+        # By client, the ID of a WATCH whose EXEC is pending.
+        self._pending_watch: dict[int, str] = {}
         self._watches: dict[str, dict[bytes, Any]] = {}
         self._write_counts: dict[bytes, int] = {}
         self._last_watch_id = 0

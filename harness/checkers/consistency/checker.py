@@ -29,9 +29,8 @@ DISPLAY_NAMES: Final = {  # the names that verdicts use
     "causal-memory": "causal memory",
     "causal": "causal consistency",
 }
-_ALWAYS_FORBIDDEN_ANOMALIES: Final = forbidden_anomalies(
-    "read-committed"
-)  # reads that no order of writes explains
+# Reads that no order of writes explains.
+_ALWAYS_FORBIDDEN_ANOMALIES: Final = forbidden_anomalies("read-committed")
 
 NO_WRITE_SEEN: Final = "no read returned a written value, so the history cannot show a violation"
 

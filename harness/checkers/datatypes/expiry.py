@@ -30,10 +30,8 @@ DEFAULT_CLOCK_ERROR_MS: Final = 10  # clock error assumed for a history without 
 # Multiplies history indices, so that synthetic `expire` operations fit between the recorded ones.
 INDEX_SCALE: Final = 1 << 22
 EXPIRE: Final = "expire"
-CLOCK_FAULT_FIELDS: Final = (
-    "ppm",
-    "clock_ms",
-)  # identify a clock fault: no other fault records these fields
+# These fields identify a clock fault, because no other fault records them.
+CLOCK_FAULT_FIELDS: Final = ("ppm", "clock_ms")
 UNBOUNDED_ERROR_NS: Final = 1 << 60
 END_OF_TIME: Final = 1 << 62
 

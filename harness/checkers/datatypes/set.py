@@ -39,9 +39,8 @@ VIOLATION_TYPES = frozenset(
 )
 # Violation types for elements that were read, but whose add was not acknowledged.
 UNACKNOWLEDGED_ELEMENT_TYPES = frozenset({OBSERVED_ELEMENT_LOST, OBSERVED_ELEMENT_STALE_READ})
-LOST_ELEMENT_TYPES = frozenset(
-    {ELEMENT_LOST, OBSERVED_ELEMENT_LOST}
-)  # Violation types for elements that the final read lacks.
+# Violation types for elements that the final read lacks.
+LOST_ELEMENT_TYPES = frozenset({ELEMENT_LOST, OBSERVED_ELEMENT_LOST})
 
 
 class SetAccounting:

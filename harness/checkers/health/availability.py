@@ -34,9 +34,8 @@ from harness.spec import Spec
 from harness.topology import slot_of
 
 MIN_OUTAGE_NS = 500_000_000
-LOW_AVAILABILITY_SHARE = (
-    0.5  # a run that was available for a smaller share of its time gets a warning
-)
+# A run that was available for a smaller share of its time gets a warning.
+LOW_AVAILABILITY_SHARE = 0.5
 MAX_STORED_OUTAGES = 1000  # outage windows in a verdict's evidence
 TRUNCATION_MARK = "…"  # ends a truncated list of slot owners, possibly in the middle of an entry
 

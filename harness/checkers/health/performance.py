@@ -131,9 +131,10 @@ def series(pairs: Sequence[Pair], buckets: int = 200) -> dict[str, Any]:
     """
     end = max([p.done.time for p in pairs if p.done is not None], default=1)
     width = max(1, -(-end // buckets))
+    # The dictionaries are nested, to avoid building and hashing a tuple for each operation.
     by_type: defaultdict[str, defaultdict[str, defaultdict[int, list[int]]]] = defaultdict(
         lambda: defaultdict(lambda: defaultdict(list))
-    )  # nested, to avoid building and hashing a tuple for each operation
+    )
     for p in pairs:
         done, invoke = p.done, p.invoke
         if done is not None:

@@ -444,9 +444,8 @@ def _unknown_transactions_read_from(
     transactions: Sequence[Transaction], writer_of: Writers, lists: set[Hashable]
 ) -> set[int]:
     """Return the transactions of unknown outcome whose writes were read, and so took effect."""
-    unknown_writes: dict[
-        Hashable, set[Any]
-    ] = {}  # by key: values whose write has an unknown outcome
+    # By key: values whose write has an unknown outcome.
+    unknown_writes: dict[Hashable, set[Any]] = {}
     for (key, value), (writer, _) in writer_of.items():
         if not transactions[writer].known:
             unknown_writes.setdefault(key, set()).add(value)
@@ -486,9 +485,8 @@ class _ReadAnalyzer:
         self._revealed_orders: dict[Hashable, list[tuple[tuple[Any, ...], int]]] = {}
         # By (key, version): the transactions that read that version and then wrote the key.
         self._overwriters: dict[tuple[Hashable, Any], list[int]] = {}
-        self._values_written_cache: dict[
-            int, dict[Hashable, dict[Any, int]]
-        ] = {}  # filled by `_values_written`
+        # `_values_written` fills this cache.
+        self._values_written_cache: dict[int, dict[Hashable, dict[Any, int]]] = {}
         self._current_index = INITIAL
 
     def read_all(self, number: int, transaction: Transaction) -> None:

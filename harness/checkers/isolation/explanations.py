@@ -25,9 +25,8 @@ from harness.checkers.isolation.graph import KEYTIME, PROCESS, REALTIME, RW, WR,
 from harness.history.names import client_name
 
 MAX_SENTENCE_CHARS: Final = 228  # a target length, which long values can exceed
-MAX_CLAUSES: Final = (
-    8  # a cycle is incomprehensible without all its clauses, so few are abbreviated
-)
+# A cycle is incomprehensible without all its clauses, so few are abbreviated.
+MAX_CLAUSES: Final = 8
 
 
 TransactionNamer = Callable[[Transaction], str]

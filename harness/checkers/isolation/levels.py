@@ -142,9 +142,8 @@ _LEVEL_DEFINITIONS: Final = (
          "strong-snapshot-isolation"),
     ),
 )  # fmt: skip
-LEVELS: Final[Mapping[str, Level]] = {
-    level.name: level for level in _LEVEL_DEFINITIONS
-}  # the weakest first
+# The weakest level comes first.
+LEVELS: Final[Mapping[str, Level]] = {level.name: level for level in _LEVEL_DEFINITIONS}
 
 
 def implied_levels(name: str) -> list[str]:

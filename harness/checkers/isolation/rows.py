@@ -18,9 +18,8 @@ from harness.checkers.isolation.selects import ALL, InclusiveRange, Step
 from harness.history.columns import Marker
 from harness.models.initial import initial_of
 
-ViolationTest = Callable[
-    [Sequence[Transaction]], bool
-]  # true if the transactions violate the level
+# Returns whether the transactions violate the level.
+ViolationTest = Callable[[Sequence[Transaction]], bool]
 
 
 class Rows:

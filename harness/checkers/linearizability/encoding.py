@@ -74,9 +74,8 @@ class EncodedModel:
             self.requires.append(requires)
             self.installs.append(installs)
         finite = can_revisit_state(model) and not implements_protocol(model, StringModel)
-        finite = finite and not any(
-            isinstance(s, Marker) for s in self._state_by_id
-        )  # such as NEVER
+        # NEVER is an example of a marker.
+        finite = finite and not any(isinstance(s, Marker) for s in self._state_by_id)
         if _OPAQUE in self.requires and getattr(model, "cost", 1) == 1 and finite:
             # the limit keeps exploration linear in the size of the history
             self._resolve_opaque_operations(4 * operations)

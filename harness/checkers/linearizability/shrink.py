@@ -421,9 +421,8 @@ class _Shrinker:
                 if id(e) not in found and (versions := versions_of(e)) and versions[1] is KEEP
             ]  # fmt: skip
         reads.sort(key=lambda e: e.ret, reverse=True)
-        if not self.try_candidate(
-            self._core_without(reads[1:])
-        ):  # the last read alone often suffices
+        # The last read alone often suffices.
+        if not self.try_candidate(self._core_without(reads[1:])):
             self._relax_all(reads, self._core_without)
 
     def _core_without(self, chunk: list[Entry]) -> list[Entry]:

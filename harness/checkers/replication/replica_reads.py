@@ -158,9 +158,8 @@ class NodeReadValues:
             if p.invoke.f == "append":
                 appends[p.invoke.value[0], p.invoke.value[1]] = p
         findings = Findings(recorded)
-        verified_by_key: dict[
-            Hashable, set[Any]
-        ] = {}  # by key: the values whose append is already verified
+        # By key: the values whose append is already verified.
+        verified_by_key: dict[Hashable, set[Any]] = {}
         nonempty_reads = 0
         for r in recorded.node_reads:
             nonempty_reads += bool(r.value)

@@ -58,9 +58,8 @@ class _NamespaceState:
     delays: tuple[tuple[Pair, Delay], ...] = ()
     # Whether the user-space script `delay_line` delays the packets, rather than netem.
     uses_delay_line: bool = False
-    saved_counts: dict[str, int] = field(
-        default_factory=dict
-    )  # the last totals of packet counters that no longer exist in the kernel
+    # The last totals of packet counters that no longer exist in the kernel.
+    saved_counts: dict[str, int] = field(default_factory=dict)
 
 
 class KernelNetwork:

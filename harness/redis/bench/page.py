@@ -13,10 +13,8 @@ from harness.redis.bench.plots import colour, plot
 from harness.report.template import rendered
 from harness.results import Run, write_json, write_whole
 
-SMALL_PLOT_SIZE, WIDE_PLOT_SIZE = (
-    (340, 240),
-    (960, 230),
-)  # The (width, height) of the small and of the wide plots.
+# The (width, height) of the small and of the wide plots.
+SMALL_PLOT_SIZE, WIDE_PLOT_SIZE = ((340, 240), (960, 230))
 YES_NO = {True: "yes", False: "no"}
 # The CSS class for a result that agrees or disagrees with the MemoryDB paper.
 AGREEMENT_CSS_CLASSES = {True: "valid", False: "invalid"}

@@ -168,9 +168,8 @@ class EffectInference:
                 self._lock_owners.add(name, p)
             elif name in ("INCRBY", "GET") and reply is not None:
                 counter_values.append((int(reply), int(last) if name == "INCRBY" else 0))
-        counter_values.sort(
-            key=lambda each: (each[0], -each[1])
-        )  # an increment precedes reads of its result
+        # An increment precedes reads of its result.
+        counter_values.sort(key=lambda each: (each[0], -each[1]))
         surplus = (now - by - before for (before, _), (now, by) in pairwise(counter_values))
         self._increments = _IndeterminateIncrements(amounts, surplus)
 

@@ -69,9 +69,8 @@ from harness.workloads.keyed import KeyedWorkload
 
 WORKERS_PER_GROUP = 4
 OPERATIONS_PER_GROUP = 400
-OPERATIONS_PER_FIELD_TTL_GROUP = (
-    100  # The number of operations on a key group whose hash fields have short TTLs.
-)
+# The number of operations on a key group whose hash fields have short TTLs.
+OPERATIONS_PER_FIELD_TTL_GROUP = 100
 # A group ends with the `DRAINING_STAGES`. Elsewhere, additions soon erase the states that several
 # removals in a row produce. At the end, these states remain for replication and restarts.
 OPERATIONS_PER_STAGE = 14

@@ -23,11 +23,8 @@ from harness.report.drawings.bars import Operation, ValueHighlighter
 from harness.report.drawings.fault_markers import Mark
 from harness.report.drawings.text_metrics import escape, shortened, width
 
-LINE_HEIGHT_PX, BAR_PADDING_PX, BAR_GAP_PX = (
-    16,
-    7,
-    12,
-)  # px: line height, padding inside a bar, gap between bars
+# The padding is inside a bar, and the gap is between bars.
+LINE_HEIGHT_PX, BAR_PADDING_PX, BAR_GAP_PX = (16, 7, 12)
 MIN_EVENT_GAP_PX: Final = 16
 # Maximum label widths, tried in order until the drawing fits.
 LABEL_WIDTHS_PX: Final = (400, 260, 190, 130)

@@ -182,9 +182,8 @@ def _parse_xgroup_options(call: Call, cmd: Command, *, creating: bool) -> tuple[
     """
     args = list(cmd[5:])
     if len(args) > creating and not call.version.since((7, 0), (0, 0)):
-        _lookup_xgroup_target(
-            call, cmd, needed=not creating
-        )  # 6.2 looks up the key and the group first
+        # Redis 6.2 looks up the key and the group first.
+        _lookup_xgroup_target(call, cmd, needed=not creating)
         raise BadSyntax  # 6.2 has no ENTRIESREAD
     create, read = False, ENTRIES_READ_UNKNOWN
     while args:

@@ -30,10 +30,8 @@ BAD_ID = "ERR Invalid stream ID specified as stream command argument"
 UINT64 = 2**64
 # without LIMIT, approximate trimming removes at most this many full radix tree nodes
 MAX_TRIMMED_BLOCKS = 100
-_IDEMPOTENCY_OPTIONS = {
-    b"IDMP": 2,
-    b"IDMPAUTO": 1,
-}  # options of XADD, with their numbers of arguments
+# Options of XADD, with their numbers of arguments.
+_IDEMPOTENCY_OPTIONS = {b"IDMP": 2, b"IDMPAUTO": 1}
 
 # --- ids
 

@@ -66,9 +66,8 @@ class EngineModel:
     is_engine = False
 
     def __init__(self, version: Version) -> None:
-        self.step = lru_cache(MAX_CACHED_STEPS)(
-            self._step_alternatives
-        )  # the linearizability search repeats the same steps
+        # The linearizability search repeats the same steps.
+        self.step = lru_cache(MAX_CACHED_STEPS)(self._step_alternatives)
         self.version = version
 
     @classmethod

@@ -57,9 +57,8 @@ from targets.engine.table import find, merged
 from targets.engine.values import Hash, Library, SortedSet, Stream, Value
 from targets.engine.version import REFERENCE, Version, model_coverage_warnings
 
-MAX_EXPIRY_CANDIDATES: Final = (
-    4  # limits the possibly expired keys whose combinations an operation tries
-)
+# Limits the possibly expired keys whose combinations an operation tries.
+MAX_EXPIRY_CANDIDATES: Final = 4
 # Commands that may write, although COMMAND INFO does not flag them as writes.
 WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})
 WHOLE: Final = FLUSHES | SCRIPTS  # commands that may use keys that they do not name

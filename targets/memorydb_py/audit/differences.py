@@ -88,9 +88,8 @@ class KeyDiffer:
         """Describe how a key on `holder`, a node or snapshot, differs from the log."""
         effects = held.get(key, (b"DEL", key)), self._replayed_engine.recreated(key)
         held_text, logged_text = (self._format_value(key, effect) for effect in effects)
-        if (
-            held_text == logged_text
-        ):  # the difference is invisible to reads, as with consumer group state
+        if held_text == logged_text:
+            # The difference is invisible to reads, as with consumer group state.
             held_text, logged_text = (
                 f"digest {self._key_digest(effect)} of {held_text}" for effect in effects
             )

@@ -8,11 +8,8 @@ TWO_SHARDS, THREE_SHARDS = {"shards": "2"}, {"shards": "3"}
 FREQUENT_SNAPSHOTS, NO_SNAPSHOTS = {"snapshots": "15"}, {"snapshots": "0"}
 # No margin for clock drift, so a lease that lasts slightly too long overlaps with the next lease.
 TIGHT_BACKOFF = {"lease-ms": "500", "backoff-ms": "520", "drift-percent": "0"}
-LONG_CYCLES = {
-    "interval_s": 1.0,
-    "rest_s": 0.3,
-    "time_limit_s": 3.4,
-}  # faults outlast the 500 ms lease
+# These faults outlast the 500 ms lease.
+LONG_CYCLES = {"interval_s": 1.0, "rest_s": 0.3, "time_limit_s": 3.4}
 # Each fault starts before the log has recovered from the previous fault.
 BACK_TO_BACK_FAULTS = {"interval_s": 0.25, "rest_s": 0.0, "time_limit_s": 3.0}
 SHORT_CYCLES = {"interval_s": 0.35, "rest_s": 0.2, "time_limit_s": 5.0, "rate": 40.0}

@@ -55,9 +55,8 @@ class TrackingTable:
         self.readers: dict[bytes, dict[int, None]] = {}
         self._node = node
         self._authority = authority
-        self._last_authority: Hashable = (
-            None  # the value of `authority()` when clients read their keys
-        )
+        # The value of `authority()` when clients read their keys.
+        self._last_authority: Hashable = None
 
     def enable_tracking(self, session: Connection, tracking: TrackingState) -> None:
         self.check()

@@ -147,9 +147,8 @@ class Follower:
         self._catch_up_position = tail.n
         if self._messages_delivered_upto is None:
             self._messages_delivered_upto = max(tail.n, progress.n)
-            if (
-                self._messages_delivered_upto
-            ):  # current subscribers may have missed pub/sub messages in these entries
+            if self._messages_delivered_upto:
+                # Current subscribers may have missed pub/sub messages in these entries.
                 self._listener.on_messages_skipped()
         self._become_ready_if_caught_up(tail_known=True)
 

@@ -154,9 +154,8 @@ class SlotRepairer:
                 (slot, node) for node in ids if node != owner and counts[node][slot]
             ]
         for owner, owned_slots in slots_by_owner.items():
-            self._record_repair(
-                None, owned_slots, owner
-            )  # record first, because the repair may fail halfway
+            # Record first, because the repair may fail halfway.
+            self._record_repair(None, owned_slots, owner)
             await self._migrator.assign_slots(owner, owned_slots, ids[owner])
             # The highest epoch makes the other nodes accept the new owner.
             await self._control.ask(owner, "CLUSTER", "BUMPEPOCH")

@@ -72,9 +72,8 @@ def _has_ended(migration: Mapping[str, Any]) -> bool:
 
 
 SLOTS_PER_BATCH, SETSLOT_CONNECTIONS, KEYS_PER_MIGRATE, MIGRATE_TIMEOUT_MS = 500, 10, 100, 2000
-FIRST_BATCH_SLOTS = (
-    50  # a small first batch, so that clients see a migration early on a slow machine
-)
+# The first batch is small, so that clients see a migration early on a slow machine.
+FIRST_BATCH_SLOTS = 50
 MIGRATION_METHODS = ("classic", "atomic", "abandoned")
 ALL_KEYS_COUNT = 1 << 30  # a key count that means all keys
 RETRY_DELAY_S, ABANDON_AFTER_S, SINGLE_SLOT_PAUSE_S = 0.1, 0.5, 0.05
@@ -109,9 +108,8 @@ class SlotMigrator:
         self._credentials = credentials
         self._atomic = AtomicSlotMigrator(control) if kind == "atomic" else None
         self._abandons = kind == "abandoned"
-        self._classic_tasks: dict[
-            str, asyncio.Task[None]
-        ] = {}  # keyed by a description of the migration
+        # Each key is a description of the migration.
+        self._classic_tasks: dict[str, asyncio.Task[None]] = {}
         self._refused: dict[str, None] = {}  # migrations whose last attempt a node refused
 
     async def start_migration(self, first: int, last: int, source: str, target: str) -> None:
@@ -251,9 +249,8 @@ class SlotMigrator:
         """
         target, owner_id = owner
         ask = self._control.ask
-        await self._send_setslot(
-            source, [slot], "IMPORTING", owner_id
-        )  # otherwise the node refuses MIGRATE for a slot that it does not own
+        # Without IMPORTING, the node refuses MIGRATE for a slot that it does not own.
+        await self._send_setslot(source, [slot], "IMPORTING", owner_id)
         try:
             for key in await ask(source, "CLUSTER", "GETKEYSINSLOT", slot, ALL_KEYS_COUNT):
                 try:

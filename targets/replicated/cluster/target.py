@@ -105,9 +105,8 @@ class Cluster(Vanilla):
             self._named_ports = _require_cluster_bus_support(self.name, env)
         self._shard_count = int(shards) if starts_nodes else 1
         super().__init__(env, replace(options, options=directives))
-        self._query_coalescers: dict[
-            str, QueryCoalescer
-        ] = {}  # clients' discovery queries, by host
+        # Clients' discovery queries, by host.
+        self._query_coalescers: dict[str, QueryCoalescer] = {}
         self._view = ClusterView(env, self.options.credentials, self._known)
         self._membership = ClusterMembership(
             env, self.control, self._known, self._view, self._gossip_address
@@ -266,9 +265,8 @@ class Cluster(Vanilla):
         deadline = self.env.now() + int(timeout_s * 1e9)
         await self._membership.forget_removed()
         for node, home in self._membership.former_shards.items():
-            if (
-                self._known.current.of_node(node) is None
-            ):  # faults prevented the node from rejoining
+            if self._known.current.of_node(node) is None:
+                # Faults prevented the node from rejoining.
                 await self.join(node, home)
         for node in self.env.nodes:
             await self.control.wait(

@@ -83,10 +83,8 @@ class ReplicationStream:
         self._new_id = new_id
         self.id = new_id()
         self.offset = 0
-        self.previous_id_and_offset = (
-            "",
-            -1,
-        )  # the previous id, and the offset up to which it is valid
+        # The previous id, and the offset up to which it is valid.
+        self.previous_id_and_offset = ("", -1)
         self._backlog_buffer = bytearray()
         self._backlog_start = 1  # offset of the first byte in the backlog
 

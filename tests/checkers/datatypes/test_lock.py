@@ -66,10 +66,8 @@ def release_row(owner: int, call: int, ret: int | None, type: str = "ok", held: 
     [
         ([acquire_row(1, 1, 0, 10), acquire_row(2, 2, 20, 30)], False),
         ([acquire_row(1, 1, 0, 10), acquire_row(2, 2, 20, 99)], False),
-        (
-            [acquire_row(1, 1, 0, 10), acquire_row(2, 2, 20, 100)],
-            True,
-        ),  # the first holder's lease may have expired by the second grant
+        # The first holder's lease may have expired by the second grant.
+        ([acquire_row(1, 1, 0, 10), acquire_row(2, 2, 20, 100)], True),
         ([acquire_row(1, 1, 0, 10), release_row(1, 12, 15), acquire_row(2, 2, 20, 30)], True),
         (
             [acquire_row(1, 1, 0, 10), release_row(1, 12, None, "info"), acquire_row(2, 2, 20, 30)],
@@ -110,11 +108,8 @@ def test_declared_clock_error_shortens_the_guaranteed_lease() -> None:
     ("rows", "last", "valid"),
     [
         ([acquire_row(1, 1, 0, 10), acquire_row(2, 2, 100, 120)], 2, True),
-        (
-            [acquire_row(1, 1, 0, 10), acquire_row(2, 3, 100, 120)],
-            3,
-            False,
-        ),  # a token that was never granted
+        # A token that was never granted.
+        ([acquire_row(1, 1, 0, 10), acquire_row(2, 3, 100, 120)], 3, False),
         (
             [acquire_row(1, 1, 0, 10), acquire_row(2, None, 20, 30), acquire_row(3, 2, 200, 210)],
             2,

@@ -34,9 +34,8 @@ from tests.support.history_builders import Row, overlapping
 
 TTL_MS = 12
 WRITING = ("write", "set", "add", "push", "append")
-CLOCK_ERROR_MS = (
-    4  # The maximum difference between two clock readings; each may be off by half of this.
-)
+# The maximum difference between two clock readings; each may be off by half of this.
+CLOCK_ERROR_MS = 4
 SAMPLE_HISTORIES, SOAK_HISTORIES = 120, 10_000
 
 

@@ -27,10 +27,8 @@ def read(call: int) -> Row:
 @pytest.mark.parametrize(
     ("rows", "valid"),
     [
-        (
-            [write(0, 1), write(500, 501), write(900, 901)],
-            True,
-        ),  # no write was attempted in between
+        # No write was attempted in between.
+        ([write(0, 1), write(500, 501), write(900, 901)], True),
         ([write(0, 1), write(100, 300, "fail"), write(1300, 1301)], False),
         ([write(0, 1), write(100, 300, "fail"), write(1000, 1001)], True),
         # Successful reads do not end a write outage.

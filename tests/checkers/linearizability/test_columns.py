@@ -167,9 +167,8 @@ def test_a_small_state_space_is_precomputed() -> None:
     assert found.requires[5] == -2
     assert found.needs_step
     assert not EncodedModel(MinimalModel(register), distinct_ops[:5], 1000, Budget()).needs_step
-    assert EncodedModel(
-        MinimalModel(register), distinct_ops[:5], 1, Budget()
-    ).needs_step  # too few operations to precompute states
+    # There are too few operations to precompute states.
+    assert EncodedModel(MinimalModel(register), distinct_ops[:5], 1, Budget()).needs_step
 
 
 def test_states_count_against_the_memory_budget() -> None:

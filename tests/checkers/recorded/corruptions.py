@@ -46,12 +46,8 @@ REPLY_PATHS: dict[str, dict[str, Sequence[Path]]] = {
 SORTED_READ_WORKLOADS = {"set", "keyspace"}  # workloads whose reads are sorted sets
 # Commands whose replies depend on chance, on the time, or on an order that the server may choose.
 NONDETERMINISTIC_COMMANDS = {"HRANDFIELD", "SPOP", "SRANDMEMBER", "XADD", "ZRANDMEMBER"}
-TTL_UNIT_MS = {
-    "EXPIRETIME": 1000,
-    "PEXPIRETIME": 1,
-    "PTTL": 1,
-    "TTL": 1000,
-}  # ms per unit of the reply
+# Milliseconds per unit of the reply.
+TTL_UNIT_MS = {"EXPIRETIME": 1000, "PEXPIRETIME": 1, "PTTL": 1, "TTL": 1000}
 UNORDERED_REPLY_COMMANDS = (
     "GEO",
     "HGETALL",

@@ -152,9 +152,10 @@ def test_reads_must_contain_only_appended_values_without_duplicates() -> None:
 
 def test_nodes_that_disagree_on_the_order_of_two_values_are_detected() -> None:
     appends = append(1, 1, 0), append(2, 2, 2), append(3, 3, 4)
+    # n2 lost the value 2, which this check allows.
     assert (
         check_read_values(*appends, read("n1", [1, 2, 3], 6), read("n2", [1, 3], 8)).valid is True
-    )  # n2 lost the value 2, which this check allows
+    )
     reordered = check_read_values(*appends, read("n1", [1, 2, 3], 6), read("n2", [2, 1], 8))
     assert reordered.valid is False
     assert "n2 returned 2 before 1" in reordered.why

@@ -163,9 +163,8 @@ def compare_command(comparison: Comparison, name: str, command: Sequence[str | b
     assert kind_and_length(reply) == kind_and_length(got), (command, reply, got)
     assert len(effects) == len(engine_effects), (command, effects, engine_effects)
     if name == "SPOP" and reply[:1] != b"-":
-        comparison.step(
-            ["DEL", command[1]]
-        )  # Redis and the engine may have popped different members
+        # Redis and the engine may have popped different members.
+        comparison.step(["DEL", command[1]])
     return reply
 
 

@@ -78,9 +78,8 @@ def populate_keys(send: SendCommand, seed: int) -> None:
         "2-18446744073709551615",
         "18446744073709551615-1",
     ):
-        send(
-            "XADD", "wide:stream", entry_id, "f", "v"
-        )  # the differences between these IDs overflow int64
+        # The differences between these IDs overflow int64.
+        send("XADD", "wide:stream", entry_id, "f", "v")
     send("XGROUP", "CREATE", "big:stream", "g", "0")
     send("XREADGROUP", "GROUP", "g", "alice", "COUNT", "50", "STREAMS", "big:stream", ">")
     send("XREADGROUP", "GROUP", "g", "bob", "COUNT", "20", "STREAMS", "big:stream", ">")

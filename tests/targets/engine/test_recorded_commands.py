@@ -197,9 +197,8 @@ def test_correct_replies_are_accepted(server, templates):
             before = {key: FrozenValue(copy_value(value)) for key, value in held.items()}
             accepted = session.send(command, answered=rng.random() >= unanswered)
             assert accepted, "\n".join([f"seed {seed}", *session.log])
-            if (
-                templates is STREAM_TEMPLATES
-            ):  # reads must not modify values, as the checker shares them between model states
+            # Reads must not modify values, as the checker shares them between model states.
+            if templates is STREAM_TEMPLATES:
                 assert before == {key: FrozenValue(value) for key, value in held.items()}, command
             for key in list(session.keyspace.unknown):
                 assert session.send(f"DEL {key.decode()}")

@@ -146,9 +146,8 @@ def test_memory_is_bounded_only_while_a_script_runs(engine: PythonEngine) -> Non
     """Outside a script, Lua cannot raise an error, so hitting the limit would abort the process."""
     big = "x" * (MAX_MEMORY_BYTES // 2 + 1)
     assert eval_script(engine, "return #ARGV[1]", big) == len(big)
-    eval_script(
-        engine, "return #ARGV", big, big
-    )  # may return an error, but must not abort the process
+    # The script may return an error, but must not abort the process.
+    eval_script(engine, "return #ARGV", big, big)
     assert eval_script(engine, "return 1") == 1
 
 

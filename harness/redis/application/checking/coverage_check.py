@@ -19,9 +19,8 @@ PUBSUB: Final = frozenset({"PSUBSCRIBE", "PUBLISH", "SPUBLISH", "SSUBSCRIBE", "S
 # A valid verdict requires that at least this fraction of the acknowledged writes was checked or
 # overwritten.
 MIN_CHECKED_FRACTION: Final = 0.5
-MAX_LISTED_NAMES: Final = (
-    3  # The maximum number of commands, keys or reasons that one message lists.
-)
+# The maximum number of commands, keys or reasons that one message lists.
+MAX_LISTED_NAMES: Final = 3
 
 
 class EnoughWritesChecked:

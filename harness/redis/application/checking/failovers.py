@@ -303,9 +303,8 @@ class _ShardReplay:
         self._model = model
         self._log = log
         self._faults = faults
-        self._unanswered: list[
-            AppOperation
-        ] = []  # Unanswered operations that may have taken effect.
+        # Unanswered operations that may have taken effect.
+        self._unanswered: list[AppOperation] = []
         # The unanswered operations sent to old primaries, by invocation index.
         self._sent_to_old_primaries: set[int] = set()
         # Lost writes that no read has revealed yet.

@@ -108,9 +108,8 @@ class ReplyMatcher:
         # to EXEC.
         self._queued: list[tuple[int, Exchange]] = []
         self._subscribed: tuple[set[bytes], ...] = (set(), set(), set())
-        self._confirmed_channels = (
-            0  # channels confirmed so far for the oldest pending (UN)SUBSCRIBE
-        )
+        # Channels confirmed so far for the oldest pending (UN)SUBSCRIBE.
+        self._confirmed_channels = 0
         self._existing_databases = {b"0"}  # databases that are known to exist
         # When a slot moves, the server pushes `sunsubscribe`, which looks like the reply to a
         # pending SUNSUBSCRIBE. The real reply then follows: a second confirmation, or MOVED.

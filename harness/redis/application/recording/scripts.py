@@ -112,13 +112,11 @@ SCRIPTS: Final = EVALSHA_COMMANDS | EVAL_TO_EVALSHA.keys() | FUNCTION_CALLS
 FLUSHALL: Final = "flushall"
 # Commands that can access a database other than the selected database.
 _CROSS_DATABASE_COMMANDS: Final = frozenset({FLUSHALL, "move", "select", "swapdb"})
-_COPY_WITH_DB_WORDS: Final = frozenset(
-    {"copy", "db"}
-)  # COPY with the DB option writes to another database
+# COPY with the DB option writes to another database.
+_COPY_WITH_DB_WORDS: Final = frozenset({"copy", "db"})
 _QUOTED_WORD: Final = re.compile(r"""['"\[](\w+)['"\]]""")
-_COMPUTED_COMMAND_CALL: Final = re.compile(
-    r"""call\s*\(\s*[^'"\s]"""
-)  # a call with a computed command name
+# Matches a call with a computed command name.
+_COMPUTED_COMMAND_CALL: Final = re.compile(r"""call\s*\(\s*[^'"\s]""")
 
 
 class ScriptRegistry:

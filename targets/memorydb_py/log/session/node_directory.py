@@ -26,9 +26,8 @@ class NodeDirectory:
         self._info: NodeInfo | None = None
         self._on_announcements: AnnouncementCallback | None = None
         self._on_published: Callable[[PubSubMessages], None] | None = None
-        self._connected_by_az: dict[
-            str, dict[str, None]
-        ] = {}  # the names of the nodes connected to each AZ
+        # The names of the nodes connected to each AZ.
+        self._connected_by_az: dict[str, dict[str, None]] = {}
 
     def tell(self, node: NodeInfo) -> None:
         self._info = node

@@ -57,12 +57,10 @@ class Segments:
         self._synced_size = 0  # bytes of the last file that are durable
         self._host = host
         self._disk = host.disk
-        self._needs_directory_sync = (
-            False  # whether the last file's directory entry still needs an fsync
-        )
-        self._has_partial_write = (
-            False  # whether the last file may have partial data after `size` bytes
-        )
+        # Whether the last file's directory entry still needs an fsync.
+        self._needs_directory_sync = False
+        # Whether the last file may have partial data after `size` bytes.
+        self._has_partial_write = False
         self._obsolete: list[str] = []  # trimmed files that remain to be deleted
 
     def __len__(self) -> int:

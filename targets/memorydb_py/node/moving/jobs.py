@@ -112,10 +112,8 @@ class MigrationTasks:
         async def run_migration() -> None:
             try:
                 await work()
-            except (
-                entries.UndecodableBatch,
-                InapplicableEntry,
-            ) as e:  # the other shard's log has a bad entry
+            except (entries.UndecodableBatch, InapplicableEntry) as e:
+                # The other shard's log has a bad entry.
                 self._node.host.log(f"slots: the move {move} can't go on: {e}")
                 await asyncio.sleep(RETRY_DELAY_S)
             self._tasks.pop(move, None)

@@ -28,9 +28,8 @@ from tests.redis.application.checking.test_checks import (
 from tests.support.server_histories import Arguments, ServerWithClients
 
 PROCESS_ID_STRIDE = 1_000_000  # each in-flight command of a connection has its own process ID
-TimedCommand = tuple[
-    int, int, int, Arguments, Any
-]  # connection, call ms, return ms, arguments, reply
+# Connection, call ms, return ms, arguments, reply.
+TimedCommand = tuple[int, int, int, Arguments, Any]
 
 
 def pipelined_history(*commands: TimedCommand) -> Recorded:

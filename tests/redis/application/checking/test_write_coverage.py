@@ -104,14 +104,10 @@ BOTH_UNCHECKED = [("M.TRIM", "M.TRIM", False, 1), ("RPUSH", "M.TRIM", True, 1)]
     ("sent", "expected"),
     [
         ([PUSH, UNSUPPORTED_COMMAND], BOTH_UNCHECKED),
-        (
-            [PUSH, (12_000, "LLEN q", 1), UNSUPPORTED_COMMAND],
-            BOTH_UNCHECKED,
-        ),  # LLEN does not read the whole value
-        (
-            [PUSH, (9600, "LRANGE q 0 -1", ["a"]), UNSUPPORTED_COMMAND],
-            BOTH_UNCHECKED,
-        ),  # the read precedes the failover
+        # LLEN does not read the whole value.
+        ([PUSH, (12_000, "LLEN q", 1), UNSUPPORTED_COMMAND], BOTH_UNCHECKED),
+        # The read precedes the failover.
+        ([PUSH, (9600, "LRANGE q 0 -1", ["a"]), UNSUPPORTED_COMMAND], BOTH_UNCHECKED),
         ([PUSH, (12_000, "LRANGE q 0 -1", ["a"]), UNSUPPORTED_COMMAND], BOTH_UNCHECKED[:1]),
         (
             [PUSH, (12_000, "DEL q", 1), UNSUPPORTED_COMMAND],
@@ -122,10 +118,8 @@ BOTH_UNCHECKED = [("M.TRIM", "M.TRIM", False, 1), ("RPUSH", "M.TRIM", True, 1)]
         ([PUSH, UNSUPPORTED_COMMAND, (16_000, "SETNX q 1", 1), (17_000, "GETDEL q", "1")], []),
         # LLEN reveals the key's value, but does not overwrite it, so both writes stay unchecked
         ([PUSH, UNSUPPORTED_COMMAND, (16_000, "LLEN q", 0)], BOTH_UNCHECKED),
-        (
-            [PUSH, (9900, "M.TRIM q", ...)],
-            BOTH_UNCHECKED[1:],
-        ),  # M.TRIM gets no reply, but could explain why the pushed element is missing
+        # M.TRIM gets no reply, but could explain why the pushed element is missing.
+        ([PUSH, (9900, "M.TRIM q", ...)], BOTH_UNCHECKED[1:]),
     ],
 )
 def test_a_later_unknown_command_hides_earlier_writes(

@@ -319,11 +319,8 @@ class LogsWithFailingDisks(Logs):
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("kinds", "most"),
-    [
-        (WRITE_OPERATIONS, 1500),
-        (["truncate"], 1),
-        (["rename"], 2),
-    ],  # `most` is 2 because the first rename is part of creating the log's files
+    # `most` is 2 because the first rename is part of creating the log's files.
+    [(WRITE_OPERATIONS, 1500), (["truncate"], 1), (["rename"], 2)],
     ids=["changes", "truncate", "rename"],
 )
 @pytest.mark.parametrize("seed", seeds(1))
