@@ -13,6 +13,7 @@ from pathlib import Path
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Generator
+from harness.history import recorded_commands
 from harness.history.application_events import Replayed
 from harness.history.attempts import Attempt
 from harness.history.operations import Op
@@ -162,8 +163,9 @@ class Application(UsesCommands):
         }
 
     def keys_of(self, op: Op, /) -> Sequence[str]:
-        args, reply = op.value[1][:2]
-        return [key.decode("latin-1") for key in self._model.keys_of(op.f, args, reply)]
+        command = recorded_commands.command_of(op)
+        keys = self._model.keys_of(op.f, command.args, command.reply)
+        return [key.decode("latin-1") for key in keys]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         raise UsageError(

@@ -20,6 +20,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.history.recorded_commands import RecordedCommand
 from harness.redis.resp import Command, Error
 from targets.engine.execution import Call
 from targets.engine.frozen_state import UncertainExpiry, copy_value
@@ -148,7 +149,7 @@ class Keyspace:
 
     # --- operations
 
-    def execute(self, f: str, value: Any, known: bool) -> bool:
+    def execute(self, f: str, value: RecordedCommand, known: bool) -> bool:
         """Execute an operation and return whether its reply is correct.
 
         After an incorrect reply, the values of the keys that it wrote are unreliable.
@@ -157,15 +158,19 @@ class Keyspace:
         if f == OTHER and self.guesses is not None and words[0] == "PFCOUNT":
             self.apply(command_bytes(words), (called, returned))
             return True
-        if f == OTHER and returned is None and self.rules_out(map(argument_bytes, seen or ())):
+        if (
+            f == OTHER
+            and returned is None
+            and self.rules_out(map(argument_bytes, value.changed_keys))
+        ):
             return False
         if f == OTHER:
-            self.forget(map(argument_bytes, seen or ()), str(words[0]).upper())
+            self.forget(map(argument_bytes, value.changed_keys), str(words[0]).upper())
             self.has_unnamed_keys = True
             return True
         times = called, returned
         if words[0] == WATCH:
-            self.watches[words[1]] = frozenset(command_bytes(words[2:]))
+            self.watches[value.watch_number] = frozenset(command_bytes(words[2:]))
             return True
         if words[0] in FLUSHES:
             self.clear()
@@ -174,15 +179,18 @@ class Keyspace:
             return self.run(words, seen, known, times)
         if known and seen is None:  # a server may always abort a transaction
             return True
-        for number in words[1]:
+        for number in value.watches:
             self.watches.pop(number, None)
             if known and number in self.broken:
                 return False
             self.broken.discard(number)
-        replies = seen if known else (None,) * len(words[2])
-        return len(replies) == len(words[2]) and all(
+        commands = value.commands
+        replies = seen if known else (None,) * len(commands)
+        if not isinstance(replies, tuple | list) or len(replies) != len(commands):
+            return False
+        return all(
             self.run(command, reply, known, times)
-            for command, reply in zip(words[2], replies, strict=True)
+            for command, reply in zip(commands, replies, strict=True)
         )
 
     def rules_out(self, keys: Iterable[bytes]) -> bool:

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
+from harness.history.recorded_commands import RecordedCommand, commands_in
 from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
 from harness.redis.resp import Error
@@ -82,14 +83,9 @@ class KeyspaceState(NamedTuple):
 class RecordedCommands(EngineModel):
     """A model of Redis and Valkey for arbitrary commands recorded from an application.
 
-    The value of an operation is [arguments, reply, called, returned], with the times in Unix
-    milliseconds. The operations are:
-
-    - `read`, `write` and `script`: one command. A WATCH is a `read` with the arguments ["WATCH",
-      number, key, …].
-    - `exec`: a transaction, with the arguments ["EXEC", numbers of its WATCHes, commands].
-    - `other`: an unsupported command. In place of a reply, it has the keys that it may have
-      changed.
+    The value of an operation is a `RecordedCommand`. The operations are `read`, `write` and
+    `script` for one command (WATCH is a read), `exec` for a transaction, and `other` for an
+    unsupported command.
     """
 
     beyond: Final = frozenset({"exec", OTHER})
@@ -151,7 +147,7 @@ class RecordedCommands(EngineModel):
 
     def is_bounded(self, args: Sequence[Any]) -> bool:
         """Return whether the keys that an operation may write are known without executing it."""
-        return all(map(self._programs.is_bounded, args[2] if args[0] == "EXEC" else (args,)))
+        return all(map(self._programs.is_bounded, commands_in(args)))
 
     def key_matcher(self, pattern: bytes) -> Callable[[bytes], bool]:
         """Return a predicate that matches keys against a glob pattern, as KEYS does."""
@@ -247,56 +243,54 @@ class RecordedCommands(EngineModel):
         """Return (key, value) for each stored value that a reply contains verbatim."""
         return values_in_reply(words, seen)
 
-    def linked_key_groups(self, f: str, value: Any, *, known: bool) -> list[tuple[bytes, ...]]:
+    def linked_key_groups(
+        self, f: str, value: RecordedCommand, *, known: bool
+    ) -> list[tuple[bytes, ...]]:
         """Return an operation's keys in groups that must be checked together."""
         return [keys for keys, *_ in self._split_operation(f, value, known)]
 
-    def restrict_to_keys(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
+    def restrict_to_keys(
+        self, f: str, value: RecordedCommand, keys: Container[bytes], *, known: bool
+    ) -> tuple[str, RecordedCommand] | None:
         """Return (f, value) of an operation restricted to `keys`; None if it does not use them.
 
         The keys must be separable from the operation's other keys.
         """
-        args, observed, *times = value
-        if args[0] == "EXEC" and known and observed is None:
+        is_transaction = value.name == "EXEC"
+        if is_transaction and known and value.reply is None:
             return None
         parts = [
             each
             for each in self._split_operation(f, value, known)
             if all(k in keys for k in each[0])
         ]
+        if not parts and (f == OTHER or not is_transaction):
+            return None
+        commands = tuple(command for _, command, _ in parts)
+        replies = tuple(reply for _, _, reply in parts)
         if f == OTHER:
-            return parts and (f, (args, tuple(key for _, key, _ in parts), *times))
-        if args[0] == WATCH:
-            return parts and (f, ((*args[:2], *(key for _, key, _ in parts)), "OK", *times))
-        if args[0] == "EXEC":
-            watched = args[1]
-        elif len(parts) < 2:
-            return parts and (f, (*parts[0][1:], *times))
-        else:
-            watched = ()
-        commands, replies = (tuple(each[at] for each in parts) for at in (1, 2))
-        return "exec", (("EXEC", watched, commands), replies if known else None, *times)
+            return f, value._replace(reply=commands)
+        if value.name == WATCH:
+            return f, value._replace(args=(WATCH, value.watch_number, *commands), reply="OK")
+        if len(parts) == 1 and not is_transaction:
+            return f, value._replace(args=commands[0], reply=replies[0])
+        args = "EXEC", tuple(value.watches) if is_transaction else (), commands
+        return "exec", value._replace(args=args, reply=replies if known else None)
 
     def _split_operation(
-        self, f: str, value: Any, known: bool
+        self, f: str, value: RecordedCommand, known: bool
     ) -> list[tuple[tuple[bytes, ...], Any, Any]]:
         """Split an operation into (keys, command, reply) parts with as few keys as possible.
 
         For WATCH and unsupported commands, the key takes the place of the command.
         """
-        args, observed = value[:2]
-        if f == OTHER:
-            return [((argument_bytes(key),), key, None) for key in observed or ()]
-        if args[0] == WATCH:
-            return [((argument_bytes(key),), key, None) for key in args[2:]]
-        commands: Sequence[Any] = (args,)
-        replies: Sequence[Any] = (observed,)
-        if args[0] == "EXEC":
-            commands = args[2]
-            replies = (None,) * len(commands) if observed is None else observed
+        if f == OTHER or value.name == WATCH:
+            keys = value.changed_keys if f == OTHER else value.args[2:]
+            return [((argument_bytes(key),), key, None) for key in keys]
+        results = value.results or [(command, None) for command in value.commands]
         return [
             (self.keys_of("write", part), part, reply)
-            for command, command_reply in zip(commands, replies, strict=True)
+            for command, command_reply in results
             for part, reply in _split_by_key(command, command_reply, known=known)
         ]
 
@@ -346,7 +340,7 @@ class RecordedCommands(EngineModel):
         keyspace.watches.update(state.watches)
         keyspace.broken.update(state.broken)
 
-    def state_determined_by(self, f: str, value: Any, keys: Iterable[bytes]) -> Any:
+    def state_determined_by(self, f: str, value: RecordedCommand, keys: Iterable[bytes]) -> Any:
         """Return the state of some keys after a completed operation.
 
         Returns None if the result depends on their previous state.
@@ -394,21 +388,24 @@ class RecordedCommands(EngineModel):
     def init(self) -> Hashable:
         return KeyspaceState()
 
-    def _step(self, state: Any, f: str, value: Any, known: bool) -> Any:
+    def _step(self, state: Any, f: str, value: RecordedCommand, known: bool) -> Any:
         if f not in KINDS:
             raise unknown_operation("application", f, ", ".join(KINDS))
         after = self._execute_in_state(state, f, value, known)
-        if known or f != "write" or not (waiting := single_key_variants(value[0])):
+        if known or f != "write" or not (waiting := single_key_variants(value.args)):
             return after
         # Without a reply, any one of a blocking command's keys may have served it.
         others = (
-            self._execute_in_state(state, f, (each, *value[1:]), known) for each in waiting.values()
+            self._execute_in_state(state, f, value._replace(args=each), known)
+            for each in waiting.values()
         )
         # Omit the unchanged state: the operation may also count as never having happened.
         found = {after, *others} - {state}
         return any_of(found) if found else state
 
-    def _execute_in_state(self, state: KeyspaceState, f: str, value: Any, known: bool) -> Any:
+    def _execute_in_state(
+        self, state: KeyspaceState, f: str, value: RecordedCommand, known: bool
+    ) -> Any:
         args, observed, called, returned = value
         keys = (
             None if self._may_use_unnamed_keys(args) else frozenset(self.keys_of(f, args, observed))
@@ -433,7 +430,7 @@ class RecordedCommands(EngineModel):
 
     def _may_use_unnamed_keys(self, args: Sequence[Any]) -> bool:
         """Return whether an operation may use keys that it does not name."""
-        commands = args[2] if args[0] == "EXEC" else (args,)
+        commands = commands_in(args)
         return any(
             str(each[0]).upper() in WHOLE and not self._programs.trace(each) for each in commands
         )

@@ -17,6 +17,7 @@ from decimal import Decimal
 from itertools import islice
 from typing import Any, Final
 
+from harness.history.recorded_commands import RecordedCommand
 from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call
 from targets.engine.history_encoding import command_bytes
@@ -38,7 +39,7 @@ def can_reproduce_script(
     scratch: Callable[[], Keyspace],
     program: Program,
     trace: Sequence[Command],
-    value: Any,
+    value: RecordedCommand,
     *,
     known: bool,
 ) -> bool:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property, lru_cache
-from typing import Any
 
+from harness.history.recorded_commands import RecordedCommand
 from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.execution import Call
 from targets.engine.lua.static_analysis import analyse_script
@@ -27,7 +27,7 @@ class PartialScript:
     def __init__(
         self,
         keyspace: Keyspace,
-        value: Any,
+        value: RecordedCommand,
         program: Program | None,
         trace: Trace | None,
         before: Mapping[bytes, KeySnapshot],
@@ -41,7 +41,7 @@ class PartialScript:
             before: Snapshots of the keys that the call names, from before it ran.
             known: Whether the reply was recorded.
         """
-        self.call = value[0]
+        self.call = tuple(value.args)
         self._keyspace, self._value, self._known = keyspace, value, known
         self._program, self._trace, self._before = program, trace, before
         self._keys = [*before, *keyspace.used]
@@ -55,7 +55,7 @@ class PartialScript:
         text = None if self._program is None else self._program.text
         return [
             *_predict_results(
-                self._new_scratch_keyspace(), self._trace.commands, text, self._value[2]
+                self._new_scratch_keyspace(), self._trace.commands, text, self._value.called_ms
             )
         ]
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from harness.history.recorded_commands import RecordedCommand
 from harness.history.script_events import (
     AMBIGUOUS_ERROR,
     LIBRARIES_KEY,
@@ -143,13 +144,13 @@ class ScriptedKeyspace(Keyspace):
         if declared is None or self._was_refused(command, seen, trace, program):
             return True
         self._operation_keys = declared if trace is None else trace.keys
-        return self._run_script((words, seen, *times), known, program, trace)
+        return self._run_script(RecordedCommand(words, seen, *times), known, program, trace)
 
     def _run_script(
-        self, value: Any, known: bool, program: Program | None, trace: Trace | None
+        self, value: RecordedCommand, known: bool, program: Program | None, trace: Trace | None
     ) -> bool:
         """Execute a script that the server has started; return whether the data explains it."""
-        words, seen, times = value[0], value[1], value[2:]
+        words, seen, times = value.args, value.reply, value.times
         command = command_bytes(words)
         needs_snapshots = self.partial_scripts is not None or self.guesses is not None
         before = {key: self.copy(key) for key in self._operation_keys} if needs_snapshots else {}

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
+from harness.history.recorded_commands import commands_in
 from targets.engine.history_encoding import command_bytes, shorten_reply_string
 from targets.engine.models.base import WATCH
 from targets.engine.models.keyspace import FLUSHES, OTHER
@@ -49,7 +50,7 @@ def values_stored_by(
     if f == OTHER:
         yield None, None
         return
-    for each in args[2] if args[0] == "EXEC" else (args,):
+    for each in commands_in(args):
         name = str(each[0]).upper()
         if name in NON_STORING_COMMANDS:
             continue

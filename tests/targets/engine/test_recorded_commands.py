@@ -13,6 +13,7 @@ import time
 import pytest
 
 from harness.history.columns import freeze
+from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.recording.replies import to_resp2_shape
 from harness.redis.resp import decode
 from targets.engine.frozen_state import FrozenValue, copy_value
@@ -165,7 +166,7 @@ class RecordedSession:
         )
         self.log.append(f"{' '.join(arguments)} -> {seen}{'' if answered else ' (not seen)'}")
         value = arguments, seen if answered else None, called, returned
-        return self.keyspace.execute("write", value, answered)
+        return self.keyspace.execute("write", RecordedCommand(*value), answered)
 
     def generate(self, template, rng):
         while "{" in template:
@@ -235,12 +236,14 @@ def test_model_applies_a_restore_payload(server):
     session.send("RPUSH o a b")
     payload = decode(session.redis.call("DUMP", "o"))
     arguments = "RESTORE", "k", "0", (payload.decode("latin-1"),)
-    assert session.keyspace.execute("write", (arguments, "OK", 0, 1), True)
+    assert session.keyspace.execute("write", RecordedCommand(arguments, "OK", 0, 1), True)
     assert list(session.keyspace.state.values[b"k"]) == [b"a", b"b"]
 
 
 def model_accepts(keyspace, command, seen=None, *, known=True):
-    return keyspace.execute("write", (tuple(command.split()), seen, 1000, 1001), known)
+    return keyspace.execute(
+        "write", RecordedCommand(tuple(command.split()), seen, 1000, 1001), known
+    )
 
 
 @pytest.mark.parametrize("ids", [("1-1", "7-0", "9-1"), ("1-1", "1-2", "9-1")])
@@ -347,5 +350,7 @@ def test_an_expired_field_may_outlive_the_last_live_one(delete, exists):
     keyspace = RecordedCommands.of("Valkey 9.1.0").keyspace()
     for command in ("HSET k a 1 b 2", "HPEXPIRE k 5 FIELDS 1 a"):
         assert model_accepts(keyspace, command, known=False)
-    assert keyspace.execute("write", (tuple(delete.split()), None, 2000, 2001), False)
-    assert keyspace.execute("read", (("EXISTS", "k"), exists, 2002, 2003), True)
+    assert keyspace.execute(
+        "write", RecordedCommand(tuple(delete.split()), None, 2000, 2001), False
+    )
+    assert keyspace.execute("read", RecordedCommand(("EXISTS", "k"), exists, 2002, 2003), True)

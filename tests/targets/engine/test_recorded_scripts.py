@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from harness.history.recorded_commands import RecordedCommand
 from targets.engine.lua.static_analysis import analyse_script
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.models.script_interpretation import writable_keys
@@ -13,7 +14,7 @@ NOW = 1_800_000_000_000
 
 
 def model_accepts(keyspace, f, arguments, reply):
-    return keyspace.execute(f, (tuple(arguments), reply, NOW, NOW + 1), True)
+    return keyspace.execute(f, RecordedCommand(tuple(arguments), reply, NOW, NOW + 1), True)
 
 
 @pytest.mark.parametrize("code", ["ERR", "out", "WRONGTYPE"])

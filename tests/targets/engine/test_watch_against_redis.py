@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.history.columns import freeze
+from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.recording.replies import to_resp2_shape
 from harness.redis.resp import decode
 from targets.engine.models.recorded import RecordedCommands
@@ -83,7 +84,7 @@ class ServerAndModel:
                 MODEL.reply_to("write", arguments, to_resp2_shape(arguments[0].encode(), reply))
             )
             value = freeze(arguments), seen, NOW, NOW + 1
-            assert self.keyspace.execute("write", value, True), (arguments, seen)
+            assert self.keyspace.execute("write", RecordedCommand(*value), True), (arguments, seen)
         return reply
 
 
@@ -101,7 +102,9 @@ def test_the_same_commands_abort_a_watch_as_on_redis(port, setup, first):
             pair.send_and_check(each.split(" "), check_model=first in ("known", "script"))
         watcher = Redis(port)
         watcher.call("WATCH", "k")
-        pair.keyspace.execute("read", (("WATCH", "1", "k"), "OK", NOW, NOW + 1), True)
+        pair.keyspace.execute(
+            "read", RecordedCommand(("WATCH", "1", "k"), "OK", NOW, NOW + 1), True
+        )
         if first == "read":
             for each in ("GET k", "SMEMBERS k", "HGETALL k", "LRANGE k 0 -1", "TYPE k", "GET z"):
                 pair.send_and_check(each.split(" "))
@@ -113,7 +116,7 @@ def test_the_same_commands_abort_a_watch_as_on_redis(port, setup, first):
             watcher.call(each)
         succeeded = watcher.call("EXEC") != b"*-1\r\n"
         value = ("EXEC", ("1",), (("GET", "other"),)), (None,), NOW, NOW + 1
-        allowed = pair.keyspace.execute("exec", value, True)
+        allowed = pair.keyspace.execute("exec", RecordedCommand(*value), True)
         # The model may allow an EXEC that Redis aborts, but must never reject an EXEC that Redis
         # executes.
         assert allowed or not succeeded, command

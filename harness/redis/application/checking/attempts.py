@@ -11,6 +11,7 @@ from harness.history.attempts import Attempt
 from harness.history.client_activity import ClientActivity
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.recorded_commands import command_of
 from harness.redis.application.checking.formatting import connection_of
 
 # For each blocking pop, the position of its timeout in seconds.
@@ -39,7 +40,7 @@ def application_attempts(
         connection = connection_of(pair)
         ended = recorded.ended_at if pair.done is None else pair.done.time
         due = max(pair.invoke.time, blocked_until.get(connection, 0))
-        if may_block_ns := blocking_time_ns(pair.invoke.value[1][0]):
+        if may_block_ns := blocking_time_ns(command_of(pair.invoke).args):
             due = blocked_until[connection] = int(min(due + may_block_ns, ended))
         if pair.invoke.f == "read" or pair.invoke.node is not None:
             continue

@@ -26,7 +26,8 @@ def narrow_blocking(operations: Sequence[AppOperation], model: ServerModel) -> N
     narrowed = {
         op.call: args
         for op in operations
-        if op.known and (args := model.narrow_to_served_key(op.f, *op.value[:2])) is not None
+        if op.known
+        and (args := model.narrow_to_served_key(op.f, op.value.args, op.value.reply)) is not None
     }
     if not narrowed:
         return
@@ -43,7 +44,7 @@ def narrow_blocking(operations: Sequence[AppOperation], model: ServerModel) -> N
             args = narrowed[op.call]
             keys = frozenset(model.keys_of(op.f, args))
             if any(key in intervals and intervals[key].overlap(op) for key in (None, *keys)):
-                op.value, op.keys = (args, *op.value[1:]), keys
+                op.value, op.keys = op.value._replace(args=args), keys
 
 
 class _InFlightIntervals:
@@ -69,4 +70,4 @@ def _may_unblock(op: AppOperation) -> bool:
 
     A write that returned nil, such as a pop from an empty list, has added no data.
     """
-    return not op.is_read and not (op.f == "write" and op.known and op.value[1] is None)
+    return not op.is_read and not (op.f == "write" and op.known and op.value.reply is None)

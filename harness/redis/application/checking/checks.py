@@ -224,9 +224,13 @@ def _impossible_waits(
     replicas = {node: len(shard.nodes) - 1 for shard in found.shards for node in shard.nodes
                 } if found is not None else {}  # fmt: skip
     for op in operations:
-        if op.value[0][0] == "WAIT" and op.pair.done is not None:
+        if op.value.name == "WAIT" and op.pair.done is not None:
             max_replicas = replicas.get(op.pair.done.node or "")
-            if max_replicas is not None and type(op.value[1]) is int and op.value[1] > max_replicas:
+            if (
+                max_replicas is not None
+                and type(op.value.reply) is int
+                and op.value.reply > max_replicas
+            ):
                 yield op
 
 

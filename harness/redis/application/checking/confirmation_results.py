@@ -43,7 +43,7 @@ def without_model_defects(operations: list[AppOperation], recorded: Recorded) ->
 def _as_unmodelled_operation(op: AppOperation) -> AppOperation:
     """Return a copy of an operation as an `other` operation, which makes its keys unknown."""
     keys = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
-    return replace(op, f="other", value=(op.value[0], keys, *op.value[2:]))
+    return replace(op, f="other", value=op.value._replace(reply=keys))
 
 
 class WithConfirmation:

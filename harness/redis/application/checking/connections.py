@@ -19,6 +19,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.recorded_commands import command_of, database_of, group_of
 from harness.history.script_events import strip_call_numbers
 from harness.history.sentences import format_count
 from harness.redis.application.checking.formatting import (
@@ -162,10 +163,8 @@ def _command_identity(write: Pair) -> Hashable:
     The serial numbers (`#n`) that the recorder inserts into some commands, such as FLUSHALL, are
     removed.
     """
-    group, (recorded, *_) = write.invoke.value
-    database = group[0] if type(group) in (list, tuple) else 0
-    args = strip_call_numbers(recorded)
-    return database, freeze(args[2] if args[0] == "EXEC" else args)
+    args = strip_call_numbers(command_of(write).args)
+    return database_of(write), freeze(args[2] if args[0] == "EXEC" else args)
 
 
 def _is_unanswered(write: Pair) -> bool:
@@ -182,7 +181,7 @@ def _once_per_command(writes: Sequence[Pair]) -> Iterator[Pair]:
     groups: dict[Hashable, Any] = {}
     for p in writes:
         if p.invoke.f == "other":
-            group, (args, *_) = p.invoke.value
+            group, args = group_of(p), command_of(p).args
             if groups.setdefault((connection_of(p), p.invoke.time, freeze(args)), group) != group:
                 continue
         yield p
@@ -232,7 +231,7 @@ class RetriedWritesChecker:
         writes = [p for p in recorded.pairs if p.invoke.f != "read" and p.type != "fail"]
         findings = Findings(recorded)
         for first, retry in retries(writes):
-            if _is_repeatable(first.invoke.value[1][0]):
+            if _is_repeatable(command_of(first.invoke).args):
                 continue
             rows = [(pair, describe_command(pair)) for pair in (first, retry)]
             findings.report(

@@ -79,7 +79,7 @@ class UndoSpan(Savepoint):
 def may_change(keyspace: Keyspace, op: AppOperation) -> bool:
     """Return whether an operation may change its keys. Even a read deletes a key that has
     expired."""
-    return not op.is_read or bool(keyspace.maybe_expired_keys(op.keys, 0, op.value[3]))
+    return not op.is_read or bool(keyspace.maybe_expired_keys(op.keys, 0, op.value.returned_ms))
 
 
 def execute_and_check(keyspace: Keyspace, op: AppOperation) -> bool:
@@ -99,7 +99,7 @@ def try_execute(keyspace: Keyspace, op: AppOperation) -> bool:
         # large.
         return execute_and_check(keyspace, op)
     savepoint = Savepoint(keyspace, op.keys)
-    expiring = keyspace.maybe_expired_keys(op.keys, *op.value[2:])[:MAX_EXPIRING_KEYS]
+    expiring = keyspace.maybe_expired_keys(op.keys, *op.value.times)[:MAX_EXPIRING_KEYS]
     for count in range(len(expiring) + 1):
         for expired in combinations(expiring, count):
             keyspace.expire(expired)

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from harness.checkers.findings import ended
 from harness.history.operations import Pair
+from harness.history.recorded_commands import command_of
 from harness.history.sentences import format_count
 from harness.redis.application.checking.execution import Savepoint, execute_and_check
 from harness.redis.application.checking.formatting import command_text, key_text, reply_text
@@ -95,7 +96,7 @@ class _ExpectedReplyReplay(Replay):
     def _describe_expected_reply(self, op: AppOperation) -> str | None:
         """Execute an operation and undo it; return the model's reply if the recorded reply
         differs."""
-        keyspace, (args, reply) = self._state.keyspace, op.value[:2]
+        keyspace, reply = self._state.keyspace, op.value.reply
         savepoint = Savepoint(keyspace, op.keys)
         keyspace.expected = None
         correct = execute_and_check(keyspace, op)
@@ -103,14 +104,14 @@ class _ExpectedReplyReplay(Replay):
         savepoint.undo_last()
         if correct:
             return None
-        if op.f == "exec" and savepoint.broken.intersection(args[1]):
+        if op.f == "exec" and savepoint.broken.intersection(op.value.watches):
             return "nil (a watched key had changed)"
         # The operation is a synthetic EXISTS, derived from a key listing such as KEYS.
-        if args[0] != op.pair.value[1][0][0]:
+        if op.value.name != command_of(op.pair).name:
             return f"a reply {'without' if reply else 'with'} {key_text(min(op.keys))}"
         if compared is None:
             return "a run of the script with other commands" if op.is_scripted else None
         if op.f != "exec":
             return reply_text(compared[1])
-        is_wrong = compared not in zip(args[2], reply, strict=False)
+        is_wrong = compared not in op.value.results
         return f"{reply_text(compared[1])} from {command_text(compared[0])}" if is_wrong else None

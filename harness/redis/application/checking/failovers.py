@@ -199,7 +199,7 @@ class _UndoLog:
         After an incorrect reply, the values of the operation's keys become unknown.
         """
         keyspace = self.keyspace
-        maybe_expired = keyspace.maybe_expired_keys(op.keys, *op.value[2:])
+        maybe_expired = keyspace.maybe_expired_keys(op.keys, *op.value.times)
         changed = keyspace.keys if op.whole else op.keys if may_change(keyspace, op) else ()
         savepoint = Savepoint(keyspace, changed)
         keyspace.written.clear()
@@ -745,7 +745,9 @@ class _ShardReplay:
             op, remaining[key] = self._next_use(write, key, loss, uses_by_key[key])
             if op is None:
                 continue
-            if remaining[key].effect_at(op.value[3]) is None or overwrites(self._model, op, key):
+            if remaining[key].effect_at(op.value.ended_ms) is None or overwrites(
+                self._model, op, key
+            ):
                 del remaining[key]
             else:
                 readers.append(op)
@@ -766,10 +768,10 @@ class _ShardReplay:
         """
         for i in range(bisect_right(uses, write.call, key=_reply_index), len(uses)):
             op, now = uses[i].op, loss._replace(actual_until=uses[i].lifetime)
-            exists = now.effect_at(op.value[3]) == now.change
+            exists = now.effect_at(op.value.ended_ms) == now.change
             # EXISTS and TYPE do not reveal the loss if the key exists both with and without the
             # write.
-            if exists and op.value[0][0] in EXISTENCE_READS:
+            if exists and op.value.name in EXISTENCE_READS:
                 continue
             if op.call > write.ret or overwrites(self._model, op, key):
                 return op, now

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from harness.history.names import CONNECTION_NUMBER_MODULUS
 from harness.history.operations import Pair
+from harness.history.recorded_commands import Arguments, command_of
 from harness.history.script_events import strip_call_numbers
 
 # The display limit for a command's key, and separately for its remaining arguments.
@@ -18,8 +19,9 @@ MAX_NESTED_COMMANDS: Final = 3  # maximum commands displayed for a transaction o
 _SHORTENED_VALUE: Final = re.compile(r"(.*)… \((\d+) bytes, sha256 [0-9a-f]+\)", re.DOTALL)
 # Commands into which the recorder inserts a serial number (`#n`) as the first argument.
 _NUMBERED_COMMANDS: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})
-Words = Sequence[Any]
-WritesOf = Callable[[Words], Sequence[Words]]  # returns the writes that a script call executed
+WritesOf = Callable[
+    [Arguments], Sequence[Arguments]
+]  # returns the writes that a script call executed
 
 
 def connection_of(pair: Pair) -> int:
@@ -35,7 +37,7 @@ def key_text(key: bytes) -> str:
 
 
 def command_name(pair: Pair) -> str:
-    return str(pair.value[1][0][0]).upper()
+    return command_of(pair).name.upper()
 
 
 def is_error(reply: Any) -> bool:
@@ -48,10 +50,10 @@ def is_error(reply: Any) -> bool:
 
 def describe_command(pair: Pair, writes_of: WritesOf = lambda args: ()) -> str:
     """Return an operation's command, abbreviated for a message by `command_text`."""
-    return command_text(pair.value[1][0], writes_of)
+    return command_text(command_of(pair).args, writes_of)
 
 
-def command_text(args: Words, writes_of: WritesOf = lambda args: ()) -> str:
+def command_text(args: Arguments, writes_of: WritesOf = lambda args: ()) -> str:
     """Format a command for a message: abbreviated, and with binary values replaced by their size.
 
     A script is described by the writes that it executed, or by its first key if those are not
@@ -83,7 +85,7 @@ def command_text(args: Words, writes_of: WritesOf = lambda args: ()) -> str:
 
 def describe_reply(pair: Pair) -> str:
     """Return an operation's reply, abbreviated for a message by `reply_text`."""
-    return reply_text(pair.value[1][1])
+    return reply_text(command_of(pair).reply)
 
 
 def reply_text(reply: Any) -> str:
@@ -101,7 +103,7 @@ def _format_reply(reply: Any) -> str:
     )
 
 
-def _format_plain_command(args: Words) -> str:
+def _format_plain_command(args: Arguments) -> str:
     name, *arguments = map(_format_value, args[: MAX_ARGUMENT_CHARS + 2])
     parts = "".join(arguments[:1]), " ".join(arguments[1:])
     return " ".join([name, *(_truncate(part, MAX_ARGUMENT_CHARS) for part in parts if part)])

@@ -29,7 +29,6 @@ from harness.redis.application.checking.execution import try_execute
 from harness.redis.application.checking.loss_effects import ACCUMULATING_COMMANDS
 from harness.redis.application.checking.model import Keyspace, PartialScript, ServerModel
 from harness.redis.application.checking.operations import AppOperation
-from harness.redis.application.recording.values import commands_in
 
 # Simulating lost writes may execute MAX_STEPS operations, plus STEPS_PER_OPERATION for each
 # operation of the history. When this budget is used up, the remaining losses are assumed to be
@@ -137,7 +136,7 @@ class _LossSimulation:
         commands_of: Commands,
     ) -> None:
         self._model, self._keyspace, self._commands_of = model, keyspace, commands_of
-        self._end_ms = max(op.value[3] or op.value[2] for op in order)
+        self._end_ms = max(op.value.ended_ms for op in order)
         self._steps_left = MAX_STEPS + STEPS_PER_OPERATION * len(order)
         # Simulated lost writes whose fault has not taken effect yet, by the interval in which the
         # fault put writes at risk, and by node.
@@ -255,7 +254,11 @@ class _LossSimulation:
         elif is_optional:
             return
         affected = loss.values.keys() & step.before.keys()
-        replaced = self._model.replaced_key(*op.value[:2]) if op.f == "write" and op.known else None
+        replaced = (
+            self._model.replaced_key(op.value.args, op.value.reply)
+            if op.f == "write" and op.known
+            else None
+        )
         # The operation replaces the only affected key with data from other keys. The result is the
         # same with and without the loss, even if the model cannot compute it.
         if affected == {replaced}:
@@ -331,7 +334,7 @@ class _LossSimulation:
             return ()
         # A TTL that ends after the last operation cannot remove the key during the run.
         if name in _TTL_UNITS_MS and len(command) > 2 and command[2].isdigit():
-            expires_ms = op.value[2] + int(command[2][:20]) * _TTL_UNITS_MS[name]
+            expires_ms = op.value.called_ms + int(command[2][:20]) * _TTL_UNITS_MS[name]
             if expires_ms - self._model.slack_ms > self._end_ms:
                 return ()
         return op.keys if access is None or name.startswith((b"EVAL", b"FCALL")) else access[1]
@@ -374,7 +377,7 @@ def has_untraced_script(model: ServerModel, op: AppOperation) -> bool:
     """Return whether an operation runs a script whose commands were not observed."""
     return op.is_scripted and any(
         str(args[0]).upper().startswith(("EVAL", "FCALL")) and model.trace_of(args) is None
-        for args in commands_in(op.value[0])
+        for args in op.value.commands
     )
 
 

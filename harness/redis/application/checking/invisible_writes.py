@@ -69,7 +69,7 @@ def invisible_writes(
             elif name in (b"XINFO", b"XGROUP") and len(command) > 3:
                 action = command[1].upper()
                 if action == b"CONSUMERS" and op.f == "read":
-                    consumers.setdefault(command[3], op.value[1])
+                    consumers.setdefault(command[3], op.value.reply)
                 elif action == b"DELCONSUMER" and _lists_consumer(
                     consumers.get(command[3]), command[-1]
                 ):
@@ -103,7 +103,7 @@ def unread_metadata(
         if op.is_read
         for command in commands
     }
-    types = [op.value[1] for op, _ in history if op.is_read and op.value[0][0] == "TYPE"]
+    types = [op.value.reply for op, _ in history if op.is_read and op.value.name == "TYPE"]
     for kind, read in (("stream", b"XINFO"), ("hash", b"HPTTL")):
         if types and types[-1] != kind:  # other types have no consumer groups or field TTLs
             read_at[read] = max(read_at.get(read, -1), read_at[b"TYPE"])
@@ -146,11 +146,11 @@ def _may_only_change_ttl(model: ServerModel, key: bytes, history: KeyHistory) ->
 def _value_after_overwrite(model: ServerModel, key: bytes, op: AppOperation) -> Any:
     """Return a snapshot of `key` after `op` if `op` overwrites it unconditionally; otherwise
     None."""
-    if op.f in ("read", "other") or (op.f == "exec" and op.value[1] is None):
+    if op.f in ("read", "other") or (op.f == "exec" and op.value.reply is None):
         return None
     # Start with the key unknown. It becomes known only if the write ignores the previous value.
     keyspace = model.keyspace(op.keys)
-    keyspace.execute(op.f, (op.value[0], None, *op.value[2:]), False)
+    keyspace.execute(op.f, op.value._replace(reply=None), False)
     return None if key in keyspace.unknown else keyspace.copy(key)
 
 

@@ -14,6 +14,7 @@ from functools import cached_property
 from typing import Final
 
 from harness.history.columns import OPEN
+from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.checking.execution import Savepoint, execute_and_check, try_execute
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.preconditions import preconditions
@@ -129,9 +130,9 @@ class Lookahead:
         so they remain executed even on failure.
         """
         state = self._state
-        same = [o for o in writes if o.known and o.value[0][0] == op.value[0][0]]
-        if type(op.value[1]) is int and str(op.value[0][0]).upper() not in DECREMENTS:
-            same.sort(key=lambda o: o.value[1] if type(o.value[1]) is int else 0)
+        same = [o for o in writes if o.known and o.value.name == op.value.name]
+        if type(op.value.reply) is int and op.value.name.upper() not in DECREMENTS:
+            same.sort(key=lambda o: o.value.reply if type(o.value.reply) is int else 0)
         while not (holds := self._precondition_holds(op)):
             write = None if holds is None else next(filter(self._precondition_holds, same), None)
             if write is None or state.sent_before(write):
@@ -150,11 +151,15 @@ class Lookahead:
 
         Returns None if that cannot be determined without executing the operation.
         """
-        keyspace, times = self._state.keyspace, op.value[2:]
-        reads = preconditions(op.f, *op.value[:2]) if op.known and len(op.keys) == 1 else []
+        keyspace, times = self._state.keyspace, op.value.times
+        reads = (
+            preconditions(op.f, op.value.args, op.value.reply)
+            if op.known and len(op.keys) == 1
+            else []
+        )
         if not reads or keyspace.maybe_expired_keys(op.keys, *times):
             return None
-        return any(keyspace.execute("read", (*read, *times), True) for read in reads)
+        return any(keyspace.execute("read", RecordedCommand(*read, *times), True) for read in reads)
 
     # --- depth-first search
 
@@ -259,7 +264,7 @@ def first_sightings(operations: Sequence[AppOperation]) -> dict[int, Sighting]:
     # reply.
     scanned: dict[tuple[bytes, int], int] = {}
     for op in operations:
-        reply = op.value[1]
+        reply = op.value.reply
         if op.known and len(op.keys) == 1 and op.f != "exec":
             (key,) = op.keys
             if type(reply) is tuple:
@@ -271,7 +276,7 @@ def first_sightings(operations: Sequence[AppOperation]) -> dict[int, Sighting]:
                     seen[key, text] = op.ret, i
     found = {}
     for op in operations:
-        argument = op.value[0][-1]
+        argument = op.value.args[-1]
         if not op.is_read and len(op.keys) == 1 and type(argument) is str:
             (key,) = op.keys
             if (key, argument) in seen:

@@ -7,7 +7,7 @@ operations are re-executed while tracking which writes determine each field, ele
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.durability.loss_groups import Change, Effect
@@ -86,7 +86,9 @@ def visible_losses(losses: Mapping[bytes, KeyLoss], op: AppOperation) -> dict[by
     """Return the losses that were still observable when `op` completed, omitting keys that would
     have expired regardless.
     """
-    return {key: loss for key, loss in losses.items() if loss.effect_at(op.value[3]) is not None}
+    return {
+        key: loss for key, loss in losses.items() if loss.effect_at(op.value.ended_ms) is not None
+    }
 
 
 class _KeyPart:
@@ -175,7 +177,7 @@ class _KeyChanges:
             return
         alone = self._model.keyspace(op.keys - {self._key})
         alone.restore_keys({self._key: self._first})
-        alone.execute(op.f, (op.value[0], None, *op.value[2:]), False)
+        alone.execute(op.f, op.value._replace(reply=None), False)
         differences = self._model.differences(self._first, alone.copy(self._key))
         for name, difference in (differences or {}).items():
             if name in self._parts:
@@ -185,7 +187,7 @@ class _KeyChanges:
         """Record that the key changed or expired during an operation."""
         after = self._keyspace.copy(self._key)
         # A read changes a key only by deleting it when it has expired.
-        expired = op.is_read or 0 < self._expires_at <= op.value[2]
+        expired = op.is_read or 0 < self._expires_at <= op.value.called_ms
         if expired and self._last_write is not None:
             self._record_change(self._last_write, self._absent, adds=False)
         if not op.is_read:
@@ -287,33 +289,30 @@ def _may_repeat_a_write(op: AppOperation) -> bool:
 
     A pop that returns nothing requests no state. It only observes an earlier write.
     """
-    (name, *_), reply = op.value[:2]
+    reply = op.value.reply
     is_failed = is_error(reply) or (op.f == "exec" and reply is None)
-    is_write = op.f not in ("read", "other") and "POP" not in str(name).upper()
+    is_write = op.f not in ("read", "other") and "POP" not in op.value.name.upper()
     return op.is_acknowledged and is_write and not is_failed
 
 
 def overwrites(model: ServerModel, op: AppOperation, key: bytes) -> bool:
     """Return whether an operation replaces a key regardless of its value."""
-    args, reply, *times = op.value
+    reply = op.value.reply
     if op.whole:
         return True
     if op.f in ("read", "other") or (op.f == "exec" and reply is None) or is_error(reply):
         return False
-    if op.known:
-        commands = zip(args[2], reply, strict=False) if op.f == "exec" else [(args, reply)]
-        if any(model.replaced_key(*each) == key for each in commands):
-            return True
+    if op.known and any(model.replaced_key(*each) == key for each in op.value.results):
+        return True
     # Start with the key unknown. It becomes known only if the operation ignores the previous value.
     keyspace = model.keyspace(op.keys)
-    keyspace.execute(op.f, (args, None, *times), False)
+    keyspace.execute(op.f, op.value._replace(reply=None), False)
     return key not in keyspace.unknown
 
 
 def _adds_to_value(model: ServerModel, op: AppOperation, key: bytes) -> bool:
     """Return whether an operation adds to the existing value of a key, as INCR and APPEND do."""
-    args = op.value[0]
-    commands: Sequence[Any] = args[2] if args[0] == "EXEC" else (args,)
+    commands = op.value.commands
     return any(
         str(each[0]).upper() in ACCUMULATING_COMMANDS and key in model.keys_of("write", each)
         for each in commands

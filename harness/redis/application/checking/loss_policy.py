@@ -10,13 +10,13 @@ from typing import Literal
 
 from harness.history.application_events import TrafficSeen
 from harness.history.recorded import Recorded
+from harness.history.recorded_commands import command_of
 from harness.history.script_events import SCRIPT_CALL_COMMANDS
 from harness.history.sentences import format_count
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.loss_window import Takeovers, loss_windows
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
-from harness.redis.application.recording.values import commands_in
 from harness.spec import Spec
 
 # Why a write may be lost. `max-loss` holds only if the loss window is short enough.
@@ -110,11 +110,11 @@ class LossPolicy:
         That is the case for a flush, and for a script that MONITOR did not observe.
         """
         # `write` may be restricted to the keys of one search, but its pair has the whole command.
-        args, reply = write.pair.value[1][:2]
-        keys = write.keys.union(self._model.keys_of(write.pair.invoke.f, args, reply))
+        whole = command_of(write.pair)
+        keys = write.keys.union(self._model.keys_of(write.pair.invoke.f, whole.args, whole.reply))
         is_untraced = any(
             each[0] in SCRIPT_CALL_COMMANDS and self._model.trace_of(each) is None
-            for each in commands_in(write.value[0])
+            for each in write.value.commands
         )
         return None if write.whole or is_untraced or not keys else keys
 

@@ -113,7 +113,7 @@ def key_groups(
         for key in sorted(each.keys):
             group, loss = group_of.get(key), each.losses.get(key)
             if group is None:
-                text, effect = key_text(key), loss and loss.effect_at(each.shown.value[3])
+                text, effect = key_text(key), loss and loss.effect_at(each.shown.value.ended_ms)
                 name = key_name_pattern(text)
                 if (name, effect) not in groups:
                     first = describe(each.write.pair)
@@ -144,7 +144,9 @@ def _ttl_s(lost: LostWrite, key: bytes) -> int | None:
     loss = lost.losses.get(key)
     if loss is None:
         return None
-    seconds: int = round((max(loss.expected_until, loss.actual_until) - lost.write.value[2]) / 1000)
+    seconds: int = round(
+        (max(loss.expected_until, loss.actual_until) - lost.write.value.called_ms) / 1000
+    )
     return None if seconds > NO_TTL_S else max(seconds, 0)
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Container, Hashable, Iterable,
 from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
+from harness.history.recorded_commands import RecordedCommand
 from harness.models.base import Model
 
 
@@ -71,7 +72,7 @@ class Keyspace(Protocol):
         """The keys that exist, or may exist."""
         ...
 
-    def execute(self, f: str, value: Any, known: bool) -> bool:
+    def execute(self, f: str, value: RecordedCommand, known: bool) -> bool:
         """Execute an operation, and return whether its recorded reply is correct.
 
         After an incorrect reply, the contents of the keys that the operation wrote are undefined.
@@ -299,12 +300,16 @@ class ServerModel(Model, Protocol):
         """Return a predicate that matches keys against a glob pattern, as KEYS does."""
         ...
 
-    def linked_key_groups(self, f: str, value: Any, *, known: bool) -> Sequence[tuple[bytes, ...]]:
+    def linked_key_groups(
+        self, f: str, value: RecordedCommand, *, known: bool
+    ) -> Sequence[tuple[bytes, ...]]:
         """Partition the keys of an operation into groups that must be checked together."""
         ...
 
-    def restrict_to_keys(self, f: str, value: Any, keys: Container[bytes], *, known: bool) -> Any:
-        """Return (f, value) of an operation restricted to `keys`; falsy if nothing remains.
+    def restrict_to_keys(
+        self, f: str, value: RecordedCommand, keys: Container[bytes], *, known: bool
+    ) -> tuple[str, RecordedCommand] | None:
+        """Return (f, value) of an operation restricted to `keys`; None if nothing remains.
 
         `keys` must consist of whole groups from `linked_key_groups`.
         """
@@ -324,7 +329,7 @@ class ServerModel(Model, Protocol):
         """
         ...
 
-    def state_determined_by(self, f: str, value: Any, keys: Iterable[bytes]) -> Any:
+    def state_determined_by(self, f: str, value: RecordedCommand, keys: Iterable[bytes]) -> Any:
         """Return the state of `keys` after a completed operation.
 
         Returns None if that state depends on the previous state.

@@ -11,6 +11,14 @@ from msgspec.structs import replace
 from harness.history.application_events import VERIFIED
 from harness.history.columns import OPEN, freeze
 from harness.history.operations import NO_REPLY, Pair
+from harness.history.recorded_commands import (
+    Arguments,
+    RecordedCommand,
+    command_of,
+    database_of,
+    frozen_command,
+    group_of,
+)
 from harness.history.wait_outcomes import UNCONFIRMED, UNWAITED
 from harness.redis.application.checking.formatting import connection_of
 from harness.redis.application.checking.model import ServerModel
@@ -38,7 +46,7 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
     """
 
     f: str
-    value: Any
+    value: RecordedCommand
     known: bool
     call: int
     ret: int
@@ -51,7 +59,7 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
     def is_read(self) -> bool:
         """Whether the operation has no effect. WATCH is excluded, because it affects a later
         EXEC."""
-        return self.f == "read" and self.value[0][0] != "WATCH"
+        return self.f == "read" and self.value.args[0] != "WATCH"
 
     @property
     def node(self) -> str:
@@ -64,7 +72,7 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
         name."""
         if self.f == "exec":
             return any(
-                str(args[0]).startswith(_SCRIPT_COMMAND_PREFIXES) for args in self.value[0][2]
+                str(args[0]).startswith(_SCRIPT_COMMAND_PREFIXES) for args in self.value.commands
             )
         return self.f == "script"
 
@@ -105,7 +113,9 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[A
     """Return the operations on each database, in order of invocation."""
     databases: dict[str, list[AppOperation]] = {}
     watched: dict[str, frozenset[bytes]] = {}
-    flushes: set[tuple[str, Any]] = set()  # the (database, command) of each flush already added
+    flushes: set[tuple[str, Arguments]] = (
+        set()
+    )  # the (database, command) of each flush already added
     frozen = _ReplyFreezer()
     keys: dict[frozenset[bytes], frozenset[bytes]] = {}  # interned, to save memory
     for p in pairs:
@@ -116,22 +126,19 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[A
         # The one-pass check that ran while the recording was read has verified this operation.
         if p.done is not None and p.done.how == VERIFIED:
             continue
-        group, value = p.value
-        # Outside database 0, a key group is named [database, name].
-        database = str(group[0]) if type(group) in (list, tuple) else "0"
-        op = _operation_from_pair(
-            p, (freeze(value[0]), frozen.freeze_reply(value[1]), *value[2:]), known, model
-        )
+        database, (args, reply, called_ms, returned_ms) = database_of(p), command_of(p)
+        value = frozen_command(args, frozen.freeze_reply(reply), called_ms, returned_ms)
+        op = _operation_from_pair(p, value, known, model)
         op.keys = keys.setdefault(op.keys, op.keys)
-        args = op.value[0]
-        if args[0] == "WATCH":
-            watched[args[1]] = op.keys
-        elif args[0] == "EXEC":
+        name = value.name
+        if name == "WATCH":
+            watched[value.watch_number] = op.keys
+        elif name == "EXEC":
             # The result of an EXEC depends on the keys that it watches.
-            op.keys = op.keys.union(*(watched.get(number, ()) for number in args[1]))
+            op.keys = op.keys.union(*(watched.get(number, ()) for number in value.watches))
         # The history has a copy of each flush for every group of related keys; use only one.
         elif op.whole:
-            flush_id = database, args
+            flush_id = database, value.args
             if flush_id in flushes:
                 continue
             flushes.add(flush_id)
@@ -148,18 +155,20 @@ class _ReplyFreezer:
 
     def freeze_reply(self, reply: Any) -> Any:
         if type(reply) is not list:
-            return freeze(reply)
+            return reply
         cached = self._lists.get(id(reply))
         if cached is None:
             cached = self._lists[id(reply)] = freeze(reply)
         return cached
 
 
-def _operation_from_pair(p: Pair, value: Any, known: bool, model: ServerModel) -> AppOperation:
-    keys = frozenset(model.keys_of(p.invoke.f, value[0], value[1]))
+def _operation_from_pair(
+    p: Pair, value: RecordedCommand, known: bool, model: ServerModel
+) -> AppOperation:
+    keys = frozenset(model.keys_of(p.invoke.f, value.args, value.reply))
     ret = p.done.index if known and p.done is not None else OPEN
-    whole = value[0][0] in FLUSHES
-    connection = NO_CONNECTION if value[0][0] == "SCAN" else connection_of(p)
+    whole = value.name in FLUSHES
+    connection = NO_CONNECTION if value.name == "SCAN" else connection_of(p)
     return AppOperation(p.invoke.f, value, known, p.invoke.index, ret, keys, whole, p, connection)
 
 
@@ -172,8 +181,8 @@ def as_delivered(operations: Iterable[AppOperation]) -> Iterator[AppOperation]:
         if not op.is_undelivered:
             yield op
         elif op.f != "read":
-            args, reply, called_ms, _ = op.value
-            value = args, reply if op.f == "other" else None, called_ms, None
+            reply = op.value.reply if op.f == "other" else None
+            value = op.value._replace(reply=reply, returned_ms=None)
             yield replace(op, value=value, known=False, ret=OPEN)
 
 
@@ -183,10 +192,10 @@ def listing_as_exists_read(listing: AppOperation, key: bytes, *, exists: bool) -
     invoke, done = listing.pair.invoke, listing.pair.done
     assert done is not None, "it was answered"
     name = key.decode("utf-8", "backslashreplace")
-    description = [done.value[1][0], f"a reply {'with' if exists else 'without'} {name}"]
+    description = [command_of(done).args, f"a reply {'with' if exists else 'without'} {name}"]
     return replace(
         listing,
-        value=(("EXISTS", key_arg), int(exists), *listing.value[2:]),
+        value=listing.value._replace(args=("EXISTS", key_arg), reply=int(exists)),
         keys=frozenset({key}),
-        pair=Pair(invoke, replace(done, value=[done.value[0], description])),
+        pair=Pair(invoke, replace(done, value=[group_of(done), description])),
     )

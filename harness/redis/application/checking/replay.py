@@ -136,7 +136,7 @@ class Replay:
         state.save(op)
         in_flight = bool(state.flushes) or any(len(state.in_flight[key]) > 1 for key in op.keys)
         self._track_contended_keys(op, in_flight=in_flight)
-        if in_flight or keyspace.maybe_expired_keys(op.keys, *op.value[2:]):
+        if in_flight or keyspace.maybe_expired_keys(op.keys, *op.value.times):
             correct = self._lookahead.explains(op)
         else:
             correct = execute_and_check(keyspace, op)
@@ -175,7 +175,7 @@ class Replay:
             elif (
                 op.call > last >= 0
                 and not in_flight
-                and str(op.value[0][0]).upper() in COMMANDS_SHOWING_EXISTENCE
+                and op.value.name.upper() in COMMANDS_SHOWING_EXISTENCE
             ):
                 del self._contended[key]
 
@@ -184,11 +184,13 @@ class Replay:
 
         Each key that is unexpectedly present or missing is checked as a synthetic EXISTS.
         """
-        if listing.value[0][0] == "DBSIZE":
+        if listing.value.name == "DBSIZE":
             if not self.unexplained and not self._is_possible_count(listing):
                 self.miscounts.append(listing)
             return
-        for key, exists in self._state.keyspace.listing_mismatches(*listing.value[:2]):
+        for key, exists in self._state.keyspace.listing_mismatches(
+            listing.value.args, listing.value.reply
+        ):
             if listing.call in self._state.in_flight.get(key, ()):
                 continue  # A synthetic EXISTS for this key and listing is already in flight.
             if exists and self._unnamed.has_scripts_in_flight:
@@ -204,18 +206,17 @@ class Replay:
         """Return whether the reply to DBSIZE is possible."""
         last = [op for span in self._state.spans for op in span.done]
         concurrent = [op for op in last if op.ret > listing.call]
-        if self._unnamed.has_scripts_in_flight or (
-            last and len(concurrent) == len(last)
-            # Accept any count if unidentified keys may be changing: a script is in flight, or all
-            # remembered operations overlap the DBSIZE, so that older operations may overlap it too.
-        ):
+        # Accept any count if unidentified keys may be changing: a script is in flight, or all
+        # remembered operations overlap the DBSIZE, so that older operations may overlap it too.
+        if self._unnamed.has_scripts_in_flight or (last and len(concurrent) == len(last)):
             return True
         if self._state.flushes or any(op.whole for op in concurrent):
             return True
         unsure = set(self._contended).union(
             self._state.in_flight, *(op.keys for op in concurrent if not op.is_read)
         )
-        return self._state.keyspace.is_possible_key_count(listing.value[1], unsure)
+        count = listing.value.reply
+        return type(count) is int and self._state.keyspace.is_possible_key_count(count, unsure)
 
     def _after_reply(self, op: AppOperation) -> None:
         """A hook that is called after each reply, while its operation still counts as in flight."""

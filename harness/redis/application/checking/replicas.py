@@ -18,6 +18,7 @@ from harness.history.application_events import TrafficSeen
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.recorded_commands import command_of
 from harness.history.sentences import format_count
 from harness.redis.application.checking.formatting import connection_label, describe_command
 from harness.redis.application.checking.model import ServerModel
@@ -43,7 +44,7 @@ class _WrittenValues:
         for p in recorded.pairs:
             if p.type == "fail" or p.invoke.f == "read":
                 continue
-            for key, values in model.values_written(p.invoke.f, p.invoke.value[1][0]):
+            for key, values in model.values_written(p.invoke.f, command_of(p.invoke).args):
                 if values is None:
                     self._unknown_since.setdefault(key, p.invoke.index)
                 for value in values or ():
@@ -94,9 +95,9 @@ class ReplicaValuesChecker:
     def _check_read(self, read: Pair, written: _WrittenValues, findings: Findings) -> bool:
         """Check a read; return whether it had a value that could be checked."""
         assert read.done is not None
-        args, reply = read.value[1][:2]
+        command = command_of(read)
         position, compared = read.done.index, False
-        for key, value in self._model.shown(args, reply):
+        for key, value in self._model.shown(command.args, command.reply):
             if written.is_unknown(key, position):
                 continue
             compared = True

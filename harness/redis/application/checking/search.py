@@ -24,6 +24,7 @@ from msgspec.structs import replace
 
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.history.columns import OPEN
+from harness.history.recorded_commands import command_of
 from harness.redis.application.checking.execution import execute_and_check
 from harness.redis.application.checking.loss_effects import (
     KeyLoss,
@@ -294,7 +295,7 @@ class Search:
         but never between a WATCH and its EXEC. Unanswered operations are carried over to the next
         segment, because they may take effect at any later time.
         """
-        exec_at = {n: op.call for op in operations if op.f == "exec" for n in op.value[0][1]}
+        exec_at = {n: op.call for op in operations if op.f == "exec" for n in op.value.watches}
         unanswered: list[AppOperation] = []
         segment: list[AppOperation] = []
         # The history index of the latest reply so far, or of the EXEC that an open WATCH belongs
@@ -307,8 +308,8 @@ class Search:
                 continue
             alone = last < op.call and (i + 1 == len(operations) or operations[i + 1].call > op.ret)
             last = max(last, op.ret)
-            if op.value[0][0] == "WATCH":
-                last = max(last, exec_at.get(op.value[0][1], -1))
+            if op.value.name == "WATCH":
+                last = max(last, exec_at.get(op.value.watch_number, -1))
             if len(segment) > MIN_SEGMENT_OPS + len(unanswered) and alone:
                 fixed = self._model.state_determined_by(op.f, op.value, keys)
                 if fixed is not None:
@@ -420,7 +421,7 @@ class _SegmentChecker:
 
         That is the case if the next operations on the key are valid once the listing is ignored.
         """
-        if suspect.value[0][0] != "EXISTS" or suspect.pair.value[1][0][0] not in LISTINGS:
+        if suspect.value.name != "EXISTS" or command_of(suspect.pair).name not in LISTINGS:
             return False
         later = sorted(
             op.ret
@@ -653,7 +654,7 @@ def _variants_with_unanswered_ops(
 
 
 def _is_write(op: AppOperation) -> bool:
-    return not op.is_read and op.value[0][0] != "WATCH"
+    return not op.is_read and op.value.name != "WATCH"
 
 
 def _suffixes_since_failover(

@@ -21,8 +21,8 @@ from collections.abc import Collection, Iterable, Sequence
 from operator import itemgetter
 from typing import Any, Final, cast
 
-from harness.history.columns import freeze
 from harness.history.operations import Pair
+from harness.history.recorded_commands import frozen_command
 from harness.redis.application.checking.execution import execute_and_check, try_execute
 from harness.redis.application.checking.invisible_writes import may_be_invisible
 from harness.redis.application.checking.operations import AppOperation
@@ -229,7 +229,7 @@ class StreamingVerifier:
         called, returned = (
             int(ns / 1e6 + self._ahead_ms) for ns in (recorded.called, recorded.returned)
         )
-        value = args, freeze(recorded.reply), called, returned + 1
+        value = frozen_command(args, recorded.reply, called, returned + 1)
         return AppOperation(
             recorded.f, value, True, 0, 0, frozenset(keys), False, cast(Pair, None), 0
         )
@@ -306,14 +306,18 @@ class StreamingVerifier:
         keyspace = database.keyspace
         if not op.is_read:
             database.direct.exclude(op.keys)
-        may_have_expired = keyspace.maybe_expired_keys(op.keys, *op.value[2:])
+        may_have_expired = keyspace.maybe_expired_keys(op.keys, *op.value.times)
         if (
             not database.rejected.isdisjoint(op.keys)
             or not (try_execute if may_have_expired else execute_and_check)(keyspace, op)
             or not keyspace.unknown.isdisjoint(op.keys)
         ):
             database.rejected |= op.keys
-        elif op.is_read and type(op.value[1]) in (str, tuple) and op.value[1] not in ((), "none"):
+        elif (
+            op.is_read
+            and type(op.value.reply) in (str, tuple)
+            and op.value.reply not in ((), "none")
+        ):
             self.observed = True
         keyspace.written.clear()
 

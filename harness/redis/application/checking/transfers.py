@@ -22,6 +22,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from harness.history.recorded_commands import Arguments, Reply
 from harness.redis.application.checking.model import ServerModel, Transfers
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
@@ -36,7 +37,7 @@ Databases = dict[str, list[AppOperation]]
 def carries_data(op: AppOperation) -> bool:
     """Return whether an operation is a synthetic write of values that came from another
     database."""
-    return op.value[0][0] in ("(receive)", "(exchange)")
+    return op.value.name in ("(receive)", "(exchange)")
 
 
 def follow_transfers(databases: Databases, model: ServerModel) -> None:
@@ -61,16 +62,12 @@ def follow_transfers(databases: Databases, model: ServerModel) -> None:
         transfers.clear_values()
 
 
-def _commands_with_replies(op: AppOperation, model: ServerModel) -> Iterator[tuple[Any, Any]]:
+def _commands_with_replies(
+    op: AppOperation, model: ServerModel
+) -> Iterator[tuple[Arguments, Reply]]:
     """Yield (command, reply) for an answered operation. A script's commands have the reply None."""
-    args, reply = op.value[:2]
-    if op.f != "exec":
-        pairs: Any = [(args, reply)]
-    else:
-        # An aborted transaction has no replies. The placeholder 0 means that a command had no
-        # effect.
-        pairs = zip(args[2], reply or [0] * len(args[2]), strict=False)
-    for command, result in pairs:
+    # An aborted transaction has no replies. The placeholder 0 means that a command had no effect.
+    for command, result in op.value.results or [(each, 0) for each in op.value.commands]:
         trace = model.trace_of(command)
         yield from [(command, result)] if trace is None else ((each, None) for each in trace)
 
@@ -88,25 +85,25 @@ def _link_commands(databases: Databases, model: ServerModel, transfers: Transfer
     if not sources:
         return set()
     # The model identifies a transfer by its command and times, so repeated pairs are not linked.
-    repeats = Counter((args, op.value[2:]) for _, op, args, _, _ in sources)
+    repeats = Counter((args, op.value.times) for _, op, args, _, _ in sources)
     arrivals: dict[Hashable, list[AppOperation]] = {}
     for name, operations in databases.items():
         for op in operations:
             if op.f == "other" and op.known:
                 # Do not use `op.keys`, which also contains the watched keys.
-                keys = model.keys_of(op.f, *op.value[:2])
+                keys = model.keys_of(op.f, op.value.args, op.value.reply)
                 arrivals.setdefault((name, *keys, _request_identity(op)), []).append(op)
     linked: set[str] = set()
     needless: set[int] = set()
     for name, op, args, reply, target in sources:
         found = arrivals.get((*target, _request_identity(op)), [])
-        if len(found) != 1 or repeats[args, op.value[2:]] > 1:
+        if len(found) != 1 or repeats[args, op.value.times] > 1:
             continue
-        (arrival,), receive = found, transfers.add(args, reply, op.value[2:], name)
+        (arrival,), receive = found, transfers.add(args, reply, op.value.times, name)
         if receive is None:
             needless.add(arrival.call)
         else:
-            arrival.f, arrival.value = "write", (receive, "OK", *op.value[2:])
+            arrival.f, arrival.value = "write", op.value._replace(args=receive, reply="OK")
             arrival.keys = frozenset({target[1]})
             linked |= {name, target[0]}
     for operations in databases.values():
@@ -125,7 +122,7 @@ def _link_dumps(databases: Databases, model: ServerModel, transfers: Transfers) 
                 _commands_with_replies(op, model) if op.known and op.f != "other" else ()
             ):
                 if type(reply) is str and str(args[0]).upper() == "DUMP":
-                    dumps.setdefault(reply, (name, args, op.value[2:]))
+                    dumps.setdefault(reply, (name, args, op.value.times))
                 elif (payload := transfers.unparsed_payload(args)) is not None:
                     restores.append((name, args, payload))
     linked: set[str] = set()
@@ -145,13 +142,13 @@ def _request_identity(op: AppOperation) -> Hashable:
     """Return an identifier of the request that produced an operation. A request may produce
     operations in several databases.
     """
-    args = op.value[0]
+    args = op.value.args
     shape = [each[:2] for each in args[2]] if args[0] == "EXEC" else [args[:3]]
     return op.connection, op.pair.invoke.time, *shape
 
 
 def _is_swap(op: AppOperation) -> bool:
-    return op.f == "other" and op.known and op.value[0][0] == "SWAPDB" and len(op.value[0]) == 4
+    return op.f == "other" and op.known and op.value.name == "SWAPDB" and len(op.value.args) == 4
 
 
 def _link_swaps(databases: Databases, transfers: Transfers) -> Databases:
@@ -159,13 +156,15 @@ def _link_swaps(databases: Databases, transfers: Transfers) -> Databases:
 
     A recorded SWAPDB has the form (SWAPDB, call number, first database, second database).
     """
-    swaps = {op.value[0]: op for each in databases.values() for op in each if _is_swap(op)}
-    names = {name for args in swaps for name in args[2:]}
+    swaps = {op.value.args: op for each in databases.values() for op in each if _is_swap(op)}
+    names = {str(name) for args in swaps for name in args[2:]}
     found = {name: [op for op in databases.get(name, ()) if not _is_swap(op)] for name in names}
     keys = frozenset(key for each in found.values() for op in each for key in op.keys)
     for args, op in swaps.items():
         for name, side in zip(args[2:], transfers.add_swap(keys), strict=True):
-            found[name].append(replace(op, f="write", value=(side, "OK", *op.value[2:]), keys=keys))
+            found[str(name)].append(
+                replace(op, f="write", value=op.value._replace(args=side, reply="OK"), keys=keys)
+            )
     return {name: sorted(found[name], key=lambda op: op.call) for name in sorted(names)}
 
 

@@ -31,7 +31,7 @@ def mark_unbounded_scripts(
         model: The model of the server.
         unknown: The keys that may have had a value before the first operation.
     """
-    candidates = {op.call: op for op in operations if not model.is_bounded(op.value[0])}
+    candidates = {op.call: op for op in operations if not model.is_bounded(op.value.args)}
     first = _first_unbounded_script(operations, candidates, model.keyspace(unknown))
     if first is None:
         return
@@ -49,7 +49,7 @@ def mark_unbounded_scripts(
         # An unanswered script may run at any later time, so it may affect every key.
         op.f, op.keys = "other", frozenset(keys[op.call] if op.known else everything)
         changed = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
-        op.value = (op.value[0], changed, *op.value[2:])
+        op.value = op.value._replace(reply=changed)
 
 
 def _first_unbounded_script(

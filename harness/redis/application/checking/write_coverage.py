@@ -19,6 +19,7 @@ import msgspec
 
 from harness.checkers.durability.write_risk import RiskWindow
 from harness.history.columns import OPEN
+from harness.history.recorded_commands import group_of
 from harness.history.script_events import AMBIGUOUS_ERROR
 from harness.redis.application.checking.execution import UndoSpan
 from harness.redis.application.checking.formatting import command_name, is_error, key_text
@@ -31,7 +32,6 @@ from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
 from harness.redis.application.checking.transfers import carries_data
 from harness.redis.application.recording.collector import KEYLESS
-from harness.redis.application.recording.values import commands_in
 
 EXISTING_DATA: Final = "existing data"
 NO_FINAL_READ: Final = "a missing final read"
@@ -122,7 +122,7 @@ class TrackingReplay(Replay):
         """
         encoded = self._model.encoded
         if not op.is_scripted:
-            return [*map(encoded, commands_in(op.value[0]))]
+            return [*map(encoded, op.value.commands)]
         runs = self._script_runs(op)
         return [each for args, run in runs for each in (run[0] if run else [encoded(args)])]
 
@@ -131,8 +131,8 @@ class TrackingReplay(Replay):
 
         For the records, see `Keyspace.script_runs`.
         """
-        runs, times = self._keyspace.script_runs, tuple(op.value[2:])
-        return [(args, runs.get((args, times))) for args in commands_in(op.value[0])]
+        runs, times = self._keyspace.script_runs, op.value.times
+        return [(args, runs.get((args, times))) for args in op.value.commands]
 
     def counts_records(self) -> bool:
         """Return whether the model checks how many ids a stream stores for idempotent XADD."""
@@ -284,7 +284,7 @@ class WriteCoverage:
             self._mark_unchecked(op, op.call, AMBIGUOUS_ERROR, op.keys)
         calls = {call for unknown_at in replay.unknown_at.values() for call in unknown_at}
         self.untraced_calls += sum(
-            op.f == "script" and self._model.trace_of(op.value[0]) is None for op in answered
+            op.f == "script" and self._model.trace_of(op.value.args) is None for op in answered
         )
         self.unchecked_replies |= replay.skipped
         self.unchecked_replies.update(
@@ -301,7 +301,7 @@ class WriteCoverage:
         if op.f not in ("exec", "script"):
             return True
         model = self._model
-        for args in commands_in(op.value[0]):
+        for args in op.value.commands:
             trace = model.trace_of(args)
             for command in [args] if trace is None else trace:
                 encoded = model.encoded(command)
@@ -459,8 +459,8 @@ def _has_ambiguous_error(op: AppOperation) -> bool:
 
 def _is_acknowledged_write(op: AppOperation) -> bool:
     """Return whether an answered operation may have written, and the application got the reply."""
-    (name, *_), reply = op.value[:2]
-    if op.f == "read" or str(name).upper().endswith("_RO") or op.pair.done is None:
+    name, reply = op.value.name, op.value.reply
+    if op.f == "read" or name.upper().endswith("_RO") or op.pair.done is None:
         return False
     aborted = op.f == "exec" and reply is None
     failed = op.f == "write" and is_error(reply)
@@ -483,8 +483,8 @@ def _with_command_identities(
     seen = Counter[Hashable]()
     for op in writes:
         if op.whole or op.f == "other":
-            command = op.pair.invoke.time, op.connection, op.value[0]
-            command_in_group = command, repr(op.pair.invoke.value[0])
+            command = op.pair.invoke.time, op.connection, op.value.args
+            command_in_group = command, repr(group_of(op.pair))
             seen[command_in_group] += 1
             yield op, (command, seen[command_in_group])
         else:
@@ -506,7 +506,7 @@ def _since_last_flush(
 
 
 def _lists_all_keys(op: AppOperation) -> bool:
-    return bool(op.value[0] == ("KEYS", "*"))
+    return op.value.args == ("KEYS", "*")
 
 
 def _may_only_set_ttl(op: AppOperation) -> bool:

@@ -18,13 +18,12 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from harness.history.application_events import Outcome, ReplayedReply
-from harness.history.columns import freeze
+from harness.history.recorded_commands import Reply, frozen_command
 from harness.history.script_events import ScriptCall, decoded_call, encoded_call
 from harness.redis.application.checking.execution import Savepoint, try_execute
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.confirmation.server import FreshServer
-from harness.redis.application.recording.values import commands_in
 
 # Commands and options that may set an expiry time which `Keyspace.until` does not report: the
 # expiry time of a hash field, or a time in the past.
@@ -57,7 +56,7 @@ class ReplayComparison:
         self._model, self._server, self._operations = model, server, operations
         self._keyspace: Keyspace = model.keyspace()
         self._keys = {key for op in operations for key in op.keys}
-        called = [op.value[2] for op in operations]
+        called = [op.value.called_ms for op in operations]
         self._duration_ms = max(called, default=0) - min(called, default=0)
         # The keys whose value in the replay may differ from their value in the recorded run.
         self._diverged: set[bytes] = set()
@@ -76,16 +75,16 @@ class ReplayComparison:
         """
         self._server.begin(self._operations)
         for op in self._operations:
-            if op.f == "exec" and op.known and op.value[1] is None:
+            if op.f == "exec" and op.known and op.value.reply is None:
                 continue  # the transaction was aborted
             if not self._server.can_send(op):
                 self._keyspace.forget(op.keys)
                 self._diverged |= op.keys
                 continue
             called_ms = time.time_ns() // 1_000_000
-            reply = freeze(self._server.send(op))
+            reply = self._server.send(op)
             times = called_ms, time.time_ns() // 1_000_000 + 1
-            replayed = replace(op, value=(op.value[0], reply, *times), known=True)
+            replayed = replace(op, value=frozen_command(op.value.args, reply, *times), known=True)
             outcome = self._compare(op, replayed, is_counterexample=op.call in counterexamples)
             if not op.is_read:
                 self._track_write(op, replayed)
@@ -93,7 +92,7 @@ class ReplayComparison:
                 self._keyspace.unbounded = False
                 self._keyspace.forget(self._keys)
             if outcome == "model-defect" or op.call in counterexamples:
-                yield ReplayedReply(op.call, outcome, reply)
+                yield ReplayedReply(op.call, outcome, replayed.value.reply)
 
     def _compare(
         self, op: AppOperation, replayed: AppOperation, *, is_counterexample: bool
@@ -106,44 +105,43 @@ class ReplayComparison:
             is_counterexample: Whether the checker rejected the recorded reply.
         """
         comparable = op.known and self._diverged.isdisjoint(op.keys)
-        reproduced = op.value[1] == replayed.value[1]
+        reproduced = op.value.reply == replayed.value.reply
         contradicted = (
             is_counterexample
             and comparable
             and not reproduced
-            and not self._depends_on_clock(op, replayed.value[1])
-            and not self._would_accept(replayed, op.value[1])
+            and not self._depends_on_clock(op, replayed.value.reply)
+            and not self._would_accept(replayed, op.value.reply)
         )
         if try_execute(self._keyspace, replayed):
             return "confirmed" if contradicted else "inconclusive"
         self._keyspace.forget(op.keys)
         return "model-defect" if comparable and reproduced else "inconclusive"
 
-    def _would_accept(self, replayed: AppOperation, reply: Any) -> bool:
+    def _would_accept(self, replayed: AppOperation, reply: Reply) -> bool:
         """Return whether the model would accept `reply` for an operation, without changing its
         state."""
         savepoint = Savepoint(self._keyspace, replayed.keys)
-        args, _, *times = replayed.value
-        accepted = try_execute(self._keyspace, replace(replayed, value=(args, reply, *times)))
+        value = replayed.value._replace(reply=reply)
+        accepted = try_execute(self._keyspace, replace(replayed, value=value))
         savepoint.undo_last()
         return accepted
 
-    def _depends_on_clock(self, op: AppOperation, reply: Any) -> bool:
+    def _depends_on_clock(self, op: AppOperation, reply: Reply) -> bool:
         """Return whether a reply may differ from the recorded reply merely because the timing
         differs."""
         if not self._expiring.isdisjoint(op.keys) or not self._server.is_deterministic(op):
             return True
         if not any(
-            each[0].upper().endswith(_TIME_COMMAND_SUFFIXES) for each in commands_in(op.value[0])
+            str(each[0]).upper().endswith(_TIME_COMMAND_SUFFIXES) for each in op.value.commands
         ):
             return False
         # A negative number means that the key or its TTL is missing.
-        return not any(type(each) is int and each < 0 for each in (reply, op.value[1]))
+        return not any(type(each) is int and each < 0 for each in (reply, op.value.reply))
 
     def _track_write(self, op: AppOperation, replayed: AppOperation) -> None:
         """Update the sets of keys that cannot be compared with the recording, after a write."""
-        args, reply, called_ms, _ = replayed.value
-        differs = op.known and reply != op.value[1]
+        differs = op.known and replayed.value.reply != op.value.reply
         if op.whole:
             self._diverged.clear()
         elif differs or not self._server.is_deterministic(op):
@@ -155,10 +153,10 @@ class ReplayComparison:
             # again.
             else:
                 self._diverged -= op.keys
-        arguments = {str(arg).upper() for each in commands_in(args) for arg in each}
+        arguments = {str(arg).upper() for each in op.value.commands for arg in each}
         # A key that expires within the duration of the recorded operations may have expired during
         # the recorded run, although it survives the faster replay.
-        horizon_ms = called_ms + self._duration_ms
+        horizon_ms = replayed.value.called_ms + self._duration_ms
         if (
             not _HIDDEN_EXPIRY_ARGUMENTS.isdisjoint(arguments)
             or not self._expiring.isdisjoint(op.keys)

@@ -15,11 +15,11 @@ from contextlib import ExitStack
 from typing import IO, Any, Final
 
 from harness.history.application_events import TrafficSeen
+from harness.history.recorded_commands import commands_in
 from harness.history.script_events import call_number, decoded_call, strip_call_numbers
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.recording.collector import DATABASE_WIDE_COMMANDS, KEYLESS
 from harness.redis.application.recording.server import Server
-from harness.redis.application.recording.values import commands_in
 from harness.redis.resp import Command, decode, pack, read_reply
 
 REPLY_TIMEOUT_S: Final = 5.0
@@ -115,14 +115,14 @@ class FreshServer:
         self._exec_of = {
             number: op.call
             for op in operations
-            if op.f == "exec" and op.value[1] is not None
-            for number in op.value[0][1]
+            if op.f == "exec" and op.value.reply is not None
+            for number in op.value.watches
         }
 
     def can_send(self, op: AppOperation) -> bool:
         """Return whether an operation can be replayed safely; if so, load the library that it
         calls."""
-        args = op.value[0]
+        args = op.value.args
         if op.f == "other":
             return False
         if op.whole or args[0] == "WATCH":
@@ -135,7 +135,7 @@ class FreshServer:
 
     def is_deterministic(self, op: AppOperation) -> bool:
         """Return False if an operation has a script whose effects may differ in a replay."""
-        calls = [each for each in commands_in(op.value[0]) if _is_script_call(each)]
+        calls = [each for each in op.value.commands if _is_script_call(each)]
         texts = [" ".join([self._script_source(each) or "", *map(str, each[2:])]) for each in calls]
         return not any(
             word in text.lower() for text in texts for word in _NONDETERMINISTIC_SUBSTRINGS
@@ -146,16 +146,15 @@ class FreshServer:
         if time.monotonic() > self._deadline:
             raise TimeoutError("the time budget for replaying the commands was used up")
         self.sent += 1
-        args, recorded = op.value[:2]
+        args, recorded = op.value.args, op.value.reply
         if op.whole:
             self._main.send((b"FLUSHDB",))
             return recorded
         if args[0] == "WATCH":
             self._watch(args)
             return recorded
-        commands = commands_in(args)
-        replies = (recorded or [None] * len(commands)) if op.f == "exec" else [recorded]
-        requests = [self._replay_command(*each) for each in zip(commands, replies, strict=False)]
+        results = op.value.results or [(command, None) for command in op.value.commands]
+        requests = [self._replay_command(*each) for each in results]
         watcher = self._watchers.pop(op.call, None)
         _, *queued, reply = (watcher or self._main).send((b"MULTI",), *requests, (b"EXEC",))
         if watcher is not None:

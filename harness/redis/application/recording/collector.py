@@ -16,6 +16,7 @@ import redis.exceptions as rx
 from msgspec.structs import replace
 
 from harness.history.operations import NO_REPLY, OpType
+from harness.history.recorded_commands import commands_in
 from harness.history.script_events import (
     AMBIGUOUS_ERROR,
     LIBRARIES_DATABASE,
@@ -45,7 +46,6 @@ from harness.redis.application.recording.sessions import SentCommand, Session, W
 from harness.redis.application.recording.values import (
     MAX_INLINE_VALUE_BYTES,
     LongArgument,
-    commands_in,
     reference_long_args,
     to_history_arg,
 )

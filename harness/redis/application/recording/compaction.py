@@ -17,12 +17,12 @@ from harness.errors import HistoryError
 from harness.history.application_events import TrafficSeen
 from harness.history.files import encode
 from harness.history.operations import NEMESIS, Op
+from harness.history.recorded_commands import command_of, group_of
 from harness.history.script_events import call_number, decoded_call, encoded_call
 from harness.redis.application.recording.replies import MAX_INTERNED_CHARS, intern_strings
 from harness.redis.application.recording.server import Server
 from harness.redis.application.recording.values import (
     MAX_INLINE_VALUE_BYTES,
-    commands_in,
     to_history_arg,
 )
 
@@ -105,10 +105,10 @@ class InterningDecoder:
                     args[i] = intern(arg)
             return
         invocation = self._invocations.pop(op.process, None)
-        if invocation is not None and invocation.value[1][0] == op.value[1][0]:
+        if invocation is not None and invocation.value[1][0] == command[0]:
             op.process = invocation.process
             op.value[0] = invocation.value[0]
-            op.value[1][0] = invocation.value[1][0]
+            command[0] = invocation.value[1][0]
 
     def _intern_number(self, number: Any) -> Any:
         """Return the same object for a number that occurred recently."""
@@ -197,27 +197,31 @@ def _without_long_values(line: bytes, server: Server, scripts: Mapping[str, str]
     """Return a line's operation with its long values removed; None if the line needs no change."""
     op = _try_decode(line)
     if op is not None and _is_traffic_summary(op):
-        stored = op.value["scripts"]
-        stored |= {
-            n: _digest_script_trace(text, server) for n, text in stored.items() if n[:1] == "#"
+        texts = op.value["scripts"]
+        texts |= {
+            n: _digest_script_trace(text, server) for n, text in texts.items() if n[:1] == "#"
         }
         return op
     if op is None or op.process == NEMESIS:
         return None
-    group, (args, reply, *times) = op.value
-    commands = [list(command) for command in commands_in(args)]
+    stored = command_of(op)
+    commands = [list(command) for command in stored.commands]
     shortened = [_digest_long_args(command, server) for command in commands]
     if shortened == commands:
         return None
-    changed_keys = dict.fromkeys(map(_bytes_of, reply or ()) if op.f == "other" else ())
+    changed_keys = dict.fromkeys(map(_bytes_of, stored.changed_keys) if op.f == "other" else ())
     for command in commands:
         trace = decoded_call(scripts.get(f"#{call_number(command)}", "")).trace
         for executed in [command] if trace is None else trace:
             writes, keys = server.key_access_of([*map(_bytes_of, executed)]) or (True, ())
             changed_keys.update(dict.fromkeys(keys if writes else ()))
     op.value = [
-        group,
-        [_replace_commands(args, shortened), [*map(to_history_arg, changed_keys)], *times],
+        group_of(op),
+        [
+            _replace_commands(stored.args, shortened),
+            [*map(to_history_arg, changed_keys)],
+            *stored.times,
+        ],
     ]
     op.f = "other"
     return op

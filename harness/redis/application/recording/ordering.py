@@ -10,12 +10,13 @@ from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Sequence
 from itertools import accumulate
-from typing import Any, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from harness.history.application_events import VERIFIED
 from harness.history.operations import Op
+from harness.history.recorded_commands import command_of, group_of
 from harness.redis.application.recording.collector import (
     ANY,
     DatabaseWideOp,
@@ -203,9 +204,9 @@ class Operations:
         self, recorded: RecordedOperation, invoke: Op, process_numbers: _ProcessNumberPool
     ) -> Op:
         assert isinstance(invoke.process, int)
-        value: Any = invoke.value
+        value = invoke.value
         if recorded.type == "ok":
-            group, (args, changed, called, _) = value
+            group, (args, changed, called, _) = group_of(invoke), command_of(invoke)
             reply = changed if recorded.f == "other" else recorded.reply
             # The time is rounded up, so that the stored interval contains the real one.
             value = [group, [args, reply, called, self._server_time_ms(recorded.returned) + 1]]

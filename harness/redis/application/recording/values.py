@@ -15,6 +15,7 @@ from typing import Any, Final
 
 import msgspec
 
+from harness.history.recorded_commands import commands_in
 from harness.redis.application.recording.frames import data_at
 from harness.redis.resp import Command, unpack
 
@@ -76,11 +77,6 @@ def reference_long_args(
             for index, arg in enumerate(words)
         ]
     )
-
-
-def commands_in(args: Sequence[Any]) -> Sequence[Sequence[Any]]:
-    """Return the commands of an operation: those of a transaction, or else its single command."""
-    return args[2] if args[0] == "EXEC" else (args,)
 
 
 def has_long_args(args: Sequence[Any]) -> bool:

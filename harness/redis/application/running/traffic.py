@@ -24,6 +24,7 @@ from harness.errors import EnvironmentFailed
 from harness.history import events
 from harness.history.observations import OPERATIONS, BlindSpot
 from harness.history.operations import Op
+from harness.history.recorded_commands import command_of, group_of
 from harness.redis.application.checking.loss_policy import matching_patterns
 from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording.operations import (
@@ -252,11 +253,11 @@ def widen_by_clock_jump(ops: Iterable[Op], moved_ms: int) -> Iterator[Op]:
     """
     for op in ops:
         if moved_ms:
-            group, (args, reply, called, returned) = op.value
+            args, reply, called, returned = command_of(op)
             called += min(moved_ms, 0)
             if returned is not None:
                 returned += max(moved_ms, 0)
-            op = structs.replace(op, value=[group, [args, reply, called, returned]])
+            op = structs.replace(op, value=[group_of(op), [args, reply, called, returned]])
         yield op
 
 

@@ -17,6 +17,7 @@ from harness.history import events
 from harness.history.application_events import TrafficSeen
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
+from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.checking.checks import Analyzer
 from harness.redis.application.checking.operations import by_database
 from harness.redis.application.workload import Application
@@ -82,11 +83,13 @@ def test_the_application_workload_generates_no_operations() -> None:
 
 def test_a_key_changed_by_an_unknown_command_is_checked_from_its_next_read() -> None:
     model = RecordedCommands()
-    state = model.step(model.init(), "other", (("JSON.SET", "a", "$", "1"), ("a",), 0, 1), True)
+    state = model.step(
+        model.init(), "other", RecordedCommand(("JSON.SET", "a", "$", "1"), ("a",), 0, 1), True
+    )
     for arguments, reply, is_consistent in [
         (("GET", "a"), "7", True), (("GET", "a"), "7", True), (("GET", "a"), "8", False),
     ]:  # fmt: skip
-        after = model.step(state, "read", (arguments, reply, 0, 1), True)
+        after = model.step(state, "read", RecordedCommand(arguments, reply, 0, 1), True)
         assert isinstance(after, tuple) is is_consistent
         state = after
 

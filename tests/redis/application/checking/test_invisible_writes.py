@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from harness.history.operations import History
+from harness.history.recorded_commands import commands_in
 from harness.redis.application.checking.invisible_writes import invisible_writes, unread_metadata
 from harness.redis.application.checking.operations import by_database
-from harness.redis.application.recording.values import commands_in
 from harness.redis.resp import pack
 from targets.engine.models.keyspace import command_bytes
 from targets.engine.models.recorded import RecordedCommands

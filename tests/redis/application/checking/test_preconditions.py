@@ -10,6 +10,7 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
+from harness.history.recorded_commands import RecordedCommand
 from harness.redis.application.checking.preconditions import preconditions
 from targets.engine.models.recorded import RecordedCommands
 
@@ -24,7 +25,7 @@ REPLIES = st.integers(-3, 5) | st.sampled_from([None, "a", "b", "c"])
 
 def is_reply_possible(keyspace: Any, f: str, arguments: tuple[str, ...], reply: Any) -> bool:
     """Execute a command in the model, and return whether the given reply is possible."""
-    return keyspace.execute(f, (arguments, reply, 0, 1), True)
+    return keyspace.execute(f, RecordedCommand(arguments, reply, 0, 1), True)
 
 
 @given(setup=st.lists(COMMANDS, max_size=8), command=COMMANDS, reply=REPLIES)
@@ -33,7 +34,7 @@ def test_preconditions_agree_with_executing_the_command(
 ) -> None:
     keyspace = RecordedCommands().keyspace()
     for arguments in setup:
-        keyspace.execute("write", (arguments, None, 0, 1), False)
+        keyspace.execute("write", RecordedCommand(arguments, None, 0, 1), False)
     reads = preconditions("write", command, reply)
     precondition_holds = any(is_reply_possible(keyspace, "read", *each) for each in reads)
     assert not reads or precondition_holds is is_reply_possible(keyspace, "write", command, reply)

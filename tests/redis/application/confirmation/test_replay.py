@@ -14,6 +14,7 @@ from harness import pipeline
 from harness.history.application_events import Replayed, TrafficSeen
 from harness.history.operations import Op, Pair
 from harness.history.record import Results
+from harness.history.recorded_commands import RecordedCommand
 from harness.history.script_events import ScriptCall, encoded_call
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.confirmation.comparison import ReplayComparison, without_traces
@@ -119,7 +120,7 @@ def test_a_replay_needs_one_local_binary(given: dict[str, Any]) -> None:
 def app_operation(index: int, f: str, arguments: Any, reply: Any, keys: str = "k") -> AppOperation:
     """Return an operation that was recorded `index` seconds after the first one."""
     arguments = tuple(arguments.split()) if isinstance(arguments, str) else arguments
-    value = arguments, reply, index * 1000, index * 1000 + 1
+    value = RecordedCommand(arguments, reply, index * 1000, index * 1000 + 1)
     pair = Pair(Op(index, 0, "invoke", 0, f, None))
     names = frozenset(keys.encode().split())
     return AppOperation(f, value, True, index, index, names, False, pair, 0)
