@@ -34,6 +34,9 @@ for variable in VARIABLE.values():
     os.environ.pop(variable, None)
 # A full garbage collection visits thousands of test items, so collect less often.
 gc.set_threshold(50_000, 20, 100)
+# Failed assertions in the shared helpers show their operands, as they do in tests.
+for package in Path(__file__).parent.glob("support/*/__init__.py"):
+    pytest.register_assert_rewrite(f"tests.support.{package.parent.name}")
 pytest_plugins = ("tests.support.deadline", "tests.support.skip_summary", "tests.support.tiers")
 # Hypothesis uses the same examples in every run, except in exploratory (nightly) runs. Time limits
 # are off, so that a busy machine does not fail a test.

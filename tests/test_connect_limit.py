@@ -12,7 +12,7 @@ from harness.history import read_history
 from harness.running.worker import MAX_CONNECTING, ConnectLimit
 from tests.conftest import require_server_binary
 from tests.simulation.worlds import world
-from tests.test_runs import run_and_check
+from tests.support.runs.real import run_and_check
 
 
 class ConcurrentConnectCounter:

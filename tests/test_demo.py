@@ -6,7 +6,6 @@ import re
 from pathlib import Path
 from xml.etree import ElementTree
 
-import msgspec
 import pytest
 from selenium.webdriver import Chrome
 
@@ -20,8 +19,8 @@ from harness.redis.demo.page import write_page
 from harness.redis.demo.script import ScriptRecorder
 from harness.redis.demo.transcript import Command, Transcript
 from harness.results import plan_run
-from harness.spec import Spec
 from tests.support.browsing import NARROW, Page
+from tests.support.runs.demo import simulated_spec
 
 PICTURE = Path(__file__).parents[1] / "docs/images/demo.svg"
 FAULTS = {
@@ -44,13 +43,6 @@ FIND_MISPLACED_LABELS = """[...document.querySelectorAll("svg.demo text")].filte
   const box = text.parentElement.querySelector("rect").getBoundingClientRect();
   return !own.width || own.left < box.left || own.right > box.right;
 }).map(text => text.textContent)"""
-ORIGINAL_SPEC_METHOD = DemoRun.spec
-
-
-def simulated_spec(side: DemoRun, binary: str | None = None) -> Spec:
-    target = "redis-model" if side.target == "redis" else side.target
-    spec = ORIGINAL_SPEC_METHOD(side)
-    return msgspec.structs.replace(spec, target=target, environment="simulated", seed=1)
 
 
 @pytest.fixture(scope="module")

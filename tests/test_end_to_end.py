@@ -12,9 +12,9 @@ import pytest
 
 from harness.redis.demo.outcome import DEMO_RUNS, execute_demo_run
 from harness.results import Run, plan_run
-from tests.cli.test_command_line import run_in_subprocess
+from tests.support.runs.command_line import run_in_subprocess
+from tests.support.runs.demo import simulated_spec
 from tests.support.scripted_runs import AZS, fault, partition, simulate
-from tests.test_demo import simulated_spec
 
 
 def test_the_main_job_is_valid(nothing_left):

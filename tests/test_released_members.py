@@ -10,7 +10,7 @@ import harness
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.memorydb_py.target import MemoryDB
-from tests.redis.checkers.test_log_audit import audit
+from tests.support.redis_plugin.log_audit import audit
 
 STARTED: list[str] = []
 

@@ -25,32 +25,22 @@ from harness.environments.protocol import EnvironmentOptions
 from harness.errors import Unreachable
 from harness.history import read_history
 from harness.history.events import FaultBegan
-from harness.history.record import Plan, PlannedFault, Results
+from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
 from harness.inputs.credentials import Credentials
 from harness.pipeline import execute
 from harness.redis.client import RedisConnection
-from harness.results import Run, plan_run
+from harness.results import plan_run
 from harness.spec import Spec
 from targets.replicated.vanilla import Redis
 from tests.conftest import require_server_binary
 from tests.support.exploration import soak
 from tests.support.external_servers import certificate
 from tests.support.fault_plans import LOSSY_FAILOVER
+from tests.support.runs.real import DURABLE, run_and_check
 from tests.support.scripted_runs import fault
 
 pytestmark = pytest.mark.real
-
-DURABLE = {"appendonly": "yes", "appendfsync": "always"}
-
-
-def run_and_check(folder: Path, *, plan: Plan | None = None, **spec_fields) -> tuple[Results, Run]:
-    """Execute and check a run with the given `Spec` fields. Return its results and its folder."""
-    spec_fields.setdefault("seed", 1)
-    spec = Spec(**spec_fields)
-    planned_run = plan_run(folder / "results", spec.directory_name)
-    execute(spec, planned_run, plan=plan)
-    return pipeline.judge(planned_run).results, planned_run
 
 
 SERVERS = ("redis-7.0", "valkey-9.1", "redis-6.2")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -26,10 +25,9 @@ from harness.running.phases import recording_phases
 from harness.spec import Spec
 from harness.testing.controller import FaultController
 from tests.conftest import skip_unless_available
+from tests.support.application.shop import SHOP, SHOP_TEST_COMMAND
 
 pytestmark = pytest.mark.real
-SHOP = Path(__file__).resolve().parent / "shop"
-SHOP_TEST_COMMAND = f"{sys.executable} -m pytest -q -p no:cacheprovider --confcutdir={SHOP} {SHOP}"
 
 
 def run_shop(

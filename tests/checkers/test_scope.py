@@ -9,9 +9,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.checkers.scope import scope_of, untested
+from harness.checkers.scope import untested
 from harness.checkers.verdict import UNKNOWN
-from harness.history import History, Op
 from harness.history.events import (
     Ended,
     EventPayload,
@@ -21,7 +20,6 @@ from harness.history.events import (
     Primaries,
     ReplicasCompared,
     RolesSeen,
-    operations,
 )
 from harness.history.record import (
     FailoverRecord,
@@ -35,19 +33,15 @@ from harness.history.recorded import Recorded
 from harness.history.wording import label_faults
 from harness.report.scope import lines
 from tests.support.check_history import judge
+from tests.support.histories.scope import (
+    SET_HISTORY,
+    SingleKeyWorkload,
+    compute_scope,
+    read,
+    with_events,
+    write,
+)
 from tests.support.history_builders import MS, Row, make_run_record, overlapping, sequential_history
-
-NODES = ("n1", "n2", "n3")
-SET_HISTORY = sequential_history(("add", "ok", [1, 7], [1, [7, True]]), final=[(1, [7])])
-
-
-class SingleKeyWorkload:
-    """A workload whose operations have one key."""
-
-    reads = frozenset({"read"})
-
-    def keys_of(self, op: Op) -> Sequence[str]:
-        return [str(op.value[0])]
 
 
 class WorkloadWithEffects(SingleKeyWorkload):
@@ -60,22 +54,6 @@ class WorkloadWithEffects(SingleKeyWorkload):
         return self._effects
 
 
-def write(key: str, call: int, ret: int, type: str = "ok", node: str = "n1") -> Row:
-    return Row("write", type, [key, call], [key, call], call, ret, node=None, role=None)
-
-
-def read(key: str, call: int) -> Row:
-    return Row("read", "ok", [key, None], [key, 1], call, call + 1)
-
-
-def with_events(recorded: Recorded, *events: EventPayload) -> Recorded:
-    """Return a history with more events at its end."""
-    ops = list(recorded.history)
-    for event in events:
-        ops += operations(event, None, len(ops), recorded.ended_at)
-    return Recorded(History(ops), recorded.record)
-
-
 def partition_events(
     fault: str, links: Sequence[str], number: int = 0, **did: Any
 ) -> list[EventPayload]:
@@ -85,10 +63,6 @@ def partition_events(
         FaultBegan(fault=fault, number=number, did=did),
         FaultEnded(fault=fault, number=number, effective=bool(links), effect=effect),
     ]
-
-
-def compute_scope(recorded: Recorded, workload: Any = None) -> Scope:
-    return scope_of(recorded, workload or SingleKeyWorkload(), NODES)
 
 
 def writes_at_risk(

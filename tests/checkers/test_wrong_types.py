@@ -18,8 +18,8 @@ from harness.models.base import INCONSISTENT
 from harness.registry import load, names
 from tests.checkers.consistency import random_histories
 from tests.checkers.isolation import definitions, delete_select_oracle
-from tests.cli.test_check import jsonl, run_check, txn
 from tests.support.exploration import seeds
+from tests.support.histories.files import jsonl, run_check, txn
 from tests.support.model_cases import MODEL_CASES
 
 Event = dict[str, Any]

@@ -12,15 +12,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from harness.cli import run_command
-from tests.cli.test_check import jsonl, txn
+from tests.support.histories.files import DEEP, GOOD, STALE, jsonl, txn
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
 
-GOOD = jsonl((0, "ok", "write", 7), (1, "ok", "read", None, 7))
-STALE = jsonl((0, "ok", "write", 1), (0, "ok", "write", 2), (1, "ok", "read", None, 1))
 SKEW = jsonl(txn(0, ["r", "x", None], ["w", "y", 1]), txn(1, ["r", "y", None], ["w", "x", 1]))
-DEEP = jsonl((0, "ok", "write", 1)).replace(": 1}", f": {'[' * 5000}{']' * 5000}}}")
 
 
 @pytest.fixture

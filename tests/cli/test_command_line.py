@@ -5,12 +5,11 @@ from __future__ import annotations
 import contextlib
 import json
 import math
-import os
 import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
@@ -20,37 +19,17 @@ from harness.cli import run_command
 from harness.cli.output import text
 from harness.redis.binaries import find_server
 from tests.conftest import processes_using_folder, require_server_binary
-from tests.support.conditions import PROGRESS, closed_port, read_history_bytes, wait_until
+from tests.support.conditions import closed_port, read_history_bytes, wait_until
 from tests.support.disks import mounted_disk
 from tests.support.exploration import soak
 from tests.support.external_servers import certificate
+from tests.support.runs.command_line import (
+    Outcome,
+    run_in_subprocess,
+    start_harness,
+)
 
-HARNESS = [sys.executable, "-m", "harness"]
-Outcome = tuple[int, str, str]  # exit code, stdout, stderr
 Harness = Callable[..., Outcome]
-
-
-def restore_signal_handlers() -> None:
-    """Restore the default handling of SIGINT and SIGHUP in a child process.
-
-    A shell's background jobs ignore SIGINT, `nohup` ignores SIGHUP, and children inherit both.
-    """
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-    signal.signal(signal.SIGHUP, signal.SIG_DFL)
-
-
-def start_harness(
-    folder: Path, *args: str, env: Mapping[str, str] | None = None
-) -> subprocess.Popen:
-    return subprocess.Popen([*HARNESS, *args], cwd=folder, env={**os.environ, **(env or {})},
-                            stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
-                            preexec_fn=restore_signal_handlers)  # fmt: skip
-
-
-def run_in_subprocess(folder: Path, *args: str, env: Mapping[str, str] | None = None) -> Outcome:
-    process = start_harness(folder, *args, env=env)
-    out, err = process.communicate(timeout=100)
-    return process.returncode, out, without_progress(err)
 
 
 @pytest.fixture
@@ -67,11 +46,6 @@ def harness(
 
     with contextlib.chdir(nothing_left):
         yield call
-
-
-def without_progress(err: str) -> str:
-    """Remove the progress lines that a run prints on a busy machine."""
-    return "".join(line for line in err.splitlines(keepends=True) if not PROGRESS.match(line))
 
 
 def latest_run_folder(folder: Path) -> Path:

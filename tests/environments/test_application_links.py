@@ -19,8 +19,8 @@ from harness.environments.fault_proxy.links import Port
 from harness.environments.ports import LOOPBACK
 from harness.native._core import Traffic
 from harness.redis.application.recording import frames
-from tests.environments.test_proxy import round_trip, stays_silent, with_proxy
 from tests.support.conditions import closed_port
+from tests.support.environments.echo_proxy import round_trip, stays_silent, with_proxy
 
 pytestmark = pytest.mark.real
 linux_only = pytest.mark.skipif(sys.platform != "linux", reason="needs socket filters")

@@ -18,7 +18,7 @@ from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import operations
 from harness.running.resolving import model_of_commands
 from harness.spec import Spec
-from tests.environments.test_traffic_recording import record_application, tls_client_options
+from tests.support.application.live_traffic import record_application, tls_client_options
 
 pytestmark = pytest.mark.real
 OOM = "OOM command not allowed when used memory > 'maxmemory'."

@@ -22,12 +22,12 @@ from harness.redis import discovery
 from harness.redis.binaries import find_server
 from tests.conftest import skip_unless_available
 from tests.environments.conftest import RunResult, harness
-from tests.environments.test_docker import documented_commands
+from tests.support.application.shop import SHOP_TEST_COMMAND
 from tests.support.dockerd import Engine
 from tests.support.exploration import soak
 from tests.support.external_servers import certificate
 from tests.support.leftovers import differences, snapshot
-from tests.test_shop import SHOP_TEST_COMMAND
+from tests.support.manual_examples import documented_commands
 
 ROOT = Path(__file__).resolve().parents[2]
 SHORT_RUN = ("--workload", "set", "--rate", "200", "--seed", "1")

@@ -11,7 +11,7 @@ import pytest
 from harness.environments.network import firewall, shaping
 from harness.environments.network.firewall import Endpoint
 from harness.environments.network.shaping import Delay
-from tests.environments.test_firewall import N1, N2, NamespacePair, pair  # noqa: F401
+from tests.support.environments.namespaces import N1, N2, NamespacePair, pair  # noqa: F401
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("namespaces")]
 # Prints the sequence number and the latency of each datagram that arrives.

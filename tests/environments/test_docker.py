@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
-import shlex
 import socket
 import subprocess
 import sys
@@ -32,8 +30,8 @@ from tests.support.daemon import Daemon
 from tests.support.dockerd import Engine
 from tests.support.exploration import amount
 from tests.support.leftovers import differences, snapshot
+from tests.support.manual_examples import documented_commands
 
-ROOT = Path(__file__).resolve().parents[2]
 DOCKER = ("--env", "docker")
 
 
@@ -98,16 +96,6 @@ def test_an_image_may_be_a_tar_file_and_containers_lose_their_network(
     )
     assert result.code == 0, result.out + result.err
     assert result.effects("disconnect") >= 1
-
-
-def documented_commands(section: str) -> list[list[str]]:
-    """Return the commands of the first block of a section of docs/reference/environments.md."""
-    _, heading, text = (
-        (ROOT / "docs/reference/environments.md").read_text().partition(f"\n### {section}\n")
-    )
-    assert heading, section
-    block = re.search(r"```sh\n(.*?)```", text, re.DOTALL)
-    return [shlex.split(line) for line in block[1].splitlines()]
 
 
 def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_path: Path) -> None:

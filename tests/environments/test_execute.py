@@ -19,8 +19,8 @@ from harness.environments.protocol import MAX_OUTPUT_BYTES, ProcessSpec, prepare
 from harness.environments.ssh import scripts
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.deployment_options import Place
-from tests.environments.test_named_ports import make
 from tests.support.conditions import wait_until
+from tests.support.environments.unstarted import make
 from tests.support.exploration import seeds
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="the tests inspect /proc")

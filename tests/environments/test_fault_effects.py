@@ -24,13 +24,13 @@ from harness.redis.binaries import find_server
 from tests.conftest import MACHINE
 from tests.environments.conftest import harness
 from tests.environments.plans import sequential_fault_options
-from tests.environments.test_external import servers  # noqa: F401
-from tests.environments.test_ssh import services  # noqa: F401
 from tests.support.dockerd import Engine
+from tests.support.environments.compose import DURABLE, start_preloaded_project
+from tests.support.environments.replicated_redis import servers  # noqa: F401
+from tests.support.environments.ssh_services import services  # noqa: F401
 
 pytestmark = pytest.mark.real
 EXCLUSIVE_MACHINE = pytest.mark.xdist_group(MACHINE)
-DURABLE = ("--option", "appendonly=yes", "--option", "appendfsync=always")
 TARGET_OPTIONS = {
     "redis": ("--target", "redis", *DURABLE),
     "cluster": ("--target", "cluster", *DURABLE),
@@ -80,22 +80,6 @@ class Deployment:
             for kind, counts in result.results["tested"]["faults"].items()
             if counts.get("effective")
         }
-
-
-def start_preloaded_project(engine: Engine, project: str) -> None:
-    """Start a Compose project with the volume and variables that load the preload library."""
-    binary = find_server("redis")
-    server = [str(binary), "--protected-mode", "no", "--dir", "/data", "--appendonly", "yes",
-              "--appendfsync", "always", "--repl-diskless-sync-delay", "0",
-              "--enable-debug-command", "yes"]  # fmt: skip
-    replica_command = [*server, "--replicaof", "a", "6379"]
-    engine.compose(
-        image.build_if_missing(engine.client(), server_files(binary)), project,
-        {"a": server, "b": replica_command, "c": replica_command},
-        volumes=[f"{library_path()}:/libharness-preload.so:ro", "/data"],
-        environment={"LD_PRELOAD": "/libharness-preload.so", "HARNESS_DATA": "/data"},
-    )  # fmt: skip
-    engine.until_replicated(f"{project}-a-1", replicas=2)
 
 
 def deployment_for(name: str, request: pytest.FixtureRequest) -> Deployment:

@@ -11,7 +11,6 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
@@ -21,35 +20,21 @@ from harness.environments.docker import image
 from harness.redis.binaries import find_server
 from tests.conftest import MACHINE
 from tests.environments import short_watchdog
-from tests.environments.test_external import Servers, servers  # noqa: F401
-from tests.environments.test_ssh import hosts_snapshot, services, settled_snapshot  # noqa: F401
 from tests.support.conditions import read_history_bytes, wait_until
 from tests.support.dockerd import Engine
+from tests.support.environments.killed_runs import (
+    KillScenario,
+    wait_until_restored,
+)
+from tests.support.environments.replicated_redis import Servers, servers  # noqa: F401
+from tests.support.environments.ssh_services import hosts_snapshot, services, settled_snapshot  # noqa: F401
 from tests.support.exploration import seeds, soak
 from tests.support.hosts import SshHosts
-from tests.support.leftovers import differences, snapshot
+from tests.support.leftovers import snapshot
 
 pytestmark = [pytest.mark.real, pytest.mark.xdist_group(MACHINE)]
-CLEANUP_TIMEOUT_S = 60.0
 KILLS = 3  # per environment in a soak run, at random moments
 LATEST_KILL_S = 8.0  # the length of a run, from start to report
-
-
-@dataclass
-class KillScenario:
-    """A run to kill, and how to detect the resources that it leaves behind.
-
-    Attributes:
-        options: The options of `harness run`.
-        observe: Returns a snapshot of the resources that the run may change.
-        prefix: A command that wraps the harness, e.g. to enter a network namespace.
-        env: Additional environment variables.
-    """
-
-    options: list[str]
-    observe: Callable[[], dict[str, object]]
-    prefix: list[str] = field(default_factory=list)
-    env: dict[str, str] = field(default_factory=dict)
 
 
 def kill_when(
@@ -66,13 +51,6 @@ def kill_when(
         finally:
             process.kill()
     wait_until_restored(case, before)
-
-
-def wait_until_restored(case: KillScenario, before: dict[str, object]) -> None:
-    began = time.monotonic()
-    while found := differences(before, case.observe()):
-        assert time.monotonic() - began < CLEANUP_TIMEOUT_S, found
-        time.sleep(0.5)
 
 
 def kill_during_startup(case: KillScenario, folder: Path) -> None:

@@ -18,10 +18,10 @@ import pytest
 from harness.environments.docker.preloaded import controller_for_container
 from tests.conftest import MACHINE
 from tests.environments import short_watchdog
-from tests.environments.test_fault_effects import DURABLE, start_preloaded_project
-from tests.environments.test_killed import KillScenario, wait_until_restored
-from tests.environments.test_ssh import hosts_snapshot, settled_snapshot
 from tests.support.dockerd import Engine
+from tests.support.environments.compose import DURABLE, start_preloaded_project
+from tests.support.environments.killed_runs import KillScenario, wait_until_restored
+from tests.support.environments.ssh_services import hosts_snapshot, settled_snapshot
 from tests.support.exploration import random_for
 from tests.support.hosts import SshHosts
 from tests.support.leftovers import snapshot

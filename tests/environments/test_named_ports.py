@@ -27,22 +27,15 @@ from harness.environments.protocol import (
 )
 from harness.errors import UsageError
 from harness.inputs.deployment_options import Place
-from harness.registry import load
 from tests.environments import relay
 from tests.extensions.environment import InProcess
+from tests.support.environments.unstarted import make
 
 PORTS = ("client", "peer")
 SOURCE = Path(relay.__file__).read_bytes()
 TIMEOUT_S = 20
 # A partitioned link never replies, so a short timeout cannot fail the test.
 PARTITIONED_TIMEOUT_S = 0.1
-
-
-def make(name: str, folder: Path, **options):
-    """Create the environment `name` with two nodes."""
-    return load("harness.environments", name)(
-        EnvironmentOptions(nodes=2, run_dir=folder, **options)
-    )
 
 
 async def start_relay(env, node: str, python: str) -> None:

@@ -14,8 +14,8 @@ from harness.environments.protocol import EnvironmentOptions
 from harness.errors import UsageError
 from tests.environments.conftest import Refused, harness
 from tests.environments.plans import lossy_failover, sequential_fault_options
+from tests.support.application.shop import SHOP_TEST_COMMAND
 from tests.support.leftovers import differences, snapshot
-from tests.test_shop import SHOP_TEST_COMMAND
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("namespaces")]
 NETNS = ("--env", "netns")

@@ -10,7 +10,6 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import pytest
@@ -20,76 +19,21 @@ from harness.environments.ports import LOOPBACK
 from harness.errors import EnvironmentFailed
 from harness.redis.application.recording import frames
 from tests.support.conditions import closed_port
+from tests.support.environments.echo_proxy import (
+    BOTH_DIRECTIONS,
+    EchoServer,
+    round_trip,
+    stays_silent,
+    with_proxy,
+)
 
 pytestmark = pytest.mark.real
-
-# A grudge that blocks both directions between the client "c" and the server "s".
-BOTH_DIRECTIONS = {"s": frozenset({"c"}), "c": frozenset({"s"})}
-
-
-class EchoServer:
-    """A server that echoes what it reads, and keeps a copy."""
-
-    def __init__(self) -> None:
-        self.seen = bytearray()
-        self.ended = asyncio.Event()
-        self.writers: list[asyncio.StreamWriter] = []
-
-    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.writers.append(writer)
-        with contextlib.suppress(ConnectionError):
-            while data := await reader.read(65536):
-                self.seen += data
-                writer.write(data)
-                await writer.drain()
-        self.ended.set()
-        writer.close()
-
-
-ProxyScenario = Callable[[ProxyControl, int, EchoServer], Awaitable[None]]
-
-
-def with_proxy(tmp_path: Path, test: ProxyScenario) -> None:
-    """Run `test(proxy, port, echo)`, where `port` leads through the proxy to an echo server."""
-
-    async def main() -> None:
-        echo, proxy = EchoServer(), ProxyControl(tmp_path / "proxy.log", 0)
-        server = await asyncio.start_server(echo.serve, LOOPBACK, 0)
-        await proxy.open()
-        try:
-            port = await proxy.send_command("link", source="c", sink="s", host=LOOPBACK,
-                                   port=server.sockets[0].getsockname()[1])  # fmt: skip
-            async with asyncio.timeout(20):
-                await test(proxy, port, echo)
-        finally:
-            await proxy.close()
-            server.close()
-            for writer in echo.writers:
-                writer.close()
-        assert (tmp_path / "proxy.log").read_text() == ""
-
-    asyncio.run(main())
-
-
-async def stays_silent(reader: asyncio.StreamReader, seconds: float = 0.15) -> bool:
-    """Return whether nothing arrives, and the connection stays open, for `seconds`."""
-    try:
-        async with asyncio.timeout(seconds):
-            await reader.read(1)
-    except TimeoutError:
-        return True
-    return False
 
 
 async def wait_for_held_bytes(proxy: ProxyControl, count: int) -> None:
     """Wait until the proxy holds back exactly `count` bytes from the client."""
     while (await proxy.stats())["c", "s"]["held_now"] != count:
         await asyncio.sleep(0.01)
-
-
-async def round_trip(reader, writer, data: bytes) -> bytes:
-    writer.write(data)
-    return await reader.readexactly(len(data))
 
 
 def test_bytes_pass_both_ways_and_are_counted(tmp_path: Path) -> None:

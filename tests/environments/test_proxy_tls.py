@@ -12,7 +12,12 @@ import pytest
 from harness.environments.fault_proxy import BUNDLE, CA
 from harness.environments.fault_proxy.control import ProxyControl
 from harness.environments.ports import LOOPBACK
-from tests.environments.test_proxy import BOTH_DIRECTIONS, EchoServer, round_trip, with_proxy
+from tests.support.environments.echo_proxy import (
+    BOTH_DIRECTIONS,
+    EchoServer,
+    round_trip,
+    with_proxy,
+)
 
 pytestmark = pytest.mark.real
 PAYLOAD_BYTES = 5 << 20  # larger than all buffers on the path

@@ -10,20 +10,22 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 from pathlib import Path
 
 import pytest
 
-from tests.conftest import skip_unless_available
 from tests.environments import short_watchdog
 from tests.environments.conftest import Refused, harness
 from tests.environments.plans import lossy_failover, sequential_fault_options
+from tests.support.application.shop import SHOP_TEST_COMMAND
 from tests.support.conditions import closed_port, read_history_bytes, wait_until
-from tests.support.daemon import Daemon
+from tests.support.environments.ssh_services import (
+    hosts_snapshot,
+    settled_snapshot,
+)
+from tests.support.environments.ssh_services import services as services
 from tests.support.hosts import DEVICE, SshHosts
-from tests.support.leftovers import differences, snapshot
-from tests.test_shop import SHOP_TEST_COMMAND
+from tests.support.leftovers import differences
 
 SSH = ("--env", "ssh")
 
@@ -34,25 +36,6 @@ def clean(ssh: SshHosts) -> Iterator[None]:
     before = settled_snapshot(ssh)
     yield
     wait_until_restored(ssh, before, 30)
-
-
-def hosts_snapshot(ssh: SshHosts) -> dict[str, object]:
-    files = [str(p) for name in ssh.names for p in (ssh.folder / name / "tmp").iterdir()]
-    return snapshot(namespaces=ssh.names) | {"on hosts": sorted(files)}
-
-
-def settled_snapshot(ssh: SshHosts) -> dict[str, object]:
-    """Return a snapshot of the hosts once the watchdogs of earlier runs have exited.
-
-    A watchdog is the process that cleans up a host if the harness dies. It polls once a second, so
-    it briefly outlives its run.
-    """
-    for _ in range(50):
-        found = hosts_snapshot(ssh)
-        if not any(("watchdog.sh") in command for command in found["processes"]):  # type: ignore[attr-defined]
-            return found
-        time.sleep(0.2)
-    raise AssertionError(found["processes"])
 
 
 def wait_until_restored(ssh: SshHosts, before: dict[str, object], seconds: float) -> float:
@@ -112,49 +95,6 @@ def test_a_server_may_be_uploaded_with_its_libraries_and_accepts_debug(
     assert result.effects("debug-sleep") >= 1
     assert result.effects("pause") >= 1
     assert f"{ssh.addresses[0]}:7000" in (result.folder / "test.json").read_text()
-
-
-@pytest.fixture
-def services(ssh: SshHosts) -> Iterator[None]:
-    """A redis-server under runit on each host."""
-    for tool, package in (("runsvdir", "runit"), ("redis-cli", "redis-server")):
-        skip_unless_available(shutil.which(tool), f"no {tool}: apt install {package}")
-    supervisors = []
-    first = ssh.addresses[0]
-    for i, (name, address) in enumerate(zip(ssh.names, ssh.addresses, strict=True)):
-        folder = ssh.folder / name / "service" / "redis"
-        folder.mkdir(parents=True)
-        follow = f"--replicaof {first} 6379" if i else ""
-        (folder / "run").write_text(
-            f"#!/bin/sh\nexec redis-server --bind {address} --protected-mode no --appendonly yes "
-            f"--appendfsync always --dir {folder} --repl-diskless-sync-delay 0 "
-            f"--shutdown-timeout 0 --enable-debug-command yes {follow} >out\n"
-        )
-        (folder / "run").chmod(0o755)
-        argv = ["ip", "netns", "exec", name, "runsvdir", "-P", str(folder.parent)]
-        supervisors.append(Daemon(argv, start_new_session=True))
-    for supervisor, address in zip(supervisors, ssh.addresses, strict=True):
-        supervisor.until(
-            partial(_replication_is_up, address), f"the server of {address} is not ready"
-        )
-    yield
-    # Stop the supervisors first, or they would restart the services.
-    for supervisor in supervisors:
-        supervisor.process.terminate()
-        supervisor.process.wait()
-        supervisor.stop()
-    for name in ssh.names:
-        service = str(ssh.folder / name / "service" / "redis")
-        subprocess.run(["sv", "-w", "60", "force-shutdown", service], check=True,
-                       capture_output=True)  # fmt: skip
-    for name in ssh.names:
-        shutil.rmtree(ssh.folder / name / "service")
-
-
-def _replication_is_up(address: str) -> bool:
-    argv = ["redis-cli", "-h", address, "ROLE"]
-    role = subprocess.run(argv, capture_output=True, text=True, check=False).stdout
-    return "connected" in role or (role.startswith("master") and role.count("6379") == 2)
 
 
 @pytest.mark.usefixtures("services")

@@ -4,55 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
-from redis.asyncio import Redis, RedisCluster, Sentinel
+from redis.asyncio import Redis
 from redis.exceptions import ConnectionError
 
 from harness.environments.protocol import PRIMARY, CanPause, ServesApplications
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.frames import Frame
-from harness.running.assembly import assemble
 from harness.spec import Spec
+from tests.support.application.live_traffic import (
+    ClientFactory,
+    cluster_client,
+    encode_command,
+    record_application,
+    sentinel_client,
+)
 
 pytestmark = pytest.mark.real
-
-Application = Callable[[ServesApplications], Awaitable[None]]
-ClientFactory = Callable[[ServesApplications], AbstractAsyncContextManager[Redis]]
-
-
-def encode_command(*arguments: str) -> bytes:
-    lines = [
-        f"*{len(arguments)}",
-        *(line for argument in arguments for line in (f"${len(argument)}", argument)),
-        "",
-    ]
-    return "\r\n".join(lines).encode()
-
-
-def record_application(folder: Path, spec: Spec, application: Application) -> list[Frame]:
-    """Run an application against a target, and return its recorded traffic."""
-    file = folder / "traffic.bin"
-
-    async def main() -> None:
-        parts = assemble(spec, folder)
-        assert isinstance(parts.env, ServesApplications)
-        parts.env.admit(file, tls=spec.tls)
-        await parts.env.open()
-        try:
-            await parts.target.start()
-            await application(parts.env)
-            await parts.env.end_recording()
-        finally:
-            await parts.target.close()
-            await parts.env.close()
-
-    asyncio.run(main())
-    return list(frames.read(file))
 
 
 def test_commands_replies_and_delivery_are_recorded(tmp_path: Path) -> None:
@@ -123,30 +93,6 @@ def test_the_primary_address_follows_the_current_primary(tmp_path: Path) -> None
     traffic = record_application(tmp_path, Spec(target="redis", nodes=2), application)
     opened = [frame.data for frame in traffic if frame.kind == frames.OPENED]
     assert opened == [b"n1", b"n2"]
-
-
-def tls_client_options(env: ServesApplications) -> dict[str, Any]:
-    """Return the TLS options for a client."""
-    if env.trusted is None:
-        return {}
-    return {"ssl": True, "ssl_ca_certs": str(env.trusted / "ca.pem")}
-
-
-@asynccontextmanager
-async def cluster_client(env: ServesApplications) -> AsyncIterator[RedisCluster]:
-    host, port = env.public_address("n1")
-    async with RedisCluster(host=host, port=port, **tls_client_options(env)) as client:
-        yield client
-
-
-@asynccontextmanager
-async def sentinel_client(env: ServesApplications) -> AsyncIterator[Redis]:
-    tls = tls_client_options(env)
-    sentinel = Sentinel([env.public_address("sentinel1")], sentinel_kwargs=tls, **tls)
-    async with sentinel.sentinels[0] as first_sentinel:
-        (name,) = await first_sentinel.sentinel_masters()
-        async with sentinel.master_for(name) as client:
-            yield client
 
 
 @pytest.mark.parametrize(

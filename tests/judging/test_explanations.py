@@ -17,9 +17,8 @@ from harness.judging.violations import violations
 from harness.models.lease import Lease
 from harness.redis.checkers.ttl import ExpiryTimes
 from harness.registry import load
-from tests.cli.test_check import jsonl, run_check
-from tests.judging.test_headline import check_history
-from tests.judging.test_violation_summaries import key_0_operation, primary_history
+from tests.support.histories.files import jsonl, run_check
+from tests.support.histories.summaries import check_history, key_0_operation, primary_history
 from tests.support.history_builders import MS, Row, overlapping, sequential_history
 
 RESTART = 5, FaultBegan(fault="restart", did={"node": "n1"})

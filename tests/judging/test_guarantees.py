@@ -21,8 +21,8 @@ from harness.registry import load, names
 from harness.results import Run
 from harness.spec import Spec
 from targets.replicated import guarantees
-from tests.checkers.test_scope import SET_HISTORY, with_events
 from tests.conftest import require_server_binary
+from tests.support.histories.scope import SET_HISTORY, with_events
 from tests.support.history_builders import make_run_record
 
 # The other targets leave most faults to the default checks.

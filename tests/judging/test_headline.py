@@ -13,43 +13,21 @@ from harness.checkers.coverage import Coverage
 from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import FaultBegan, FaultEnded, Primaries, operations
+from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.record import FaultCoverage, NodeCoverage, Results, Scope
 from harness.history.recorded import Recorded
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.judging.impact import summarize_impact
 from harness.judging.violation_time import may_involve_restart
-from harness.models.register import CasRegister, Register
+from harness.models.register import CasRegister
 from harness.models.transactions import Transactions
 from tests.support.headlines import headline_problems
+from tests.support.histories.summaries import check_history, with_events
 from tests.support.history_builders import MS, Row, overlapping, sequential_history
 
 WRITTEN = Row("write", "ok", ["x", 1], ["x", 1], 10, 11, node="n1")
 READ = Row("read", "ok", ["x", None], ["x", None], 30, 31, node="n2")
 PARTITION_DETAILS = {"grudge": {"n1": ["n2"], "n2": ["n1"]}}
-
-
-def check_history(recorded: Recorded, claims: dict[str, Verdict] | None = None) -> Results:
-    """Return a run's results, including the sentences that summarize its violations.
-
-    The results hold the verdicts in `claims`, or by default that of a register linearizability
-    check.
-    """
-    found = claims or {"linearizable": Linearizable(Register()).check(recorded)}
-    valid = next(iter(found.values())).valid
-    results = Results(valid=valid, why="", expect="valid", claims=found)
-    return with_headlines(results, recorded)
-
-
-def with_events(recorded: Recorded, *events: tuple[int, Any]) -> Recorded:
-    """Return the history with its nemesis events replaced by `events`, given as (ms, event)."""
-    ops = [op for op in recorded.history if op.process != "nemesis"]
-    for ms, what in events:
-        ops += operations(what, None, 0, ms * MS)
-    ops.sort(key=lambda op: op.time)
-    for i, op in enumerate(ops):
-        op.index = i
-    return Recorded(type(recorded.history)(ops), recorded.record)
 
 
 # The invocations name no node, because only operations routed to the primary are checked.

@@ -18,11 +18,11 @@ from harness.history.recorded import Recorded
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.running.resolving import make_workload, recorded_guarantees
 from tests.checkers.recorded.corruptions import KINDS, KINDS_BY_WORKLOAD, corrupt_history
-from tests.checkers.recorded.test_corrupted_histories import SKIPPED_CLAIMS, WORKLOADS, recorded_run
 from tests.judging.headline_oracle import false_statements
-from tests.judging.test_headline import with_events
 from tests.support.brute_force import random_history
 from tests.support.exploration import amount, random_for
+from tests.support.histories.simulated import SKIPPED_CLAIMS, WORKLOADS, recorded_run
+from tests.support.histories.summaries import with_events
 from tests.support.history_builders import MS, Row, overlapping
 from tests.support.model_cases import MODEL_CASES
 

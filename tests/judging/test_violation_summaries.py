@@ -31,26 +31,15 @@ from harness.redis.checkers import pubsub as messages
 from harness.registry import load
 from harness.report.explanations import Explainer, explained
 from harness.violations import ViolationType
-from tests.judging.test_headline import check_history, with_events
 from tests.support.headlines import headline_problems
-from tests.support.history_builders import MS, Row, overlapping
+from tests.support.histories.summaries import (
+    check_history,
+    key_0_operation,
+    primary_history,
+)
+from tests.support.history_builders import MS, Row
 
 PROMOTED = 9000, Primaries(changes=[(0, "s1", "n1"), (20 * MS, "s1", "n2")])
-
-
-def key_0_operation(
-    f: str, value: Any, call: int, ret: int, node: str = "n1", type: str = "ok"
-) -> Row:
-    """Return an operation on key 0, invoked at `call` and completed at `ret`, both in ms."""
-    return Row(f, type, [0, value], [0, value], call, ret, node=node)
-
-
-def primary_history(rows: list[Row], *events: tuple[int, Any]) -> Recorded:
-    """Return a history with the given events, whose operations are all addressed to the primary."""
-    recorded = overlapping(rows)
-    for op in recorded.history:
-        op.node = None if op.type == "invoke" else op.node
-    return with_events(recorded, *events)
 
 
 def results_with_finding(

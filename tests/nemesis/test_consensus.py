@@ -12,7 +12,6 @@ import harness
 from harness import pipeline
 from harness.environments.protocol import Exit
 from harness.errors import UsageError
-from harness.history.files import read_history
 from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_action
@@ -22,24 +21,9 @@ from harness.running.worker import routing_of
 from harness.spec import Spec
 from tests.nemesis.consensus_model import Group
 from tests.support.exploration import seeds
+from tests.support.runs.consensus_faults import fault, make_spec, simulate
 
 FAULTS = "kill,pause,partition,membership,power"
-
-
-def make_spec(**fields: Any) -> Spec:
-    defaults = {"nodes": 3, "time_limit_s": 5, "rate": 60, "timeout_s": 0.2, "workload": "register"}
-    return Spec(target=f"{Group.__module__}:Group", environment="simulated", **defaults | fields)
-
-
-def simulate(folder: Path, *faults: PlannedFault, **fields: Any) -> tuple[Any, Recorded]:
-    run = harness.Run(folder / "run")
-    results = pipeline.run(make_spec(**fields), run, plan=Plan(faults=faults) if faults else None)
-    assert Group.latest.misuse == []
-    return results, Recorded(read_history(run.path / "history.jsonl")[0])
-
-
-def fault(name: str, victim: str, at_s: float = 1, until_s: float = 3) -> PlannedFault:
-    return PlannedFault(at_s=at_s, fault=name, arguments={"victim": victim}, until_s=until_s)
 
 
 def serving_nodes(recorded: Recorded, begin_s: float, end_s: float) -> set[str | None]:

@@ -20,14 +20,14 @@ from harness.redis.redirections import AddressRewriter
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.conftest import require_server_binary
-from tests.environments.test_traffic_recording import (
+from tests.support import external_servers
+from tests.support.application.live_traffic import (
     ClientFactory,
     cluster_client,
     encode_command,
     record_application,
     sentinel_client,
 )
-from tests.support import external_servers
 from tests.support.exploration import soak
 from tests.support.external_servers import addresses, send_command
 

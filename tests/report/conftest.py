@@ -17,9 +17,9 @@ from harness.redis.bench.page import render
 from harness.report.overview import write_overview
 from harness.results.listing import entries
 from harness.serve.app import application
-from tests.campaigns.hunt.test_page import write_hunt
-from tests.redis.bench.test_bench import sample_results as benchmarks
 from tests.support.browsing import Page
+from tests.support.redis_plugin.bench_results import sample_results as benchmarks
+from tests.support.runs.hunts import write_hunt
 
 # Maps each workload to 1 if it runs with faults, which make it invalid, and to 0 otherwise.
 RUNS = {"register": 1, "rw-register": 1, "set": 0}

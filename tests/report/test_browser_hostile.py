@@ -14,11 +14,11 @@ from harness.printing import escape_unprintable
 from harness.redis.bench.page import render
 from harness.report.overview import write_overview
 from harness.results.listing import entries
-from tests.campaigns.hunt.test_page import write_hunt
-from tests.redis.bench.test_bench import sample_results as benchmarks
 from tests.report.conftest import serving
 from tests.support import hostile
 from tests.support.browsing import Page
+from tests.support.redis_plugin.bench_results import sample_results as benchmarks
+from tests.support.runs.hunts import write_hunt
 
 pytestmark = pytest.mark.real
 

@@ -9,7 +9,7 @@ from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.models.register import Register
 from harness.report.data import document
-from tests.report.test_page import RECORD
+from tests.support.runs.samples import RECORD
 
 MS = 1_000_000
 

@@ -27,7 +27,7 @@ from harness.report.drawings.bars import Operation
 from harness.report.drawings.fault_markers import Mark
 from harness.report.page import render
 from harness.report.template import rendered
-from tests.report.test_page import RECORD
+from tests.support.runs.samples import RECORD
 
 pytestmark = pytest.mark.real
 

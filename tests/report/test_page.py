@@ -14,7 +14,7 @@ from harness.checkers.linearizability.checker import check
 from harness.checkers.replication.sessions import SourceResult
 from harness.checkers.verdict import Verdict
 from harness.history import NEMESIS, History, Op
-from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
+from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.models.register import Register
 from harness.report.advice import advice
@@ -23,6 +23,7 @@ from harness.report.page import ladder, render
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from tests.support import viewer_types
+from tests.support.runs.samples import RECORD
 
 SECOND = 1_000_000_000
 
@@ -41,16 +42,6 @@ def stale_read_history(value) -> History:
         ("info", NEMESIS, "stop-partition", {"effective": True, "effect": {"bytes_held": 9}}),
     ]  # fmt: skip
     return History(Op(i, i * SECOND // 3, *row, node="n1") for i, row in enumerate(rows))
-
-
-RECORD = RunRecord(
-    spec=Spec(),
-    command="harness run --seed 1",
-    started="today",
-    target=TargetInfo(target="redis", version="Redis 7.0.15"),
-    environment=EnvironmentInfo(environment="local"),
-    versions={"python": "3.11"},
-)
 
 
 def render_report(value=2) -> str:

@@ -30,34 +30,9 @@ from tests.repository import pages
 from tests.simulation import worlds
 from tests.support.external_servers import addresses, sentinels
 from tests.support.live_redis import redis_server
+from tests.support.manual_examples import EXECUTED, application_examples, python_blocks
 
 DOCS = Path(__file__).parents[2] / "docs"
-# Tests execute every Python block of these pages.
-EXECUTED = {"checking.md", "drivers.md", "extending.md", "hunting.md", "library.md",
-            "my-application.md", "results.md", "simulation.md"}  # fmt: skip
-
-
-def python_blocks(name: str) -> list[str]:
-    """Return the Python blocks of a page, except for the copies of files in tests/extensions."""
-    assert name in EXECUTED
-    (page,) = (each for each in pages.PAGES if each.endswith(f"/{name}"))
-    return [
-        block.apply_replacements(block.text)
-        for block in pages.blocks(page)
-        if block.language == "python" and not block.values("generated")
-    ]
-
-
-def application_examples() -> SimpleNamespace:
-    """Return the Python blocks of my-application.md by purpose. A test executes each of them."""
-    sentinel, *with_plugin, with_harness_up, recording, stock = python_blocks("my-application.md")
-    return SimpleNamespace(
-        sentinel=sentinel,
-        with_plugin=with_plugin,
-        with_harness_up=with_harness_up,
-        recording=recording,
-        stock=stock,
-    )
 
 
 def execute_page(name: str) -> dict[str, Any]:

@@ -34,3 +34,13 @@ def test_the_core_imports_neither_the_redis_plug_in_nor_a_redis_library() -> Non
     # The top-level package imports Redis code only to declare its lazy exports to type checkers.
     core = {m for m in importers - redis_code if not m.startswith("harness.compat.")}
     assert core <= {"harness"}
+
+
+@pytest.mark.slow
+def test_no_module_imports_a_test_module() -> None:
+    imports = grimp.build_graph("tests", cache_dir=None)
+    tests = {each for each in imports.modules if each.rpartition(".")[2].startswith("test_")}
+    assert __name__ in tests
+    importers = {each: imports.find_modules_that_directly_import(each) for each in tests}
+    shared = {module: users for module, users in importers.items() if users}
+    assert not shared, "move the shared code to tests/support/"

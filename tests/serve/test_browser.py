@@ -15,7 +15,7 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.support.expected_conditions import staleness_of, url_contains
 from selenium.webdriver.support.ui import Select, WebDriverWait
 
-from tests.serve.test_serve import XSS_PAYLOAD, write_fake_run
+from tests.support.runs.samples import XSS_PAYLOAD, write_fake_run
 
 pytestmark = [pytest.mark.real, pytest.mark.timeout(120)]
 

@@ -19,9 +19,9 @@ from harness.results import Run
 from harness.serve.app import application
 from harness.spec import Spec
 from harness.verdicts import VERDICT_NAMES
-from tests.serve.test_serve import XSS_PAYLOAD
 from tests.stored.make_runs import ARCHIVE
-from tests.stored.test_runs import SAMPLES, unpack_archive
+from tests.support.runs.archives import SAMPLES, unpack_archive
+from tests.support.runs.samples import XSS_PAYLOAD
 
 
 @pytest.fixture(scope="module")

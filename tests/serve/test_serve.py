@@ -18,30 +18,7 @@ from harness.serve.app import application
 from harness.serve.index import Index, entry
 from harness.serve.search import SearchResult, search_histories
 from tests.support.exploration import amount
-
-XSS_PAYLOAD = "<script>alert(1)</script>"
-
-
-def write_fake_run(
-    folder: Path, name: str, *, valid: object = True, why: str = "fine", **spec: object
-) -> Path:
-    """Write the files of a run, with only the fields that the pages read."""
-    full_spec = {"target": "redis", "workload": "set", "nemesis": "kill", "seed": 1, **spec}
-    run = folder / f"{full_spec['target']}-{full_spec['workload']}-{full_spec['nemesis']}" / name
-    run.mkdir(parents=True)
-    record = {
-        "spec": full_spec,
-        "started": f"2026-01-01T00:00:{name[-2:]}",
-        "target": {"version": "7"},
-    }
-    (run / "test.json").write_text(json.dumps(record))
-    if valid is not None:
-        claims = {"set": {"valid": valid, "why": why, "evidence": {}}}
-        (run / "results.json").write_text(
-            json.dumps({"valid": valid, "why": why, "claims": claims})
-        )
-    (run / "report.html").write_text(f"<p>{XSS_PAYLOAD}</p>")
-    return run
+from tests.support.runs.samples import XSS_PAYLOAD, write_fake_run
 
 
 @pytest.fixture

@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 from redis.asyncio import Redis
 
-from harness.host import Disk
 from targets.engine.serialization.rdb_file import Loader
 from targets.memorydb_py.log.format_upgrade import upgrade_data_directory
 from targets.memorydb_py.log.scoped_host import LogScopedHost
@@ -24,6 +23,7 @@ from targets.memorydb_py.snapshots.object_store import ShardObjectStore
 from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFE_EXTRACT_OPTIONS
 from tests.stored.reference_data import AZS, RELEASES, digests, unpack_release_data
 from tests.support.exploration import seeds, soak
+from tests.support.memorydb.crashing_disk import Crash, CrashingDisk, write_files_durably
 from tests.targets.memorydb_py.logs import Logs
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
@@ -33,14 +33,6 @@ LARGE_ARCHIVE = LARGE_SAMPLES / "memorydb-data-d120ed1.tar.xz"
 
 def read_files(folder: Path) -> dict[str, bytes]:
     return {file.name: file.read_bytes() for file in sorted(folder.iterdir())}
-
-
-async def write_files_durably(disk: Any, files: Mapping[str, bytes]) -> None:
-    """Put files on a simulated disk, durably."""
-    for name, data in files.items():
-        disk.append(name, data)
-        await disk.fsync(name)
-    await disk.fsync_dir()
 
 
 class PreloadedShard(Shards):
@@ -139,48 +131,6 @@ def test_functions_are_restored_from_a_released_snapshot(release: str, tmp_path:
         assert await (await shards.to_primary()).ask("FCALL answer 0") == 42
 
     PreloadedShard(0, folder).run(scenario, begin=False)
-
-
-class Crash(BaseException):
-    """Raised by `CrashingDisk` to simulate a crash of the machine."""
-
-
-class CrashingDisk:
-    """A disk that crashes the machine after a set number of changes or syncs."""
-
-    def __init__(self, disk: Disk, steps: int) -> None:
-        self._disk = disk
-        self.steps_left = steps
-        self.names, self.size, self.read = disk.names, disk.size, disk.read
-
-    def _count_step(self) -> None:
-        self.steps_left -= 1
-        if self.steps_left == 0:
-            raise Crash
-
-    def append(self, name: str, data: bytes) -> None:
-        self._disk.append(name, data)
-        self._count_step()
-
-    def truncate(self, name: str, size: int) -> None:
-        self._disk.truncate(name, size)
-        self._count_step()
-
-    def rename(self, old: str, new: str) -> None:
-        self._disk.rename(old, new)
-        self._count_step()
-
-    def remove(self, name: str) -> None:
-        self._disk.remove(name)
-        self._count_step()
-
-    async def fsync(self, name: str) -> None:
-        await self._disk.fsync(name)
-        self._count_step()
-
-    async def fsync_dir(self) -> None:
-        await self._disk.fsync_dir()
-        self._count_step()
 
 
 async def open_log_store(host: Any, disk: Any) -> tuple[Meta, list[Any]]:

@@ -10,7 +10,6 @@ import json
 import random
 import re
 import shutil
-import tarfile
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -31,10 +30,11 @@ from harness.running.plan import read_plan
 from harness.running.runner import Runner
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN
-from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES, SAFE_EXTRACT_OPTIONS
+from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES
 from tests.stored.make_runs import ARCHIVE, FIRST_OF_A_FORMAT, WORKLOADS
 from tests.support.exploration import SEED, amount, soak
 from tests.support.headlines import headline_problems
+from tests.support.runs.archives import SAMPLES, archived_run_names, unpack_archive
 from tests.support.surface import json_key_paths
 
 LARGE_ARCHIVE = LARGE_SAMPLES / "runs-d120ed1.tar.xz"
@@ -47,21 +47,6 @@ CORRECTED_VERDICTS = {
         "ttl": (False, "it noticed keys that came back, but not those that a failover lost"),
     },
 }
-
-
-def archived_run_names(archive: Path) -> list[str]:
-    """Return the folders of the runs in an archive."""
-    with tarfile.open(archive) as packed:
-        return [str(Path(n).parent) for n in packed.getnames() if n.endswith("/test.json")]
-
-
-SAMPLES = archived_run_names(ARCHIVE)
-
-
-def unpack_archive(archive: Path, into: Path) -> Path:
-    with tarfile.open(archive) as packed:
-        packed.extractall(into, **SAFE_EXTRACT_OPTIONS)
-    return into
 
 
 @pytest.fixture(scope="module")

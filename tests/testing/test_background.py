@@ -12,7 +12,6 @@ import socket
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 from pathlib import Path
@@ -29,40 +28,13 @@ from harness.errors import Unreachable, UsageError
 from harness.testing.launcher import request, stop_background_database
 from harness.testing.state_file import DatabaseState, StateFile, boot_id, find_database
 from tests.conftest import processes_using_folder
-from tests.repository.test_docs import application_examples
 from tests.support.conditions import wait_until
 from tests.support.exploration import amount
+from tests.support.manual_examples import application_examples
+from tests.support.runs.background import Harness, start_database
+from tests.support.runs.background import harness as harness
 
-Harness = Callable[..., subprocess.CompletedProcess[str]]
 DAEMON = "harness.testing.daemon"
-
-
-@pytest.fixture
-def harness(nothing_left: Path) -> Iterator[Harness]:
-    """Yield a function that runs the command line in a folder named `shop`.
-
-    Databases that the test leaves running are stopped afterwards.
-    """
-    folder = nothing_left / "shop"
-    folder.mkdir()
-    env = {**os.environ, "XDG_STATE_HOME": str(nothing_left / "state")}
-
-    def call(*arguments: str) -> subprocess.CompletedProcess[str]:
-        command = [sys.executable, "-m", "harness", *arguments]
-        return subprocess.run(
-            command, cwd=folder, env=env, capture_output=True, text=True, check=False, timeout=120
-        )
-
-    yield call
-    while call("down").returncode != 254:
-        pass
-
-
-def start_database(harness: Harness, *arguments: str) -> dict[str, Any]:
-    result = harness("up", "--json", *arguments)
-    assert result.returncode == 0, result.stderr
-    details: dict[str, Any] = json.loads(result.stdout)
-    return details
 
 
 @pytest.mark.real

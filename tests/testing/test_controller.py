@@ -16,8 +16,8 @@ from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded, encode_completion, fault_of, read
 from harness.running.context import RunContext
 from harness.testing.controller import FaultController
+from tests.support.environments.unstarted import system
 from tests.support.exploration import seeds
-from tests.testing.test_fault_syntax import system
 
 __all__ = ["system"]
 

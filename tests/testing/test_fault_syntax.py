@@ -3,29 +3,15 @@
 from __future__ import annotations
 
 import random
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from harness.errors import UsageError
-from harness.history.record import Plan
 from harness.nemesis.protocol import NoPrimary
 from harness.nemesis.system import System
-from harness.running.assembly import assemble
-from harness.spec import Spec
 from harness.testing.fault_syntax import parse_fault
-
-
-@pytest.fixture
-def system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> System[Any, Any]:
-    """A database and its environment, neither of them started, with n1 as the primary."""
-    spec = Spec(target="redis-model", environment="simulated")
-    assembled = assemble(spec, tmp_path, plan=Plan()).system
-    topology = assembled.target.topology().with_primary("n1")
-    monkeypatch.setattr(assembled.target, "topology", lambda: topology)
-    return assembled
-
+from tests.support.environments.unstarted import system as system
 
 GRUDGE_ISOLATING_N2 = {"n1": ["n2"], "n2": ["n1", "n3"], "n3": ["n2"]}
 

@@ -18,11 +18,10 @@ from harness.testing.database import Database
 from harness.testing.options import spec_from_options
 from tests.conftest import skip_unless_available
 from tests.support.conditions import wait_until
-from tests.testing import test_background
-from tests.testing.test_background import Harness, start_database
+from tests.support.runs.background import Harness, start_database
+from tests.support.runs.background import harness as harness
 
 pytestmark = pytest.mark.real
-harness = test_background.harness
 
 ECHO_SERVER = """
 import os, socket, sys

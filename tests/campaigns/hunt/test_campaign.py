@@ -20,19 +20,9 @@ from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.outcome import Outcome, Signature
 from harness.errors import UsageError
 from harness.spec import Spec
+from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator
 
 LOST = ("linearizable", "a write is lost")
-
-
-class RecordingListener:
-    def __init__(self) -> None:
-        self.groups: list[str] = []
-
-    def on_progress(self, found: HuntState, shrinking: int) -> None:
-        pass
-
-    def on_group(self, group, report: Path) -> None:
-        self.groups.append(group.what)
 
 
 class ScriptedExecutor(ThreadPoolExecutor):
@@ -51,28 +41,6 @@ class ScriptedExecutor(ThreadPoolExecutor):
             return self._answer(spec), b""
 
         return super().submit(run)
-
-
-class SeedOnlyGenerator:
-    """Generates run specifications that differ only in their seeds."""
-
-    seed = 0
-
-    def choices(self) -> list[str]:
-        return ["workload=register", "workload=set", "fault=kill", "fault=pause", "a=1", "a=2"]
-
-    def choices_in(self, spec: Spec) -> list[str]:
-        return ["a=1"]
-
-    def is_ready(self) -> bool:
-        return True
-
-    def next(self) -> Spec:
-        self.seed += 1000
-        return Spec(seed=self.seed)
-
-    def record(self, number, spec, reached) -> None:
-        pass
 
 
 def default_outcome(spec: Spec) -> Outcome:

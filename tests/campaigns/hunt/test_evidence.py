@@ -22,8 +22,7 @@ from harness.history.record import Plan
 from harness.redis.probes.command_usage import CommandUsage
 from harness.results import Run
 from harness.spec import Spec
-from tests.campaigns.hunt.test_campaign import RecordingListener, SeedOnlyGenerator
-from tests.campaigns.hunt.test_page import read_page_text
+from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator, read_page_text
 from tests.support.scripted_runs import operation
 
 

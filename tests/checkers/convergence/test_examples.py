@@ -14,7 +14,7 @@ from harness.checkers.history_files.check import HistoryFileOptions
 from harness.checkers.verdict import Verdict
 from harness.cli import run_command
 from harness.history import History, Op
-from tests.cli.test_check import jsonl
+from tests.support.histories.files import jsonl
 
 
 def add(value: object, outcome: str = "ok", f: str = "add") -> tuple:

@@ -23,7 +23,7 @@ from harness.history.record import Plan, PlannedFault, ResolvedSpec
 from harness.history.recorded import Recorded
 from harness.results import Run
 from harness.spec import Spec
-from tests.checkers.test_scope import compute_scope, read, write
+from tests.support.histories.scope import compute_scope, read, write
 from tests.support.history_builders import MS, overlapping
 
 TimedEvent = tuple[int, EventPayload]  # (time in ms, event)

@@ -37,8 +37,8 @@ from harness.judging.baseline import Gate, KnownFailure
 from harness.results import Run
 from targets.replicated.redis_model.target import RedisModel
 from tests.nemesis.consensus_model import Group
-from tests.nemesis.test_consensus import fault, simulate
 from tests.support.history_builders import make_run_record
+from tests.support.runs.consensus_faults import fault, simulate
 
 SECOND_NS = 10**9
 TRUNCATED = "Fatal error: the truncated file is not the last file"

@@ -11,7 +11,7 @@ import zstandard
 
 from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.checkers.history_files.model_matching import check_all
-from tests.cli.test_check import jsonl, txn
+from tests.support.histories.files import jsonl, txn
 
 # The value 1 is written twice, so the checker falls back to a state-machine model of the
 # transactions, which must support deletes.

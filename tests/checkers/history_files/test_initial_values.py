@@ -16,8 +16,8 @@ from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
 from harness.models.transactions import Transactions
 from tests.checkers.isolation.definitions import generate_transactions, history
-from tests.cli.test_check import jsonl, run_check, txn
 from tests.support.exploration import seeds
+from tests.support.histories.files import jsonl, run_check, txn
 
 INITIAL_VALUES_JSON = '{"1": 10, "b": 20}'
 

@@ -12,7 +12,7 @@ from harness.checkers.history_files.check import HistoryFileOptions, check_file
 from harness.errors import UsageError
 from harness.history.columns import freeze
 from harness.history.sentences import format_value
-from tests.cli.test_check import jsonl, txn
+from tests.support.histories.files import jsonl, txn
 
 
 @pytest.fixture

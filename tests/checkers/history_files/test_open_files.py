@@ -22,9 +22,8 @@ from harness.history import encode
 from harness.history.files import gc_disabled
 from harness.registry import names
 from tests.checkers.isolation import stores
-from tests.cli.test_check import CASES, jsonl
-from tests.cli.test_check_many import DEEP, GOOD, STALE
 from tests.support.exploration import random_for
+from tests.support.histories.files import CASES, DEEP, GOOD, STALE, jsonl
 
 MEMORY_MAPS = Path("/proc/self/maps")
 needs_proc = pytest.mark.skipif(not MEMORY_MAPS.exists(), reason="needs Linux")

@@ -24,7 +24,7 @@ from harness.cli import run_command
 from harness.history.recorded import Recorded
 from tests.checkers.consistency import random_histories
 from tests.checkers.isolation.definitions import Txn, generate_transactions, history, holds
-from tests.cli.test_check import jsonl, txn
+from tests.support.histories.files import jsonl, txn
 
 ORACLE_LEVELS = [level for level in LEVELS if level not in ("read-uncommitted", "repeatable-read")]
 

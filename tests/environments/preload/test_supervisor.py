@@ -27,9 +27,14 @@ from harness.environments.shell import LocalShell
 from harness.errors import EnvironmentFailed, UsageError
 from harness.nemesis.clock import CLOCKS
 from tests.conftest import skip_unless_available
-from tests.environments.preload import test_calls as calls
 from tests.environments.preload.conftest import PreloadedDisk, SupervisedDisk
-from tests.environments.preload.test_calls import INITIAL_FILES, run_then_lose_power
+from tests.support.environments.power_loss import (
+    DIRECTORY_CHANGES,
+    INITIAL_FILES,
+    SYNCS,
+    UNSYNCED_PROGRAMS,
+    run_then_lose_power,
+)
 from tests.support.exploration import seeds
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="seccomp is for Linux")
@@ -72,7 +77,7 @@ def running(disk: SupervisedDisk, *argv: str) -> Iterator[subprocess.Popen[bytes
 
 @pytest.mark.slow
 def test_a_change_without_a_sync_is_undone(disk: SupervisedDisk, static: str) -> None:
-    for steps in (*calls.UNSYNCED_PROGRAMS, "raw-create", "open mmap-read-only write"):
+    for steps in (*UNSYNCED_PROGRAMS, "raw-create", "open mmap-read-only write"):
         changed, surviving, bypassed = run_then_lose_power(disk, static, steps)
         assert changed != INITIAL_FILES, steps
         assert (surviving, bypassed) == (INITIAL_FILES, ""), steps
@@ -81,9 +86,9 @@ def test_a_change_without_a_sync_is_undone(disk: SupervisedDisk, static: str) ->
 @pytest.mark.slow
 def test_synced_changes_survive(disk: SupervisedDisk, static: str) -> None:
     for steps in (
-        *(f"open write {how}" for how in (*calls.SYNCS, "raw-fsync-in-child", "aio_fsync")),
+        *(f"open write {how}" for how in (*SYNCS, "raw-fsync-in-child", "aio_fsync")),
         *(f"open {how} raw-fdatasync" for how in ("fallocate", "ftruncate", "punch")),
-        *(f"{how} sync-folder" for how in calls.DIRECTORY_CHANGES),
+        *(f"{how} sync-folder" for how in DIRECTORY_CHANGES),
         "open-dsync dup exec write",
         "tmpfile write link-temporary fsync",
     ):

@@ -27,11 +27,9 @@ from harness.redis.blocking.records import (
 )
 from harness.redis.blocking.redirection_checker import linger_violations, migration_violations
 from harness.redis.blocking.wakeup_checker import WakeupRules, wait_problem
+from tests.support.redis_plugin.waiters import ABORTED, EXECUTED, LIST, POP, WATCH
 
-LIST = {"0@a": Value("list", ("e",))}
-POP, WATCH = Waiter("BLPOP @a 0"), Waiter("WATCH @a")
 SERVED, BLOCKED = WaiterResult([["@a", "e"]]), WaiterResult([None], released=True)
-EXECUTED, ABORTED = WaiterResult([[]]), WaiterResult([None])
 WRONG = "wakeup-wrong-result"
 
 

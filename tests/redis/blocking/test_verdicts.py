@@ -24,7 +24,7 @@ from harness.redis.blocking.redirection_checker import Redirections
 from harness.redis.blocking.wakeup_checker import Wakeups
 from harness.redis.blocking.workload import Blocking, ScenarioOps
 from harness.workloads.base import WorkloadOptions
-from tests.redis.blocking.test_rules import ABORTED, EXECUTED, LIST, WATCH
+from tests.support.redis_plugin.waiters import ABORTED, EXECUTED, LIST, WATCH
 
 
 def add_wakeup(history: History, *clients: tuple[Waiter, WaiterResult], **fields: Any) -> History:

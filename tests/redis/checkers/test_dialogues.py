@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import re
-from typing import Any
-
 import msgspec
 import pytest
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.environments.protocol import EnvironmentInfo
-from harness.history import History, Op, events
-from harness.history.dialogues import HANG_UP, REFUSED, Step, StepResult, Transcript
+from harness.history import History, events
+from harness.history.dialogues import REFUSED
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE, SlowFsyncIntervals
@@ -22,56 +19,15 @@ from harness.redis.checkers.multi_connection_scenarios import (
 )
 from harness.redis.workloads.server_info import model_of
 from tests.support.history_builders import MS, make_run_record
+from tests.support.redis_plugin.scenarios import (
+    BEGIN,
+    DURATION,
+    scenario_operations,
+)
 
-BEGIN, DURATION = 1000 * MS, 1000 * MS
 SLOW_DISK = FaultBegan(fault="slow-disk", did={"fsync_ms": 50})
 PARTITION = FaultBegan(fault="partition", did={})
 SLOT_MIGRATION = FaultBegan(fault="move-slots", did={})
-_STEP = re.compile(r"(\w) (\d+)-(\d*) (.*?)(?: => (.*))?")
-
-
-def parse_reply(text: str | None) -> Any:
-    """Parse a reply in the notation of these tests.
-
-    `!CODE` is an error, `:1` an integer, `[a,b]` an array, and `<a;b>` the replies of a
-    transaction.
-    """
-    if text is None or text == "nil":
-        return None
-    if text[0] == "<":
-        return {"of": [parse_reply(each) for each in text[1:-1].split(";")]}
-    if text[0] == "[":
-        return [parse_reply(each) for each in text[1:-1].split(",")]
-    if text[0] == "!":
-        return [["error", text[1:]]]
-    return int(text[1:]) if text[0] == ":" else text
-
-
-def scenario_operations(number: int, text: str, **more: Any) -> list[Op]:
-    """Return the invocation and the completion of the scenario that `text` describes.
-
-    Each line is `CONNECTION SENT-REPLIED COMMAND => REPLY`, with times in ms. For example: `a 0-1
-    SET k 1 => OK`.
-    """
-    steps, step_results = [], []
-    for line in text.strip().splitlines():
-        name, sent, replied, command, reply = _STEP.fullmatch(line.strip()).groups()
-        script = "declared" if command.startswith("EVAL ") else ""
-        arguments = [command] if command == HANG_UP else command.removeprefix("EVAL ").split()
-        steps.append(Step(name, [arguments], script=script))
-        step_results.append(StepResult(int(sent) * 1000, int(replied) * 1000 if replied else None,
-                           parse_reply(reply)))  # fmt: skip
-    nodes = {step.line: "n1" for step in steps}
-    transcript = Transcript(
-        heard=step_results, nodes=nodes, began_ms=10**12, took=DURATION // 1000, **more
-    )
-    steps_json, transcript_json = (
-        msgspec.json.decode(msgspec.json.encode(each)) for each in (steps, transcript)
-    )
-    return [
-        Op(0, BEGIN, "invoke", number, "dialogue", [number, steps_json]),
-        Op(0, BEGIN + DURATION, "ok", number, "dialogue", [number, transcript_json], node="n1"),
-    ]
 
 
 def check_scenarios(

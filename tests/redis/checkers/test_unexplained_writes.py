@@ -18,9 +18,9 @@ from harness.redis.checkers.multi_connection_scenarios import (
     UnexplainedScenarioReplies,
 )
 from harness.redis.workloads.server_info import model_of
-from tests.redis.checkers.test_dialogues import scenario_operations
 from tests.support.exploration import seeds
 from tests.support.history_builders import Row, make_run_record, overlapping
+from tests.support.redis_plugin.scenarios import scenario_operations
 
 MODEL = model_of("Valkey 9.1.0")
 NO_REPLY = object()

@@ -10,22 +10,18 @@ import redis.exceptions as rx
 
 from harness.history import Op
 from harness.redis.client import (
-    ConnectFailed,
     RedisConnection,
     error_code,
     outcome_of,
 )
 from harness.redis.client.worker import RedisWorker
 from harness.topology import Shard, Topology
+from tests.support.redis_plugin.fake_connections import (
+    FakeConnection,
+    FakeRouter,
+    parse_error_reply,
+)
 from tests.support.workers import redis_worker
-
-
-def parse_error_reply(text: str) -> Exception:
-    """Return the exception that redis-py raises for an error reply."""
-    from redis._parsers.base import BaseParser
-
-    return BaseParser.parse_error(text)
-
 
 DEFINITE_ERRORS = [
     "MOVED 1 127.0.0.1:1", "ASK 1 127.0.0.1:1", "CLUSTERDOWN down",
@@ -92,37 +88,6 @@ def test_error_codes_that_redis_py_strips_are_recovered() -> None:
     assert error_code(parse_error_reply("READONLY You can't write")) == "READONLY"
     assert error_code(parse_error_reply("LOADING Redis is loading")) == "LOADING"
     assert error_code(rx.ConnectionError("closed")) is None
-
-
-class FakeConnection:
-    asking = False
-
-    def __init__(self, router: FakeRouter, node: str) -> None:
-        self.router, self.node, self.is_open = router, node, False
-
-    async def open(self) -> None:
-        self.router.log.append(f"open {self.node}")
-        if self.node in self.router.down:
-            raise ConnectFailed("refused")
-        self.is_open = True
-
-    async def close(self) -> None:
-        self.router.log.append(f"close {self.node}")
-        self.is_open = False
-
-
-class FakeRouter:
-    def __init__(self) -> None:
-        self.log: list[str] = []
-        self.down: set[str] = set()
-        self.primary = "n1"
-        self.rival: str | None = None
-
-    def topology(self) -> Topology:
-        return Topology((Shard(nodes=("n1", "n2"), primary=self.primary, rival=self.rival),))
-
-    def open_to(self, node: str, client_host: str, *, readonly: bool = False) -> Any:
-        return FakeConnection(self, node)
 
 
 def make_client(router: FakeRouter, apply, **options) -> RedisWorker:

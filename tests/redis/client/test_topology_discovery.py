@@ -7,7 +7,7 @@ from typing import Any
 
 from harness.history import Op
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
-from tests.redis.client.test_clients import FakeRouter, parse_error_reply
+from tests.support.redis_plugin.fake_connections import FakeRouter, parse_error_reply
 from tests.support.workers import redis_worker
 
 

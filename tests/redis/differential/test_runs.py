@@ -18,7 +18,7 @@ from harness.results import plan_run
 from harness.running.assembly import assemble
 from harness.spec import Spec
 from tests.conftest import require_server_binary
-from tests.targets.custom.test_description import describe
+from tests.support.environments.custom_targets import describe
 
 
 def checks_of(folder: Path, server: Path, **fields) -> dict:

@@ -15,7 +15,7 @@ from harness.redis.probes.state import StateDifference, differences
 from harness.redis.probes.state_reader import StateReader
 from tests.support.exploration import soak
 from tests.support.live_redis import redis_server
-from tests.test_replica_comparison import KEYS, SETUP_COMMANDS, FakeNode, primary, replica
+from tests.support.redis_plugin.fake_nodes import KEYS, SETUP_COMMANDS, FakeNode, primary, replica
 
 KNOWN = {known.id: known for known in KNOWN_DIFFERENCES}
 STREAM = ("XADD x 1-1 a 1", "XADD x 1-2 a 2", "XGROUP CREATE x g 0")

@@ -18,7 +18,7 @@ from harness.redis.bindings.transactions import RedisTransactions
 from harness.redis.client import RedisConnection
 from harness.redis.client.write_concern import WriteConcern, with_write_concern
 from harness.redis.workloads.stream import GROUP, Stream
-from tests.judging.test_headline import with_events
+from tests.support.histories.summaries import with_events
 from tests.support.scripted_runs import operation, simulate
 
 CALLS = [operation(n / 2, 0, "script", [0, [["w", 0, n]]], how="FCALL") for n in (1, 2)]

@@ -16,9 +16,9 @@ from harness.history.recorded import Recorded
 from harness.redis.probes.replica_data import Scope
 from harness.redis.probes.replica_monitor import ReplicaMonitor
 from harness.topology import Shard, Topology
-from tests.judging.test_headline import with_events
 from tests.support.exploration import seeds
-from tests.test_replica_comparison import KEYS, FakeNode
+from tests.support.histories.summaries import with_events
+from tests.support.redis_plugin.fake_nodes import KEYS, FakeNode
 
 SHARD = Shard(nodes=["n1", "n2"], primary="n1")
 # Few values, so that keys often return to an earlier state.

@@ -6,39 +6,15 @@ import re
 import msgspec
 import pytest
 
-from harness import EnvironmentOptions, Spec, TargetOptions, UsageError
+from harness import Spec, UsageError
 from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.matrix import Matrix
-from harness.environments.local import LocalEnvironment
 from harness.history.crash_reports import find_crashes
-from harness.inputs.description_file import _READERS, read_description
+from harness.inputs.description_file import _READERS
 from harness.running.assembly import assemble
-from targets.custom.target import CustomDatabase
 from tests.conftest import ROOT
+from tests.support.environments.custom_targets import database_of, describe
 from tests.support.exploration import amount, random_for
-
-
-class FixedAddresses(LocalEnvironment):
-    """An environment that is never opened, and whose processes all count as running."""
-
-    def control_address(self, process, port="client"):
-        return process, 1 + (port != "client")
-
-    def address(self, process, *, seen_from, port="client"):
-        return f"to-{process}", 3 + (port != "client")
-
-    async def state(self, process):
-        return "running"
-
-
-def describe(folder, text):
-    (folder / "db.toml").write_text(f"[database]\n{text}\n")
-    return read_description(str(folder / "db.toml"))
-
-
-def database_of(folder, text, nodes=3, **options):
-    env = FixedAddresses(EnvironmentOptions(nodes=nodes, run_dir=folder))
-    return CustomDatabase(env, TargetOptions(description=describe(folder, text), options=options))
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ import pytest
 from harness import CommandResult, EnvironmentFailed
 from tests.conftest import ROOT, skip_unless_available
 from tests.environments.plans import partition_arguments, plan_options
-from tests.targets.custom.test_description import database_of
+from tests.support.environments.custom_targets import database_of
 
 CLUSTER = """
 start = "true {id} {peers}"

@@ -17,7 +17,7 @@ import pytest
 from tests.support.command_shapes import EXCLUDED_COMMANDS, KEYS, SHAPES, RandomCommands
 from tests.support.exploration import seeds
 from tests.support.live_redis import redis_server
-from tests.targets.engine.test_engine_against_redis import Comparison
+from tests.support.redis_plugin.engine_comparison import Comparison
 
 pytestmark = pytest.mark.real
 

@@ -10,7 +10,7 @@ from harness.redis.resp import encode
 from targets.engine.state import State
 from tests.support.engine import execute
 from tests.support.live_redis import Redis
-from tests.targets.engine.test_engine_against_redis import redis, shared_port
+from tests.support.redis_plugin.engine_comparison import redis, shared_port
 
 __all__ = ["redis", "shared_port"]
 

@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 
 from harness.environments.ports import PortReservations
-from targets.memorydb_py.arguments import parse_arguments
 from tests.support.disks import mounted_disk
 from tests.support.exploration import soak
+from tests.support.memorydb.command_line import usage_error_of
 
 
 def run_process_to_exit(*argv: str, **env: str) -> subprocess.CompletedProcess[str]:
@@ -24,14 +24,6 @@ def run_process_to_exit(*argv: str, **env: str) -> subprocess.CompletedProcess[s
     return subprocess.run(
         command, env=os.environ | env, capture_output=True, text=True, timeout=30, check=False
     )
-
-
-def usage_error_of(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
-    """Return the last line of the usage error that the arguments cause."""
-    with pytest.raises(SystemExit) as exited:
-        parse_arguments(argv)
-    assert exited.value.code == 2
-    return capsys.readouterr().err.splitlines()[-1]
 
 
 INVALID = {

@@ -14,17 +14,15 @@ import pytest
 
 from targets.memorydb_py.log import inspect
 from tests.support.exploration import seeds
-from tests.targets.memorydb_py.log.test_interface import become_log_writer
-from tests.targets.memorydb_py.log.test_protocol import append_one_entry
-from tests.targets.memorydb_py.logs import AZS, Logs
-from tests.targets.memorydb_py.memory_store import MemoryStore
-from tests.targets.memorydb_py.shards import SHORT, Shards
-from tests.targets.memorydb_py.snapshots.test_snapshots import (
+from tests.support.memorydb.log_operations import append_one_entry, become_log_writer, read_az_log
+from tests.support.memorydb.shard_operations import (
     node_digests,
     send_random_commands,
     wait_for_snapshots,
 )
-from tests.targets.memorydb_py.snapshots.test_trimming import read_az_log
+from tests.targets.memorydb_py.logs import AZS, Logs
+from tests.targets.memorydb_py.memory_store import MemoryStore
+from tests.targets.memorydb_py.shards import SHORT, Shards
 
 pytestmark = pytest.mark.system
 

@@ -34,14 +34,13 @@ from targets.memorydb_py.log.messages import LogBase
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.target import MemoryDB
 from tests.support.exploration import seeds
-from tests.targets.memorydb_py.log.test_interface import become_log_writer
-from tests.targets.memorydb_py.log.test_store import (
+from tests.support.memorydb.log_operations import append_and_trim, become_log_writer, trim_point_of
+from tests.support.memorydb.log_store import (
     append_up_to,
     check_stored_records,
     run_with_store,
 )
 from tests.targets.memorydb_py.logs import AZS, MS, Logs
-from tests.targets.memorydb_py.snapshots.test_trimming import append_and_trim, trim_point_of
 
 OPTIONS = {"lease-ms": "300", "backoff-ms": "500", "snapshots": "0"}
 

@@ -12,7 +12,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from harness.redis.bench import servers
-from tests.targets.memorydb_py.test_command_line import usage_error_of
+from tests.support.memorydb.command_line import usage_error_of
 
 USERS = (
     "\ufeffuser default off\r\n\r\n# the shop\r\nuser shop on >pw ~order:* +@all -@dangerous\r\n"

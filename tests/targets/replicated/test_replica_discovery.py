@@ -13,7 +13,7 @@ from targets.replicated import discovery
 from targets.replicated.discovery import find_unchecked_replicas, listed_replica_addresses
 from tests.conftest import require_server_binary
 from tests.support.external_servers import Servers, addresses, send_command
-from tests.test_runs import run_and_check
+from tests.support.runs.real import run_and_check
 
 A, B, C, D = (("10.0.0.1", port) for port in (1, 2, 3, 4))
 

@@ -11,7 +11,7 @@ from harness.history.record import Plan, PlannedFault
 from harness.running.redaction import Redactor
 from tests.conftest import require_server_binary
 from tests.support.external_servers import addresses, send_command, sentinels
-from tests.test_runs import run_and_check
+from tests.support.runs.real import run_and_check
 
 RUN = {"target": "sentinel", "workload": "set", "rate": 100}
 

@@ -28,7 +28,7 @@ from tests.conftest import require_server_binary, skip_unless_available
 from tests.environments.whole_plan import interpret_whole_plan
 from tests.support import external_servers
 from tests.support.external_servers import addresses, send_command
-from tests.test_runs import DURABLE, run_and_check
+from tests.support.runs.real import DURABLE, run_and_check
 
 pytestmark = pytest.mark.real
 STALE_READS = {"element-stale-read", "observed-element-stale-read"}

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.checkers.verdict import Verdict, worst
+from harness.checkers.verdict import worst
 from harness.errors import UsageError
 from harness.history import events
 from harness.history.application_events import TrafficSeen
@@ -25,29 +25,16 @@ from harness.spec import Spec
 from harness.topology import Shard
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.recorded import RecordedCommands
+from tests.support.application.histories import (
+    BEGAN_MS,
+    MS,
+    application,
+    check_all_properties,
+    command_history,
+    unique,
+)
 from tests.support.exploration import amount
 from tests.support.server_histories import ServerWithClients
-
-MS = 1_000_000
-BEGAN_MS = 1_800_000_000_000
-
-
-def command_history(*commands: tuple[Any, ...], f: str = "write") -> Recorded:
-    """Return a sequential history of commands, each given as (arguments, reply)."""
-    history = History()
-    for i, (arguments, reply) in enumerate(commands):
-        times = [BEGAN_MS + i, BEGAN_MS + i + 1]
-        kind = "exec" if arguments[0] == "EXEC" else f
-        history.append(Op(2 * i, i * MS, "invoke", 1, kind, [0, [arguments, None, times[0], None]]))
-        history.append(
-            Op(2 * i + 1, i * MS + MS // 2, "ok", 1, kind, [0, [arguments, reply, *times]])
-        )
-    return Recorded(history)
-
-
-def application(server: str = "redis 7.0.15") -> Application:
-    return Application(WorkloadOptions(nodes=("n1",), concurrency=1, server=server))
-
 
 INCREMENT = ["EXEC", ["1"], [["INCR", "a"], ["GET", "a"]]]
 
@@ -95,12 +82,6 @@ def test_a_key_changed_by_an_unknown_command_is_checked_from_its_next_read() -> 
 
 
 # --- histories of several clients
-
-
-def check_all_properties(served: ServerWithClients) -> dict[str, Verdict]:
-    """Check the simulated server's history, and return the verdict of each property."""
-    recorded = served.recorded()
-    return {name: claim.check(recorded) for name, claim in application().claims().items()}
 
 
 CLIENTS = st.fixed_dictionaries(
@@ -151,15 +132,6 @@ def test_an_incorrect_reply_is_detected(seed: int) -> None:
     served.run(150)
     valid = worst(verdict.valid for verdict in check_all_properties(served).values())
     assert valid is not True or not corrupted
-
-
-def unique(rng: random.Random, number: int) -> list[Any]:
-    """Return a write of a unique element, so that a later read shows whether it was lost."""
-    element = f"e{number}-{rng.randrange(10**6)}"
-    return rng.choice(
-        [["RPUSH", "l", element], ["SADD", "z", element], ["HSET", "h", element, "1"],
-         ["SET", element, "1"]]
-    )  # fmt: skip
 
 
 @pytest.mark.slow

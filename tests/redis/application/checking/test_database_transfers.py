@@ -12,7 +12,7 @@ import pytest
 
 from targets.engine.serialization import rdb
 from tests.redis.application.recording.recording_builder import Tape, bulk
-from tests.redis.application.recording.test_verdicts import QUEUED, check_recording
+from tests.support.application.recordings import QUEUED, check_recording
 from tests.support.exploration import seeds
 
 OK, NIL = b"+OK\r\n", b"$-1\r\n"

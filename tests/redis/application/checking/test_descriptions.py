@@ -13,8 +13,8 @@ from harness.redis.application.checking.formatting import command_text, reply_te
 from harness.redis.application.checking.loss_effects import effective_lost_writes
 from harness.redis.application.checking.operations import by_database
 from targets.engine.models.recorded import RecordedCommands
-from tests.redis.application.checking.test_checks import MS, application, command_history
-from tests.redis.application.checking.test_write_coverage import (
+from tests.support.application.histories import MS, application, command_history
+from tests.support.application.timed_commands import (
     FAILOVER,
     NO_FAILOVER,
     TimedCommand,

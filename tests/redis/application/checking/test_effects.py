@@ -26,7 +26,7 @@ from targets.engine.execution import Call
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
 from targets.engine.state import State
-from tests.redis.application.checking.test_failovers import lost_writes_across_terms
+from tests.support.application.primary_terms import lost_writes_across_terms
 from tests.support.exploration import amount
 from tests.support.server_histories import ServerWithClients
 

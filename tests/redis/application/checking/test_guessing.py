@@ -13,7 +13,7 @@ from harness.checkers.verdict import UNKNOWN
 from harness.redis.application.checking import guessing
 from harness.redis.application.recording import frames
 from harness.redis.resp import encode
-from tests.redis.application.checking.test_unnoticed_losses import (
+from tests.support.application.failover import (
     CONSUMER_GROUP_SETUP,
     check_failover,
     eval_command,

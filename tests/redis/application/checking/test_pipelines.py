@@ -19,7 +19,7 @@ from harness.redis.application.checking.operations import by_database
 from harness.redis.application.checking.pipelines import search_linearization
 from harness.redis.application.checking.replay import Replay
 from targets.engine.models.recorded import RecordedCommands
-from tests.redis.application.checking.test_checks import (
+from tests.support.application.histories import (
     BEGAN_MS,
     MS,
     application,

@@ -9,7 +9,7 @@ import pytest
 
 from harness.redis.application.checking.search import MIN_SEGMENT_OPS
 from tests.redis.application.recording.recording_builder import Tape, bulk
-from tests.redis.application.recording.test_verdicts import QUEUED, check_recording, verdicts
+from tests.support.application.recordings import QUEUED, check_recording, verdicts
 
 SAME_NODE, NEW_PRIMARY = 2, 3  # connection numbers
 

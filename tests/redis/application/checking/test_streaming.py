@@ -28,7 +28,7 @@ from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.version import REFERENCE
 from tests.redis.application.recording.recording_builder import Tape
-from tests.redis.application.recording.test_verdicts import check_recording
+from tests.support.application.recordings import check_recording
 from tests.support.exploration import seeds
 
 COMMANDS = [

@@ -12,7 +12,7 @@ import pytest
 
 from harness.checkers.verdict import UNKNOWN
 from harness.redis.application.recording import frames
-from tests.redis.application.checking.test_unnoticed_losses import (
+from tests.support.application.failover import (
     check_failover,
     eval_command,
     overall_validity,

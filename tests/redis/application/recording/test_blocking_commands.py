@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from tests.redis.application.recording.recording_builder import Tape, bulk
-from tests.redis.application.recording.test_verdicts import QUEUED, verdicts
+from tests.support.application.recordings import QUEUED, verdicts
 
 
 def array(*each):

@@ -8,7 +8,7 @@ import pytest
 
 from harness.redis.application.recording import frames
 from tests.redis.application.recording.recording_builder import Tape, bulk
-from tests.redis.application.recording.test_verdicts import QUEUED, verdicts
+from tests.support.application.recordings import QUEUED, verdicts
 
 OK, NIL = b"+OK\r\n", b"$-1\r\n"
 PUSH_SCRIPT_CALL = ["EVAL", "redis.call('rpush', 'l', ARGV[1]) return redis.call('llen', 'l')", "0"]

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.redis.application.recording.recording_builder import Tape, bulk
-from tests.redis.application.recording.test_verdicts import QUEUED, check_recording
+from tests.support.application.recordings import QUEUED, check_recording
 
 LONG = "é" * 200
 ONE = b":1\r\n"

@@ -25,15 +25,15 @@ from targets.memorydb_py.log.service import AzSettings, serve_az
 from targets.memorydb_py.log.storage.segments import Segments
 from targets.memorydb_py.log.store import Store
 from tests.support.exploration import seeds, soak
+from tests.support.memorydb.log_operations import become_log_writer
+from tests.support.memorydb.log_store import record
+from tests.support.memorydb.old_log_formats import FORMAT_1_FILES, FORMAT_2_FILES
 from tests.targets.memorydb_py.log.failing_disk import (
     ALL_OPERATIONS,
     CRASH,
     WRITE_OPERATIONS,
     FailingDisk,
 )
-from tests.targets.memorydb_py.log.test_existing_stores import FORMAT_1_FILES, FORMAT_2_FILES
-from tests.targets.memorydb_py.log.test_interface import become_log_writer
-from tests.targets.memorydb_py.log.test_store import record
 from tests.targets.memorydb_py.logs import AZS, Logs, entries, fail_if_trimmed
 
 ALLOWED_EXIT_MESSAGES = ("a crash", "fsync of", "can't be read", "can't open")

@@ -12,8 +12,7 @@ import pytest
 from harness.simulation.link import Delays
 from targets.memorydb_py.log.raft.replication import HEAVY_LOAD_RECORD_BYTES
 from targets.memorydb_py.log.store import Store
-from tests.targets.memorydb_py.log.test_interface import become_log_writer
-from tests.targets.memorydb_py.log.test_protocol import append_one_entry
+from tests.support.memorydb.log_operations import append_one_entry, become_log_writer
 from tests.targets.memorydb_py.logs import AZS, Logs
 
 pytestmark = pytest.mark.system

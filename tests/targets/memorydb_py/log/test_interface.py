@@ -9,6 +9,7 @@ import pytest
 
 from targets.memorydb_py.log.interface import Batch, Id, Refused
 from tests.support.exploration import seeds
+from tests.support.memorydb.log_operations import become_log_writer
 from tests.targets.memorydb_py.logs import (
     AZS,
     ZERO,
@@ -19,21 +20,6 @@ from tests.targets.memorydb_py.logs import (
 )
 
 pytestmark = pytest.mark.system
-
-
-async def become_log_writer(log, payload: bytes = b"me") -> Id:
-    """Become the log's only writer by appending a leadership entry; return that entry's id.
-
-    Retries until the log accepts the entry.
-    """
-    while True:
-        tail = await log.tail()
-        batch = leadership_entry(tail, payload)
-        try:
-            await log.append(tail, batch)
-        except Refused:
-            continue
-        return batch.id
 
 
 def test_exactly_one_of_fifty_conditional_appends_succeeds() -> None:

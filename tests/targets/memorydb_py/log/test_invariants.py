@@ -23,9 +23,9 @@ from targets.memorydb_py.log.interface import Refused
 from targets.memorydb_py.log.raft.election import ElectionState
 from targets.memorydb_py.log.store import Store
 from tests.support.exploration import seeds
+from tests.support.memorydb.log_operations import become_log_writer
+from tests.support.memorydb.log_store import append_up_to, run_with_store
 from tests.targets.memorydb_py.broken import ROOT, apply_mutant
-from tests.targets.memorydb_py.log.test_interface import become_log_writer
-from tests.targets.memorydb_py.log.test_store import append_up_to, run_with_store
 from tests.targets.memorydb_py.logs import AZS, Logs, entries, fail_if_trimmed
 from tests.targets.memorydb_py.mutants import Mutant
 

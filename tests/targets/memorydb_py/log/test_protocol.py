@@ -11,22 +11,16 @@ from collections.abc import Iterable
 import pytest
 
 from harness.simulation.link import Delays
-from targets.memorydb_py.log.interface import Batch, Id, Refused
+from targets.memorydb_py.log.interface import Batch, Refused
 from targets.memorydb_py.log.raft.replication import HEAVY_LOAD_RECORD_BYTES
 from targets.memorydb_py.log.storage.records import TRAILER_BYTES
 from tests.support.exploration import amount, seeds
-from tests.targets.memorydb_py.log.test_interface import become_log_writer
+from tests.support.memorydb.log_operations import append_one_entry, become_log_writer
 from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries, fail_if_trimmed
 
 pytestmark = pytest.mark.system
 
 RESUME_MS = 300
-
-
-async def append_one_entry(logs: Logs, last: Id, payload: bytes = b"x") -> Id:
-    batch = entries(last, 1, payload)
-    await logs.clients["u1"].append(last, batch)
-    return batch.id
 
 
 def follow_from_start(logs: Logs) -> list[Batch]:

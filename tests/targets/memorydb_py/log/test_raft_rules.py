@@ -16,7 +16,7 @@ from targets.memorydb_py.log.messages import (
 )
 from targets.memorydb_py.log.replica import RaftReplica
 from targets.memorydb_py.log.serving.requests import ConditionalAppends
-from tests.targets.memorydb_py.log.test_store import record, run_with_store
+from tests.support.memorydb.log_store import record, run_with_store
 from tests.targets.memorydb_py.logs import AZS
 
 

@@ -19,17 +19,15 @@ from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.log.messages import ENTRIES, Record
 from targets.memorydb_py.log.storage.records import HEADER_BYTES, OVERHEAD_BYTES, TRAILER_BYTES
 from targets.memorydb_py.log.store import Store, encode
-from tests.stored.test_reference import Crash, CrashingDisk, write_files_durably
-from tests.targets.memorydb_py.log.test_existing_stores import (
+from tests.support.memorydb.crashing_disk import Crash, CrashingDisk, write_files_durably
+from tests.support.memorydb.log_operations import append_one_entry, become_log_writer, read_az_log
+from tests.support.memorydb.old_log_formats import (
     FIRST_SEGMENT,
     encode_format_2,
     meta_file,
     segment_file,
 )
-from tests.targets.memorydb_py.log.test_interface import become_log_writer
-from tests.targets.memorydb_py.log.test_protocol import append_one_entry
 from tests.targets.memorydb_py.logs import AZS, Logs
-from tests.targets.memorydb_py.snapshots.test_trimming import read_az_log
 
 Files = Mapping[str, bytes]
 

@@ -17,7 +17,7 @@ from targets.memorydb_py.node.commands import COMMANDS
 from tests.support.command_shapes import SHAPES, RandomCommands
 from tests.support.exploration import amount
 from tests.support.live_redis import Redis
-from tests.targets.memorydb_py.node.test_commands_against_redis import NOT_IN_REDIS_7_0, port
+from tests.support.memorydb.redis_baseline import NOT_IN_REDIS_7_0, port
 from tests.targets.memorydb_py.shards import CLOSED, Shards
 
 __all__ = ["port"]

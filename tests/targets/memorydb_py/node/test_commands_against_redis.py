@@ -7,23 +7,16 @@ state.
 from __future__ import annotations
 
 import shlex
-import socket
-from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
 
 from harness.redis.resp import encode
 from targets.memorydb_py.node.commands import COMMANDS
-from tests.support.live_redis import Redis, redis_server
+from tests.support.live_redis import Redis
+from tests.support.memorydb.redis_baseline import NOT_IN_REDIS_7_0
+from tests.support.memorydb.redis_baseline import port as port
 from tests.targets.memorydb_py.shards import Shards
-
-# CLIENT SETINFO was added in Redis 7.2; Redis' table has no subcommands of DEBUG.
-NOT_IN_REDIS_7_0 = {
-    b"CLIENT|SETINFO", b"DEBUG", b"DEBUG|DIGEST", b"DEBUG|HELP", b"CLUSTER|MIGRATESLOTS",
-    b"CLUSTER|GETSLOTMIGRATIONS", b"CLUSTER|CANCELSLOTMIGRATIONS", b"MONITOR-SCRIPTS",
-}  # fmt: skip
 
 COMMANDS_WITH_IDENTICAL_REPLIES = """
     AUTH a
@@ -131,23 +124,6 @@ COMMANDS_WITH_IDENTICAL_REPLIES = """
     WAIT 0 -1
     WATCH
 """
-
-
-@pytest.fixture(scope="module")
-def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
-    folder: Path = tmp_path_factory.mktemp("cluster")
-    # Find a free cluster bus port. The default, port + 10,000, may exceed 65,535.
-    bus = socket.socket()
-    bus.bind(("127.0.0.1", 0))
-    bus_port = str(bus.getsockname()[1])
-    bus.close()
-    with redis_server(folder, "--cluster-enabled", "yes", "--cluster-port", bus_port) as number:
-        redis = Redis(number)
-        redis.call("CLUSTER", "ADDSLOTSRANGE", "0", "16383")
-        while b"cluster_state:ok" not in redis.call("CLUSTER", "INFO"):
-            pass
-        redis.close()
-        yield number
 
 
 @pytest.mark.real

@@ -20,6 +20,7 @@ from targets.memorydb_py.node.election import PrimaryElection
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.settings import Settings
 from tests.support.exploration import seeds
+from tests.support.memorydb.shard_operations import assert_single_primary_forever
 from tests.targets.memorydb_py.shards import AZS, CLOSED, LONG, ROUNDS, SHORT, TIMED_OUT, Shards
 
 LEASE_MS, BACKOFF_MS = 300, 500
@@ -31,13 +32,6 @@ CONSTANT_DELAYS = Delays(low_ns=1_000_000, high_ns=1_000_001, slow_per_1024=0)
 
 def is_error(reply: Any, code: str) -> bool:
     return isinstance(reply, hiredis.ReplyError) and str(reply).startswith(code)
-
-
-async def assert_single_primary_forever(shards: Shards) -> None:
-    """Poll forever; raise AssertionError if two nodes would serve at the same time."""
-    while True:
-        assert len(shards.serving()) <= 1, (shards.now_ms(), shards.serving())
-        await asyncio.sleep(0.001)
 
 
 @pytest.mark.system

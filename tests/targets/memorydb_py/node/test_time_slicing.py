@@ -20,8 +20,8 @@ from targets.memorydb_py.node.lease import (
     MIN_LONG_WORK_MS,
 )
 from tests.support.exploration import amount, soak
+from tests.support.memorydb.shard_operations import assert_single_primary_forever
 from tests.targets.memorydb_py.logs import AZS
-from tests.targets.memorydb_py.node.test_leases import assert_single_primary_forever
 from tests.targets.memorydb_py.shards import ROUNDS, SHORT, NodeConnection, Shards
 
 pytestmark = pytest.mark.system

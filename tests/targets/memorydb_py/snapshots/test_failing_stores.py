@@ -18,9 +18,9 @@ from harness.host import RealDisk
 from targets.memorydb_py.snapshots.object_store import DirectoryObjectStore, DiskObjectStore
 from targets.memorydb_py.snapshots.snapshot import position_from_name
 from tests.support.exploration import soak
+from tests.support.memorydb.shard_operations import node_digests, send_random_commands
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import SHORT, Shards
-from tests.targets.memorydb_py.snapshots.test_snapshots import node_digests, send_random_commands
 
 OLD, NEW = b"old" * 1000, b"new" * 1000
 DISK_FULL_ERROR = OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))

@@ -10,50 +10,28 @@ import pytest
 
 from harness.simulation.link import Delays
 from targets.engine.serialization.rdb_file import Loader, assemble_file
-from targets.memorydb_py.log import inspect, store
-from targets.memorydb_py.log.interface import Batch, Id, Refused
+from targets.memorydb_py.log import store
+from targets.memorydb_py.log.interface import Batch, Refused
 from targets.memorydb_py.snapshots.snapshot import FORMAT, position_from_name
 from tests.support.exploration import seeds
-from tests.targets.memorydb_py.log.test_interface import become_log_writer
-from tests.targets.memorydb_py.log.test_protocol import append_one_entry
-from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries
-from tests.targets.memorydb_py.memory_store import MemoryStore
-from tests.targets.memorydb_py.shards import SHORT, Shards
-from tests.targets.memorydb_py.snapshots.test_snapshots import (
+from tests.support.memorydb.log_operations import (
+    append_and_trim,
+    append_one_entry,
+    become_log_writer,
+    read_az_log,
+    trim_point_of,
+)
+from tests.support.memorydb.shard_operations import (
     node_digests,
     send_random_commands,
     wait_for_snapshots,
     with_bit_flipped_at,
 )
+from tests.targets.memorydb_py.logs import AZS, MS, Logs, entries
+from tests.targets.memorydb_py.memory_store import MemoryStore
+from tests.targets.memorydb_py.shards import SHORT, Shards
 
 pytestmark = pytest.mark.system
-
-
-async def append_and_trim(logs: Logs, last: Id, count: int, *, trim: int = 0) -> Id:
-    """Append `count` entries; if `trim` is set, then trim the log up to that entry number.
-
-    A trim removes only whole segments, and starts a new segment.
-    """
-    for _ in range(count):
-        last = await append_one_entry(logs, last, b"entry %d" % (last.n + 1))
-    if trim:
-        logs.clients["u1"].trim(trim)
-        await asyncio.sleep(0.1)
-    return last
-
-
-async def trim_point_of(az: str) -> int:
-    """Return the number of the last entry that a log replica has trimmed from its copy."""
-    return (await read_az_log(az))[0]
-
-
-async def read_az_log(az: str) -> tuple[int, list[Batch]]:
-    """Read a log replica's copy; return (number of the last trimmed entry, batches of entries)."""
-    batches: list[Batch] = []
-    trimmed = await inspect.read_committed_entries(
-        az, (f"{az}@operator", 6379), 0, lambda after, more: batches.extend(more)
-    )
-    return trimmed, batches
 
 
 async def follow_until(

@@ -1,0 +1,48 @@
+"""Extracts the examples that tests execute from the manual."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from pathlib import Path
+from types import SimpleNamespace
+
+from tests.repository import pages
+
+ROOT = Path(__file__).resolve().parents[2]
+# Tests execute every Python block of these pages.
+EXECUTED = {"checking.md", "drivers.md", "extending.md", "hunting.md", "library.md",
+            "my-application.md", "results.md", "simulation.md"}  # fmt: skip
+
+
+def documented_commands(section: str) -> list[list[str]]:
+    """Return the commands of the first block of a section of docs/reference/environments.md."""
+    _, heading, text = (
+        (ROOT / "docs/reference/environments.md").read_text().partition(f"\n### {section}\n")
+    )
+    assert heading, section
+    block = re.search(r"```sh\n(.*?)```", text, re.DOTALL)
+    return [shlex.split(line) for line in block[1].splitlines()]
+
+
+def python_blocks(name: str) -> list[str]:
+    """Return the Python blocks of a page, except for the copies of files in tests/extensions."""
+    assert name in EXECUTED
+    (page,) = (each for each in pages.PAGES if each.endswith(f"/{name}"))
+    return [
+        block.apply_replacements(block.text)
+        for block in pages.blocks(page)
+        if block.language == "python" and not block.values("generated")
+    ]
+
+
+def application_examples() -> SimpleNamespace:
+    """Return the Python blocks of my-application.md by purpose. A test executes each of them."""
+    sentinel, *with_plugin, with_harness_up, recording, stock = python_blocks("my-application.md")
+    return SimpleNamespace(
+        sentinel=sentinel,
+        with_plugin=with_plugin,
+        with_harness_up=with_harness_up,
+        recording=recording,
+        stock=stock,
+    )

@@ -1,0 +1,76 @@
+"""Fake parts and stored results of hunts."""
+
+from __future__ import annotations
+
+import html
+import re
+from pathlib import Path
+
+from harness.campaigns.hunt import page
+from harness.campaigns.hunt.campaign import LOG, HuntOptions, HuntState, RunEntry
+from harness.campaigns.hunt.groups import Group
+from harness.campaigns.journal import append_entry
+from harness.campaigns.outcome import Outcome
+from harness.spec import Spec
+
+
+class RecordingListener:
+    def __init__(self) -> None:
+        self.groups: list[str] = []
+
+    def on_progress(self, found: HuntState, shrinking: int) -> None:
+        pass
+
+    def on_group(self, group, report: Path) -> None:
+        self.groups.append(group.what)
+
+
+class SeedOnlyGenerator:
+    """Generates run specifications that differ only in their seeds."""
+
+    seed = 0
+
+    def choices(self) -> list[str]:
+        return ["workload=register", "workload=set", "fault=kill", "fault=pause", "a=1", "a=2"]
+
+    def choices_in(self, spec: Spec) -> list[str]:
+        return ["a=1"]
+
+    def is_ready(self) -> bool:
+        return True
+
+    def next(self) -> Spec:
+        self.seed += 1000
+        return Spec(seed=self.seed)
+
+    def record(self, number, spec, reached) -> None:
+        pass
+
+
+def write_hunt(folder: Path, headline: str = "A lost write on key 1") -> Path:
+    """Write a hunt of four runs, and return the path of its HTML page.
+
+    Three runs are invalid. Two of them show the same violation, which was minimized. The third
+    violated only a property that the target does not guarantee.
+    """
+    group = Group(claim="copies", kind="differ", folder="copies-differ", headline=headline,
+                  command="harness run --seed 7", number=1, spent_s=1.5, times=2,
+                  shrunk=True)  # fmt: skip
+    for name in ("found/report.html", "shrunk/report.html", "again.txt", "test_it.json"):
+        (folder / group.folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / group.folder / name).touch()
+    (folder / group.folder / "test_it.py").write_text("def test_it():\n    pass\n")
+    runs = [("set", True), ("set", False), ("bank", False), ("bank", False)]
+    for number, (workload, valid) in enumerate(runs):
+        violations = [("copies", "differ")] * (number in (1, 2))
+        outcome = Outcome(spec=Spec(workload=workload), verdict=valid, violations=violations)
+        append_entry(folder / LOG, RunEntry(number, 1, outcome))
+    options = HuntOptions(spec=Spec(target="memorydb", seed=5), fixed=[], simulated=True, runs=4)
+    verdicts = {"valid": 1, "invalid": 3, "unknown": 0}
+    page.write_page(HuntState(asked=options, verdicts=verdicts, spent_s=4, groups=[group]), folder)
+    return folder / page.PAGE
+
+
+def read_page_text(path: Path) -> str:
+    main = path.read_text().partition("<main>")[2].partition("</main>")[0]
+    return " ".join(html.unescape(re.sub(r"<[^>]*>", "", re.sub("</(td|dt)>", " ", main))).split())
