@@ -13,14 +13,10 @@ from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
 from typing import Any, Final
 
-from harness.compat.members import MEMBERS
-from harness.compat.old_members import RENAMED_MEMBERS
 from harness.compat.old_names import ADAPTERS, MODULES, NAMES
-from harness.compat.renamed import accept_old_keywords, add_old_members, warn_renamed
+from harness.compat.renamed import accept_old_keywords, warn_renamed
 
-_MODULES_WITH_OLD_NAMES: Final = frozenset(
-    name.partition(":")[0] for name in (*NAMES, *MEMBERS, *RENAMED_MEMBERS)
-)
+_MODULES_WITH_OLD_NAMES: Final = frozenset(name.partition(":")[0] for name in NAMES)
 
 
 def install() -> None:
@@ -116,12 +112,6 @@ class _ExtendingLoader:
 
         self._loader.exec_module(module)
         module.__getattr__ = old_name  # type: ignore[method-assign]
-        if module.__name__ in MEMBERS:
-            name, restore = MEMBERS[module.__name__]
-            restore(getattr(module, name))
-        for name, value in vars(module).items():
-            if new_names := RENAMED_MEMBERS.get(f"{module.__name__}:{name}"):
-                add_old_members(value, new_names)
 
 
 def _resolve(old: str) -> Any:

@@ -66,3 +66,17 @@ def extend_document(shown: Any, results: Any, recorded: Any) -> Any:
     from harness.compat.report import extended  # only reports need it
 
     return extended(shown, results, recorded)
+
+
+async def redis_apply(workload: Any, connection: Any, op: Any) -> Any:
+    """Perform an operation with a workload's Redis binding; None if the workload has none."""
+    from harness.compat import direct_calls  # slow to import
+
+    return await direct_calls.redis_apply(workload, connection, op)
+
+
+def tls_arguments(credentials: Any) -> dict[str, Any]:
+    """Implement `Credentials.of_redis_py`, because the core may not import the Redis plug-in."""
+    from harness.redis.client import tls  # slow to import
+
+    return tls.tls_arguments(credentials)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Iterable, Mapping, Sequence, Set
-from contextvars import ContextVar
 from itertools import islice
 from typing import Any, Protocol, runtime_checkable
 
@@ -15,9 +14,7 @@ from harness.checkers.verdict import Checker, Verdict
 from harness.compat.forwarding import forwarded_members
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
-from harness.workloads.base import Workload
-
-_wrapping = ContextVar("wrapping", default=False)  # set while a `_Wrapper` is constructed
+from harness.workloads.base import DELEGATE_BINDING, Workload
 
 
 @functools.cache
@@ -52,14 +49,11 @@ class _Wrapper:
     """
 
     def __init__(self, *arguments: Any, **keywords: Any) -> None:
-        # The built-in workload classes kept their names, so the import hook cannot replace them
-        # with their Redis-specific subclasses. Intercept their construction instead.
-        Workload.__new__ = staticmethod(_new_workload)  # type: ignore[assignment]
-        token = _wrapping.set(True)
+        token = DELEGATE_BINDING.set(_wrapped)
         try:
             super().__init__(*arguments, **keywords)
         finally:
-            _wrapping.reset(token)
+            DELEGATE_BINDING.reset(token)
 
 
 @functools.cache
@@ -76,10 +70,6 @@ def _wrapped(kind: type) -> type:
         return await binding.apply(self, connection, op)
 
     return type(kind.__name__, (binding,), {"__module__": kind.__module__, "apply": apply})
-
-
-def _new_workload(kind: type, /, *arguments: Any, **keywords: Any) -> Any:
-    return object.__new__(_wrapped(kind) if _wrapping.get() else kind)
 
 
 class _Defaults(Workload):

@@ -17,6 +17,7 @@ from harness import Run, Spec, pipeline
 from harness.compat.clients import DatabaseClient
 from harness.history.operations import Op
 from harness.redis.bindings.register import RedisRegister
+from harness.redis.bindings.set import RedisSet
 from harness.running.resolving import workload_class
 from harness.topology import Shard, Topology
 from harness.workloads.register import Register
@@ -152,6 +153,15 @@ def test_a_program_may_call_a_workload_directly(workload_type: type[Register]) -
         assert asyncio.run(workload.apply(connection, write)).type == "ok"
         connection.call.assert_awaited_with("SET", f"h:r{key}", workload.options.values.stored(7))
     assert list(workload.used) == [3, 4]
+
+
+def test_only_the_workload_inside_a_wrapper_is_bound_and_no_class_is_modified() -> None:
+    options, members = harness.WorkloadOptions(nodes=("n1",), concurrency=1), vars(harness.Workload)
+    before = dict(members)
+    assert isinstance(workload_class(f"{__name__}:Delegating", "redis")(options).inner, RedisSet)
+    assert type(Set(options)) is Set
+    assert members == before
+    assert harness.Workload.apply.__code__.co_filename.endswith("workloads/base.py")
 
 
 def test_a_workload_without_a_binding_has_no_commands() -> None:
