@@ -12,6 +12,7 @@ a line in parts, and adds the colours and the line break itself.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, Final, NamedTuple
@@ -83,8 +84,6 @@ def command_line(words: Iterable[str]) -> str:
 
 
 def _quote_shell_arg(arg: str) -> str:
-    import shlex
-
     if escape_unprintable(arg) == arg:
         return shlex.quote(arg)
     escaped = arg.replace("\\", "\\\\").replace("'", "\\'")

@@ -16,7 +16,7 @@ RENAMED_PARAMETERS: Final = {
     "harness.checkers.durability.interference:excuse_interference": {"about_data": "data_checks"},
     "harness.checkers.guarantees:apply_guarantees": {"own": "workload_checkers", "under": "guarantees"},
     "harness.checkers.history_files.check:check_subject": {"judge": "check"},
-    "harness.checkers.history_files.check:first_unsupported_operation": {"most": "limit"},
+    "harness.checkers.history_files.linearizability_check:first_unsupported_operation": {"most": "limit"},
     "harness.checkers.isolation.excerpt_checker:unexplained_reads_result": {"its": "transactions"},
     "harness.checkers.isolation.explanations:explain_anomaly": {"its": "found"},
     "harness.checkers.isolation.selects:parse_select": {"asked": "query"},

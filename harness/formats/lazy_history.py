@@ -25,6 +25,7 @@ from harness.formats.history_builder import SORTED_BY_TIME_NOTE, nil_reads_note
 from harness.formats.layout import FieldOptions, Layout, RecordSource
 from harness.formats.records import add_fields_to_layout
 from harness.formats.text import check_line_lengths
+from harness.formats.transactions import parse_plume_transaction
 from harness.history import NEMESIS, Op
 from harness.history.columns import Columns, freeze
 from harness.history.compressed import read_decompressed, strip_compression_suffix
@@ -119,8 +120,6 @@ class LazySessionHistory(LazyHistory):
         return Layout(timed=False)
 
     def pair(self, at: int) -> Pair:
-        from harness.formats.transactions import parse_plume_transaction
-
         return parse_plume_transaction(
             *self._sessions.lines(at), 2 * at, self._keys_written_zero.__contains__
         )

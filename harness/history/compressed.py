@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import io
 import zlib
 from pathlib import Path
@@ -32,8 +33,6 @@ def open_decompressed(path: Path) -> IO[bytes]:
 def _open_stream(path: Path) -> io.BufferedReader:
     match path.suffix.lower() if path.suffix.lower() in SUFFIXES else _detect_compression(path):
         case ".gz":
-            import gzip
-
             return cast(io.BufferedReader, gzip.open(path))
         case ".zst":
             return io.BufferedReader(io.BytesIO(_decompress_zstd(path)))

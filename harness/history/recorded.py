@@ -8,6 +8,8 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from harness.history.columns import Columns, columns_of
+from harness.history.fault_timeline import fault_spans
+from harness.history.faults import refute_pauses
 from harness.history.operations import History, Op, Pair
 
 if TYPE_CHECKING:
@@ -84,15 +86,12 @@ class Recorded:
     @cached_property
     def events(self) -> Events:
         from harness.history.events import read as read_events
-        from harness.history.faults import refute_pauses
 
         return refute_pauses(read_events(self.history.nemesis_pairs()), lambda: self.pairs)
 
     @cached_property
     def faults(self) -> Sequence[FaultSpan]:
         """The timeline of faults. A run's events take precedence over `imported_faults`."""
-        from harness.history.fault_timeline import fault_spans
-
         return list(fault_spans(self.events)) or self.imported_faults
 
     @property

@@ -10,22 +10,19 @@ import dataclasses
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from msgspec.structs import replace
 
 from harness.checkers.budget import BudgetExceeded, Meter, enforce_limits
-from harness.checkers.history_files import initial_values, named_models
+from harness.checkers.history_files import initial_values
+from harness.checkers.history_files.likely_causes import likely_cause
 from harness.checkers.history_files.loading import HistoryFileOptions, HistoryUnderCheck
 from harness.checkers.history_files.named_models import (
     MODEL_ERRORS,
-    UnsupportedOperation,
-    first_misfit,
 )
 from harness.checkers.model_names import (
-    CONSISTENCY_MODELS,
     CONVERGENT_MODELS,
-    ISOLATION_LEVELS,
     WEAK_MODELS,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -37,14 +34,8 @@ from harness.formats.records import mapping_hint
 from harness.history.columns import freeze, split_key_value
 from harness.history.operations import History
 from harness.history.recorded import Recorded
-from harness.history.sentences import format_value
-from harness.models import Model
 from harness.models.initial import PerKey
 from harness.native import _core
-
-if TYPE_CHECKING:
-    from harness.checkers.isolation.checker import Levels
-    from harness.checkers.linearizability.outcome import Budget
 
 __all__ = [
     "FileCheckResult",
@@ -55,7 +46,6 @@ __all__ = [
 ]
 
 MAX_ALTERNATIVES: Final = 12  # other interpretations of a file to try; each costs a full check
-UNBOUNDED_CONFIGURATIONS: Final = 1 << 60  # a limit on search states that is never reached
 
 
 @dataclass(frozen=True)
@@ -163,6 +153,8 @@ def _check_once(
             # parser.
             subject.scanned = None
             return _check_once(subject, check)
+        from harness.checkers.history_files.linearizability_check import first_unsupported_operation
+
         found = first_unsupported_operation(subject, how.model)
         why = str(e) if found is None else found.why  # a reference to `e` would form a cycle
         hint = (
@@ -231,8 +223,6 @@ def with_likely_cause(subject: HistoryUnderCheck, model: str, verdict: Verdict) 
     """Extend an invalid verdict's reason if other types or initial values would explain it."""
     if verdict.valid is not False:
         return verdict
-    from harness.checkers.history_files.likely_causes import likely_cause
-
     if not (cause := likely_cause(subject, model, verdict, check_model)):
         return verdict
     evidence = {**verdict.evidence, "likely_cause": cause}
@@ -247,7 +237,9 @@ def is_weak(model: str) -> bool:
 def check_model(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict:
     """Check one model. Raises `UsageError`, or one of `MODEL_ERRORS` for a bad operation."""
     if not subject.form.timed:
-        _require_untimed_model(subject, model)
+        from harness.checkers.history_files.isolation_check import require_untimed_model
+
+        require_untimed_model(subject, model)
     if model in CONVERGENT_MODELS:
         from harness.checkers import convergence
 
@@ -255,205 +247,12 @@ def check_model(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict
         return convergence.check(pairs, model, final_reads=subject.final_reads,
                                  keyed=subject.keyed, initial=subject.initial)  # fmt: skip
     if not is_weak(model):
-        return _check_linearizable(subject, model, meter)
-    from harness.checkers.isolation.checker import limited_by_time
-    from harness.checkers.isolation.outcome import RepeatedValue
+        from harness.checkers.history_files.linearizability_check import check_linearizable
 
-    try:
-        with limited_by_time(subject.how.seconds):
-            return _check_weak_model(subject, model)
-    except RepeatedValue as e:
-        return _check_with_repeated_values(subject, model, meter, str(e))
+        return check_linearizable(subject, model, meter)
+    from harness.checkers.history_files.isolation_check import check_weak_model
 
-
-def _require_untimed_model(subject: HistoryUnderCheck, model: str) -> None:
-    """Raise `UsageError` if a model needs the real-time order, which the file lacks."""
-    from harness.checkers.isolation import LEVELS
-
-    timeless = [*(name for name, level in LEVELS.items() if not level.timed), *CONSISTENCY_MODELS]
-    if model not in timeless:
-        raise UsageError(
-            f"{subject.file}: model {model} needs the real-time order of operations, which the "
-            "file does not record; add start and end fields or a type field that marks "
-            f"invocations, or set --model to one of {', '.join(dict.fromkeys(timeless))}"
-        )
-
-
-def _check_weak_model(subject: HistoryUnderCheck, model: str, repeated: str = "") -> Verdict:
-    """Check an isolation level or a consistency model.
-
-    Names such as `causal` mean a level for transactions, and a model for single operations.
-    `repeated` describes a value that is written more than once, if there is one.
-    """
-    if subject.has_transactions:
-        level = model if model in ISOLATION_LEVELS else _equivalent_level(model)
-        if level is not None:
-            found = levels_of(subject, repeated).verdict(level)
-            if model in CONSISTENCY_MODELS:
-                found.why += (
-                    f"; checked as the isolation level {level}, because the operations are "
-                    "transactions"
-                )
-            return found
-    return _check_single_operations(subject, model, repeated)
-
-
-def _equivalent_level(model: str) -> str | None:
-    """Return the isolation level that a consistency model means for transactions, if any."""
-    from harness.checkers import consistency
-
-    return consistency.checker.LEVELS.get(model)
-
-
-def _check_single_operations(subject: HistoryUnderCheck, model: str, repeated: str) -> Verdict:
-    """Check a consistency model, or an isolation level with each operation as a transaction."""
-    from harness.checkers.consistency import Consistency, operations
-    from harness.checkers.consistency.checker import RepeatedValueSessions
-    from harness.checkers.isolation.checker import Levels
-    from harness.checkers.isolation.repeated_values import RepeatedLevels
-
-    timed, initial = subject.form.timed, subject.initial
-    if model in CONSISTENCY_MODELS:
-        recorded, keyed = subject.recorded, subject.keyed
-        checker = Consistency(model, keyed=keyed, initial=initial)
-        if not repeated:
-            return checker.check(recorded)
-        return checker.verdict(
-            RepeatedValueSessions(recorded.pairs, keyed=keyed, initial=initial, why=repeated)
-        )
-    if not subject.has_single_steps:
-        # `levels_of` raises an error that explains why these operations do not fit the level.
-        return levels_of(subject, repeated).verdict(model)
-    if repeated:
-        unique = operations.unique_transactions(subject.pairs, keyed=subject.keyed, initial=initial)
-        found = RepeatedLevels(unique, initial, timed=timed, why=repeated).verdict(model)
-    else:
-        found = Levels(subject.transactions(), initial, timed=timed).verdict(model)
-    found.why += "; each operation was treated as a transaction"
-    return found
-
-
-def levels_of(subject: HistoryUnderCheck, repeated: str = "") -> Levels:
-    """Return an isolation checker for the history. Raises ValueError as `Levels` does.
-
-    Args:
-        repeated: Describes a value that is written more than once; empty if all values are unique.
-    """
-    from harness.checkers.isolation.checker import Levels
-
-    grouped, timed = bool(subject.how.independent), subject.form.timed
-    if repeated:
-        from harness.checkers.isolation.repeated_values import RepeatedLevels, make_unique
-
-        unique = make_unique(subject.transactions(), subject.initial)
-        return RepeatedLevels(unique, subject.initial, timed=timed, why=repeated)
-    core = None
-    # The scanner supports only one initial value for all keys. With --initial-per-key, every
-    # transaction is therefore decoded in Python, which is slower for large files.
-    if subject.scanned is not None and not isinstance(subject.initial, PerKey):
-        core = subject.scanned.transactions(
-            grouped=grouped, timed=timed, initial=subject.how.initial
-        )
-    pairs = subject.recorded.pairs if core is None else subject.pairs
-    return Levels(pairs, subject.initial, grouped=grouped, timed=timed, core=core)
-
-
-def _check_with_repeated_values(
-    subject: HistoryUnderCheck, model: str, meter: Meter, why: str
-) -> Verdict:
-    """Check a history in which values repeat. `why` describes a repeated value."""
-    from harness.checkers.isolation.checker import STRICT, limited_by_time
-
-    stronger = _try_linearizability(subject, meter) if subject.form.timed else None
-    if stronger is not None and stronger.valid is True:
-        return replace(stronger, why=f"{stronger.why}, so they satisfy {model}")
-    with limited_by_time(subject.how.seconds):
-        found = _check_weak_model(subject, model, why)
-    if found.valid == UNKNOWN and model == STRICT and stronger and stronger.valid is False:
-        return stronger  # strict serializability is linearizability
-    return found
-
-
-def _try_linearizability(subject: HistoryUnderCheck, meter: Meter) -> Verdict | None:
-    """Check linearizability, which implies all weaker models and needs no unique values.
-
-    Returns None if no sequential model applies, or if half of the remaining time was not enough.
-    """
-    from harness.checkers.isolation.table_model import Table
-
-    stronger = "transactions"
-    if not subject.has_transactions:
-        stronger = "list" if "append" in subject.names else "cas-register"
-    left = meter.seconds_left()
-    try:
-        with enforce_limits(None if left is None else left / 2, subject.bytes) as half:
-            if subject.has_rows:
-                return _run_search(subject, Table(subject.initial), half)
-            return _check_linearizable(subject, stronger, half)
-    except (BudgetExceeded, *MODEL_ERRORS):
-        return None
-
-
-def _check_linearizable(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict:
-    from harness.checkers.linearizability.checker import NO_COUNTEREXAMPLE_REASON
-
-    instance = named_models.model(model, subject.initial, WEAK_MODELS)
-    verdict = _run_search(subject, instance, meter, model)
-    if verdict.why.endswith(NO_COUNTEREXAMPLE_REASON) and (
-        found := first_unsupported_operation(subject, model)
-    ):
-        # A value of the wrong type is more likely a recording error than a violation.
-        raise ValueError(found.why)
-    return verdict
-
-
-def _run_search(subject: HistoryUnderCheck, model: Model, meter: Meter, name: str = "") -> Verdict:
-    """Run the linearizability search on the history.
-
-    Args:
-        name: The model's name, used to create one model per key if keys have their own initial
-            values.
-    """
-    from harness.checkers.linearizability.checker import check_columns
-
-    columns, pairs = subject.columns()
-    budget = _search_budget(subject.how, len(columns), meter)
-    keys = columns.keys if isinstance(subject.initial, PerKey) else ()
-    models = [named_models.model(name, subject.initial, key=key) for key in keys]
-    return check_columns(columns, model, pairs, budget, models=models)
-
-
-def _search_budget(how: HistoryFileOptions, operations: int, meter: Meter) -> Budget:
-    from harness.checkers.linearizability.outcome import default_budget
-
-    budget = replace(default_budget(operations), meter=meter)
-    if how.seconds is not None:  # a time limit replaces the limit on search states
-        budget = replace(budget, configurations=UNBOUNDED_CONFIGURATIONS)
-    if how.memory_mb is not None:
-        budget = replace(budget, bytes=how.memory_mb << 20)
-    return budget
-
-
-def first_unsupported_operation(
-    subject: HistoryUnderCheck, model: str, limit: int | None = None
-) -> UnsupportedOperation | None:
-    """Return the first operation that a model rejects as malformed or unsupported.
-
-    With a `limit`, only that many operations are tried, each alone. Otherwise all are examined.
-    """
-    if is_weak(model):
-        return None  # isolation and consistency checks already name the operation in errors
-    try:
-        instance = named_models.model(model, subject.initial)
-    except MODEL_ERRORS as e:
-        return UnsupportedOperation(
-            -1,
-            f"--initial {format_value(subject.how.initial)} is not a valid initial value "
-            f"for this model: {e}",
-        )
-    return first_misfit(
-        subject.pairs[:limit], instance, keyed=subject.keyed, thorough=limit is None
-    )
+    return check_weak_model(subject, model, meter)
 
 
 def explanation_lines(verdict: Verdict) -> list[str]:

@@ -22,10 +22,10 @@ from harness.checkers.history_files.check import (
     HistoryUnderCheck,
     check_model,
     check_subject,
-    first_unsupported_operation,
-    levels_of,
     with_likely_cause,
 )
+from harness.checkers.history_files.isolation_check import levels_of
+from harness.checkers.history_files.linearizability_check import first_unsupported_operation
 from harness.checkers.history_files.named_models import MODEL_ERRORS, has_operations
 from harness.checkers.isolation import LEVELS, levels
 from harness.checkers.isolation.checker import Levels, limited_by_time

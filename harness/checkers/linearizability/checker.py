@@ -23,6 +23,7 @@ from harness.checkers.linearizability.deciders import (
     needs_search,
     simplest_equivalent_model,
 )
+from harness.checkers.linearizability.declared import model_for_counterexample, suggestion
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import (
     Budget,
@@ -319,8 +320,6 @@ def _why_undecided(
     columns: Columns, model: Model, outcomes: Sequence[Outcome], hard: Mapping[str, Any]
 ) -> str:
     """Explain an unknown verdict. `hard` has the statistics of the first undecided keys."""
-    from harness.checkers.linearizability.declared import suggestion
-
     how = [o.how for o in outcomes if o.valid is None]
     reasons = [
         f"the checker exceeded its {h} budget" if h in BUDGETS else h for h in sorted({*how})
@@ -359,7 +358,6 @@ def _counterexamples(
     Args:
         names: The name of each key. Empty if the history has no keys.
     """
-    from harness.checkers.linearizability.declared import model_for_counterexample
     from harness.checkers.linearizability.key_history import KeyHistory
     from harness.checkers.linearizability.shrink import shrink_to_core
     from harness.checkers.linearizability.witness import witness_of, witness_of_transactions

@@ -32,6 +32,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
+from harness.checkers.linearizability import declared
 from harness.checkers.linearizability.counters import as_register
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome, with_indices_mapped
@@ -77,8 +78,6 @@ OutcomesByKey = Mapping[int, Outcome]
 
 
 def _decide_declared_registers(problem: Problem) -> OutcomesByKey:
-    from harness.checkers.linearizability import declared
-
     return declared.decide(problem)
 
 
