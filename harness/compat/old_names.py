@@ -742,7 +742,7 @@ NAMES: Final = {
     "harness.checkers.isolation.cycles:name_of": "harness.checkers.isolation.dependency_facts:cycle_name",
     "harness.checkers.isolation.facts:COSTS": "harness.checkers.isolation.dependency_facts:EDGE_COSTS",
     "harness.checkers.isolation.facts:along": "harness.checkers.isolation.dependency_facts:facts_along_cycle",
-    "harness.checkers.isolation.fewest:fewest": "harness.checkers.isolation.checker:minimize",
+    "harness.checkers.isolation.fewest:fewest": "harness.checkers.isolation.minimizing:minimize",
     "harness.checkers.isolation.graph:INITIAL": "harness.checkers.isolation.analysis:INITIAL",
     "harness.checkers.isolation.graph:components": "harness.checkers.isolation.graph:strongly_connected_components",
     "harness.checkers.isolation.graph:merged": "harness.checkers.isolation.graph:collapse_consecutive_edges",

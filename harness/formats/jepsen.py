@@ -18,10 +18,8 @@ import msgspec
 from harness.errors import HistoryError
 from harness.formats import edn, etcd, field_names, scalars
 from harness.formats.fields import SAMPLE_RECORDS, is_nemesis
-from harness.formats.layout import NO_OPTIONS, FieldOptions, ReaderOptions, Record, RecordSource
-from harness.formats.records import read_records
+from harness.formats.layout import NO_OPTIONS, FieldOptions, Record, RecordSource
 from harness.formats.text import check_line_lengths, decode_file_content, normalize_newlines
-from harness.history import History
 from harness.history.compressed import read_decompressed
 from harness.history.files import gc_disabled
 from harness.history.strict_bool import with_strict_bools
@@ -137,24 +135,6 @@ def _has_porcupine_opcode(record: Record) -> bool:
 
 
 _json = msgspec.json.Decoder(float_hook=scalars.parse_decimal)
-
-
-def read_edn(path: Path, *, nil_is_a_value: bool = False, independent: bool = False) -> History:
-    """Read a history in EDN. Raises `HistoryError`.
-
-    Args:
-        independent: Whether values are [key, value] pairs.
-    """
-    return read_records([edn_source(path)], ReaderOptions(nil_is_a_value, independent)).history
-
-
-def read_json(path: Path, *, nil_is_a_value: bool = False, independent: bool = False) -> History:
-    """Read a history in JSON. Raises `HistoryError`.
-
-    Args:
-        independent: Whether values are [key, value] pairs.
-    """
-    return read_records([json_source(path)], ReaderOptions(nil_is_a_value, independent)).history
 
 
 def edn_source(path: Path, options: FieldOptions = NO_OPTIONS) -> RecordSource:

@@ -22,11 +22,9 @@ from harness.formats.history_builder import (
     parse_process,
     with_lock_owner,
 )
-from harness.formats.jepsen import edn_source
 from harness.formats.layout import ParsedHistory, ReaderOptions, Record
-from harness.formats.records import read_records
 from harness.formats.text import nonempty_lines
-from harness.history import NEMESIS, History
+from harness.history import NEMESIS
 
 # Some tests print a time before the process, with or without brackets.
 _TIME = r"(?:(?:\[\s*)?(\d[\d.:]{0,30})(?:\s*\]\s*|\s+))?"
@@ -147,16 +145,3 @@ def _value_and_error(path: Path, number: int, text: str) -> tuple[Any, str | Non
 #
 # In the logs nil is a value, the initial one of the register. In the EDN, operations are `get`,
 # `put` and `append` with a :key; values become [key, value].
-
-
-def read_log(path: Path) -> History:
-    """Read Porcupine's etcd logs, with lines such as `INFO jepsen.util - 3 :invoke :read nil`.
-
-    Other lines and the nemesis are ignored. Raises `HistoryError`.
-    """
-    return read_jepsen_log(path, ReaderOptions()).history
-
-
-def read_kv(path: Path) -> History:
-    """Read Porcupine's key-value format: EDN maps with a :key. Raises `HistoryError`."""
-    return read_records([edn_source(path)], ReaderOptions(nil_is_a_value=True)).history

@@ -10,8 +10,8 @@ import pytest
 
 from harness.checkers.history_files.check import HistoryFileOptions, HistoryUnderCheck
 from harness.cli import run_command
-from harness.formats.jepsen import read_json
 from tests.support.exploration import seeds
+from tests.support.histories.readers import read_json
 
 
 def operation_events(process, f, value, start, end):

@@ -13,11 +13,12 @@ from hypothesis import strategies as st
 
 from harness.cli import run_command
 from harness.errors import HistoryError
-from harness.formats import FORMATS, edn, jepsen, jepsen_logs
+from harness.formats import FORMATS, edn, jepsen
 from harness.history import History
 from harness.native import _core
 from tests.conftest import NO_PUBLIC_HISTORIES, SHARED_HISTORIES
 from tests.support.exploration import amount, random_for
+from tests.support.histories.readers import read_edn, read_json, read_log
 
 DATA = st.recursive(
     st.none() | st.booleans() | st.integers() | st.text() | st.floats(allow_nan=False,
@@ -97,17 +98,15 @@ def test_jepsen_edn_is_read_as_lines_or_as_a_vector(tmp_path: Path) -> None:
     {:process 0, :type :fail, :f :cas, :value [1 2], :error :timeout, :time 12}
     """
     expected = [("invoke", 0, "cas", [1, 2]), ("fail", 0, "cas", [1, 2])]
-    history = jepsen.read_edn(write_file(tmp_path, "a.edn", lines))
+    history = read_edn(write_file(tmp_path, "a.edn", lines))
     assert operation_tuples(history) == expected
     assert [(op.index, op.time, op.error) for op in history] == [(0, 10, None), (1, 12, "timeout")]
-    assert (
-        operation_tuples(jepsen.read_edn(write_file(tmp_path, "b.edn", f"[{lines}]"))) == expected
-    )
+    assert operation_tuples(read_edn(write_file(tmp_path, "b.edn", f"[{lines}]"))) == expected
 
 
 def test_omitted_fields_get_the_defaults_of_elle(tmp_path: Path) -> None:
     text = '[{"type":"invoke","value":[["r",1,null]]},\n{"type":"ok","value":[["r",1,2]]}]'
-    assert operation_tuples(jepsen.read_json(write_file(tmp_path, "a.json", text))) == [
+    assert operation_tuples(read_json(write_file(tmp_path, "a.json", text))) == [
         ("invoke", 0, "txn", [["r", 1, None]]),
         ("ok", 0, "txn", [["r", 1, 2]]),
     ]
@@ -117,8 +116,8 @@ def test_a_nil_read_is_dropped_unless_nil_is_a_value(tmp_path: Path) -> None:
     path = write_file(
         tmp_path, "a.edn", "{:process 0 :type :invoke :f :read} {:process 0 :type :ok :f :read}"
     )
-    assert operation_tuples(jepsen.read_edn(path)) == []
-    assert len(jepsen.read_edn(path, nil_is_a_value=True)) == 2
+    assert operation_tuples(read_edn(path)) == []
+    assert len(read_edn(path, nil_is_a_value=True)) == 2
 
 
 def test_a_nil_read_is_also_dropped_from_a_keyed_history(tmp_path: Path) -> None:
@@ -150,14 +149,14 @@ def test_a_value_that_the_model_rejects_is_a_usage_error(
 
 def test_processes_may_be_strings_and_nemesis_events_are_dropped(tmp_path: Path) -> None:
     text = '{:process "a" :type :invoke :f :read} {:process :nemesis :type :info :f :kill}'
-    assert operation_tuples(jepsen.read_edn(write_file(tmp_path, "a.edn", text))) == [
+    assert operation_tuples(read_edn(write_file(tmp_path, "a.edn", text))) == [
         ("invoke", "a", "read", None)
     ]
 
 
 def test_lock_operations_have_their_process_as_value(tmp_path: Path) -> None:
     text = "{:process 7 :type :invoke :f :acquire}{:process 7 :type :ok :f :acquire}"
-    assert [op.value for op in jepsen.read_edn(write_file(tmp_path, "a.edn", text))] == [7, 7]
+    assert [op.value for op in read_edn(write_file(tmp_path, "a.edn", text))] == [7, 7]
 
 
 def test_a_jepsen_etcd_log_is_parsed(tmp_path: Path) -> None:
@@ -168,7 +167,7 @@ def test_a_jepsen_etcd_log_is_parsed(tmp_path: Path) -> None:
         "INFO  jepsen.util - 0\t:info\t:write\t:timed-out\n"
         "INFO  jepsen.util - 1\t:ok\t:cas\t[1 2]\n"
     )
-    history = jepsen_logs.read_log(write_file(tmp_path, "a.log", text))
+    history = read_log(write_file(tmp_path, "a.log", text))
     assert operation_tuples(history) == [
         ("invoke", 0, "write", 3), ("invoke", 1, "cas", [1, 2]),
         ("info", 0, "write", None), ("ok", 1, "cas", [1, 2]),
@@ -296,9 +295,9 @@ def test_native_and_python_edn_parsers_return_the_same_histories(
     for path in [path for path in files if path.stat().st_size < amount(30_000, 300_000)]:
         for options in ({}, {"independent": True}, {"nil_is_a_value": True}):
             monkeypatch.undo()
-            found = jepsen.read_edn(path, **options)
+            found = read_edn(path, **options)
             monkeypatch.setattr(jepsen._core, "edn_lines", lambda text: None)
-            assert found == jepsen.read_edn(path, **options), path
+            assert found == read_edn(path, **options), path
             monkeypatch.undo()
             parsed_natively += _core.edn_lines(path.read_bytes()) is not None
     assert parsed_natively > 3

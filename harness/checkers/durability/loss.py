@@ -21,6 +21,13 @@ from harness.violations import TYPES
 PRIMARY_DETECTION_DELAY_NS: Final = 100_000_000  # how late a history may record a new primary
 
 
+def is_within_max_loss(seconds: float, limit_s: float | None, *, is_complete: bool) -> Valid:
+    """Compare a loss window with --max-loss. An incomplete window may be longer than measured."""
+    if not limit_s or seconds > limit_s:
+        return False
+    return is_complete or UNKNOWN
+
+
 class Loss(msgspec.Struct, kw_only=True):
     """The lost writes that a node acknowledged in, or after, one of its terms as the primary.
 
@@ -104,15 +111,14 @@ class LossInSeconds:
             why = (
                 f"{count}, in a window of {span} between the first and the last lost write; {cause}"
             )
-        valid: Valid = False
+        is_complete = all(loss.successor for loss in losses)
+        valid = is_within_max_loss(worst.seconds, self._max_loss_s, is_complete=is_complete)
         if self._max_loss_s is not None:
-            if worst.seconds > self._max_loss_s or not self._max_loss_s:
+            if valid is False:
                 why += f"; --max-loss allows {self._max_loss_s:g} s"
-            elif all(loss.successor for loss in losses):
-                valid = True
+            elif valid is True:
                 why += f"; that is within the {self._max_loss_s:g} s that --max-loss allows"
             else:
-                valid = UNKNOWN
                 why += (
                     "; no other primary acknowledged a write afterwards, so the length of the loss "
                     "window is unknown and cannot be compared with --max-loss"

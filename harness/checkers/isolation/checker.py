@@ -10,16 +10,17 @@ have seen any of several versions: only the native checker handles such reads (s
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Collection, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import replace
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from harness.checkers import witness
 from harness.checkers.isolation.graph import DATA, KEYTIME, REALTIME, RW
 from harness.checkers.isolation.levels import LEVELS, forbidden_anomalies, implied_levels
+from harness.checkers.isolation.minimizing import minimize
 from harness.checkers.isolation.outcome import LevelResult
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.columns import freeze
@@ -33,32 +34,6 @@ if TYPE_CHECKING:
     from harness.checkers.isolation.analysis import AnalyzedHistory, Transaction
     from harness.checkers.isolation.excerpt_checker import ExcerptChecker
     from harness.checkers.isolation.rows import Rows
-
-Part = TypeVar("Part")
-
-# Work limit of `minimize`: the sizes of all subsets that it tries may add up to BASE_MINIMIZE_WORK,
-# plus MINIMIZE_WORK_PER_PART times the size of the input. Without a limit, a long cycle, in which
-# every element is needed, would take quadratic time.
-BASE_MINIMIZE_WORK: Final = 200_000
-MINIMIZE_WORK_PER_PART: Final = 8
-
-
-def minimize(parts: Sequence[Part], suffice: Callable[[Sequence[Part]], bool]) -> Sequence[Part]:
-    """Return a subset of `parts` that still satisfies `suffice`, by delta debugging.
-
-    Every remaining part is needed, unless hundreds remain and the work limit is reached.
-    """
-    size, work_left = len(parts), BASE_MINIMIZE_WORK + MINIMIZE_WORK_PER_PART * len(parts)
-    while size := size // 2:
-        for at in range(len(parts) - size, -1, -size):
-            fewer = [*parts[:at], *parts[at + size :]]
-            work_left -= len(fewer)
-            if work_left < 0:
-                return parts
-            if fewer and suffice(fewer):
-                parts = fewer
-    return parts
-
 
 NO_COMMIT_REASON: Final = "no transaction was committed"
 MAX_WORK: Final = 200_000_000  # limit of the native search for a version order: tens of seconds

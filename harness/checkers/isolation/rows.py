@@ -13,6 +13,7 @@ from typing import Any
 
 from harness.checkers.isolation import explanations
 from harness.checkers.isolation.analysis import Transaction, plain_value
+from harness.checkers.isolation.minimizing import minimize
 from harness.checkers.isolation.outcome import LevelResult
 from harness.checkers.isolation.selects import ALL, InclusiveRange, Step
 from harness.history.columns import Marker
@@ -147,6 +148,13 @@ def _minimize_steps(
     def still_violates(positions: Collection[tuple[int, int]]) -> bool:
         return contradicts([_to_native_form(t) for t in _without_steps(reduced, positions)])
 
+    def unneeded(positions: Sequence[tuple[int, int]]) -> set[tuple[int, int]]:
+        every = set(positions)
+        if not every or still_violates(every):
+            return every
+        needed = minimize(positions, lambda kept: still_violates(every - {*kept}), limited=False)
+        return every - {*needed}
+
     if not still_violates(()):
         return reduced
     for kinds in (("r", "select"), ("w",)):
@@ -157,18 +165,7 @@ def _minimize_steps(
             for j, (kind, key, value) in enumerate(t.steps)
             if kind in kinds and (kind != "w" or (value is not None and (key, value) not in seen))
         ]
-        # Delta debugging: try to drop batches of micro-operations, and halve the batch size after
-        # each pass.
-        dropped: set[tuple[int, int]] = set()
-        size = len(candidates)
-        while size:
-            for at in range(len(candidates) - size, -1, -size):
-                batch = candidates[at : at + size]
-                if still_violates(dropped.union(batch)):
-                    dropped.update(batch)
-                    del candidates[at : at + size]
-            size //= 2
-        reduced = _without_steps(reduced, dropped)
+        reduced = _without_steps(reduced, unneeded(candidates))
     return reduced
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from harness.checkers.isolation import LEVELS, checker
+from harness.checkers.isolation import LEVELS, minimizing
 from harness.checkers.isolation.analysis import analyze_history
 from harness.checkers.isolation.checker import Levels
 from harness.checkers.isolation.excerpt_checker import ExcerptChecker
@@ -214,8 +214,8 @@ def test_minimization_is_not_quadratic(count: int, needed: int) -> None:
         tried.append(len(parts))
         return wanted <= {*parts}
 
-    assert {*checker.minimize(range(count), suffice)} == wanted
-    assert sum(tried) <= checker.BASE_MINIMIZE_WORK + checker.MINIMIZE_WORK_PER_PART * count
+    assert {*minimizing.minimize(range(count), suffice)} == wanted
+    assert sum(tried) <= minimizing.BASE_MINIMIZE_WORK + minimizing.MINIMIZE_WORK_PER_PART * count
 
 
 KEYS = range(3000)

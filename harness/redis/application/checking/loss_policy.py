@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import cached_property
 from typing import Literal
 
+from harness.checkers.durability.loss import is_within_max_loss
 from harness.history.application_events import TrafficSeen
 from harness.history.recorded import Recorded
 from harness.history.recorded_commands import command_of
@@ -90,7 +91,7 @@ class LossPolicy:
         """Return whether the loss of only this write would be within `--max-loss`."""
         (window,) = loss_windows(self.takeovers, [LostWrite(write, write)])
         limit_s = self.spec.max_loss_s
-        return bool(limit_s and window.is_complete and window.seconds <= limit_s)
+        return is_within_max_loss(window.seconds, limit_s, is_complete=window.is_complete) is True
 
     def may_be_lost(self, write: AppOperation) -> bool:
         """Return whether the loss of only this write would be tolerated."""

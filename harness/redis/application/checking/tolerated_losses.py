@@ -7,7 +7,9 @@ from typing import Any, Final
 
 import msgspec
 
+from harness.checkers.durability.loss import is_within_max_loss
 from harness.checkers.durability.loss_groups import describe_groups
+from harness.checkers.verdict import UNKNOWN
 from harness.history.sentences import format_count
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.loss_policy import LossPolicy
@@ -126,13 +128,12 @@ def classify_losses(
         LostWrite(op, op) for op, exemption in exemptions.items() if exemption == "max-loss"
     ]
     limit_s, reported = policy.spec.max_loss_s, set(map(id, limited))
+    by_validity = {True: losses.within_limit, False: losses.violations, UNKNOWN: losses.unmeasured}
     for window in (
         loss_windows(policy.takeovers, [*limited, *only_seen]) if limit_s is not None else ()
     ):
-        if not limit_s or window.seconds > limit_s:
-            kind = losses.violations
-        else:
-            kind = losses.within_limit if window.is_complete else losses.unmeasured
+        valid = is_within_max_loss(window.seconds, limit_s, is_complete=window.is_complete)
+        kind = by_validity[valid]
         kind += [each for each in window.writes if id(each) in reported]
         if kind is not losses.within_limit:
             forbidden.update(each.write.call for each in window.writes)

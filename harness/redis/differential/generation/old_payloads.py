@@ -10,6 +10,8 @@ import struct
 from collections.abc import Sequence
 from typing import Final
 
+import anycrc
+
 # With elements and counts up to this size, every length in a ziplist or zipmap takes one byte.
 MAX_SIZE: Final = 63
 _RDB_VERSION: Final = 7
@@ -21,7 +23,7 @@ RDB_TYPES: Final = {
     "hash": (_ZIPMAP, _HASH_ZIPLIST),
     "sorted-set": (_ZSET, _ZSET_ZIPLIST),
 }
-_CRC64_POLYNOMIAL: Final = 0x95AC9329AC4BC9B5  # Jones, reflected
+_CRC: Final = anycrc.Model("CRC64-REDIS")
 
 
 def old_payload(rng: random.Random, kind: str, members: Sequence[bytes]) -> bytes:
@@ -38,7 +40,7 @@ def old_payload(rng: random.Random, kind: str, members: Sequence[bytes]) -> byte
         node_count = b"\1" if rdb_type == _QUICKLIST else b""
         body = node_count + _string(_ziplist(items))
     data = bytes([rdb_type]) + body + struct.pack("<H", _RDB_VERSION)
-    return data + struct.pack("<Q", _crc64(data))
+    return data + struct.pack("<Q", _CRC.calc(data))
 
 
 def _string(data: bytes) -> bytes:
@@ -54,12 +56,3 @@ def _ziplist(items: Sequence[bytes]) -> bytes:
         entries += entry
     end = header.size + len(entries)
     return header.pack(end + 1, end - len(entry), len(items)) + entries + b"\xff"
-
-
-def _crc64(data: bytes) -> int:
-    crc = 0
-    for byte in data:
-        crc ^= byte
-        for _ in range(8):
-            crc = (crc >> 1) ^ (_CRC64_POLYNOMIAL * (crc & 1))
-    return crc
