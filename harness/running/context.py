@@ -161,7 +161,7 @@ class RunContext:
 
     async def ask_primary(self, *arguments: Any, **keywords: Any) -> None:
         """Deprecated: use `probes.ask_primary`, which only Redis targets have."""
-        await self.probes.ask_primary(*arguments, **keywords)  # type: ignore[attr-defined]
+        await self.probes.ask_primary(*arguments, **keywords)
 
     async def with_primary(self, shard: Any) -> Any:
         """Deprecated: use `probes.with_primary`, which only Redis targets have."""
