@@ -160,7 +160,7 @@ class RunContext:
         return keys
 
     async def ask_primary(self, *arguments: Any, **keywords: Any) -> None:
-        """Deprecated: use `probes.ask_primary`, which only Redis targets have."""
+        """Deprecated: use `probes.ask_primary`."""
         await self.probes.ask_primary(*arguments, **keywords)
 
     async def with_primary(self, shard: Any) -> Any:

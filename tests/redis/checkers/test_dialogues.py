@@ -306,7 +306,7 @@ def test_a_reader_that_a_deleted_entry_woke_is_excused_by_version(
     monkeypatch: pytest.MonkeyPatch, server: str, is_valid: bool
 ) -> None:
     replies = {"no-entries": [["k", []]], "1-1": "1-1", "2-1": "2-1"}
-    monkeypatch.setattr(f"{__name__}.parse_reply", replies.get)
+    monkeypatch.setattr("tests.support.redis_plugin.scenarios.parse_reply", replies.get)
     text = """a 0-1 XADD k 1-1 f v => 1-1
         b 2-11 XREAD BLOCK 400 STREAMS k 1-1 => no-entries
         a 10-11 XADD k MAXLEN 0 2-1 f v => 2-1"""
