@@ -167,8 +167,9 @@ def _operation_from_pair(
 ) -> AppOperation:
     keys = frozenset(model.keys_of(p.invoke.f, value.args, value.reply))
     ret = p.done.index if known and p.done is not None else OPEN
-    whole = value.name in FLUSHES
-    connection = NO_CONNECTION if value.name == "SCAN" else connection_of(p)
+    name = value.name
+    whole = name in FLUSHES
+    connection = NO_CONNECTION if name == "SCAN" else connection_of(p)
     return AppOperation(p.invoke.f, value, known, p.invoke.index, ret, keys, whole, p, connection)
 
 

@@ -74,6 +74,15 @@ def _commands_with_replies(
 
 def _link_commands(databases: Databases, model: ServerModel, transfers: Transfers) -> set[str]:
     """Connect each answered MOVE and COPY with its destination; return the databases involved."""
+    arrivals: dict[Hashable, list[AppOperation]] = {}
+    for name, operations in databases.items():
+        for op in operations:
+            if op.f == "other" and op.known:
+                # Do not use `op.keys`, which also contains the watched keys.
+                keys = model.keys_of(op.f, op.value.args, op.value.reply)
+                arrivals.setdefault((name, *keys, _request_identity(op)), []).append(op)
+    if not arrivals:
+        return set()
     sources = [
         (name, op, tuple(map(_hashable, args)), reply, target)
         for name, operations in databases.items()
@@ -82,17 +91,8 @@ def _link_commands(databases: Databases, model: ServerModel, transfers: Transfer
         for args, reply in _commands_with_replies(op, model)
         if (target := transfers.target(args)) is not None
     ]
-    if not sources:
-        return set()
     # The model identifies a transfer by its command and times, so repeated pairs are not linked.
     repeats = Counter((args, op.value.times) for _, op, args, _, _ in sources)
-    arrivals: dict[Hashable, list[AppOperation]] = {}
-    for name, operations in databases.items():
-        for op in operations:
-            if op.f == "other" and op.known:
-                # Do not use `op.keys`, which also contains the watched keys.
-                keys = model.keys_of(op.f, op.value.args, op.value.reply)
-                arrivals.setdefault((name, *keys, _request_identity(op)), []).append(op)
     linked: set[str] = set()
     needless: set[int] = set()
     for name, op, args, reply, target in sources:
