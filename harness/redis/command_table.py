@@ -19,7 +19,8 @@ _STORED_FLAGS: Final = frozenset({"write", "readonly", "blocking", "admin", "pub
 
 WRITING_SCRIPTS: Final = frozenset({"EVAL", "EVALSHA", "FCALL"})
 SCRIPTS: Final = WRITING_SCRIPTS | {f"{name}_RO" for name in WRITING_SCRIPTS}
-DATABASE_WRITES: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})
+FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
+DATABASE_WRITES: Final = FLUSHES | {"SWAPDB"}
 KEY_LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
 # The commands that a server executes at once after MULTI.
 NEVER_QUEUED: Final = frozenset({"DISCARD", "EXEC", "MULTI", "QUIT", "RESET", "WATCH"})
