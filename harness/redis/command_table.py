@@ -86,7 +86,8 @@ class CommandFacts(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         flags: Redis' `write`, `readonly`, `blocking`, `admin` and `pubsub`; `container` for a
             command with subcommands; and `incomplete` if it can reach keys that `keys` omits.
-            Scripts that may write have `write`.
+            Scripts that may write have `write`. A read or write without `keys`, such as FLUSHDB,
+            can reach every key.
     """
 
     flags: frozenset[str] = frozenset()
@@ -130,8 +131,9 @@ class CommandTable(dict[str, CommandFacts]):
         """Return the table extended by a RESP2 reply to COMMAND. Errors in it are ignored."""
         table = CommandTable(self)
         for name, entry in command_entries(reply):
-            # Entries from before Redis 7.0 lack key specifications and subcommands.
-            if len(entry) > 9 or name not in table:
+            # Redis before 7.0 and servers that imitate Redis omit key specifications, so their
+            # entries are less precise than the bundled entries.
+            if name not in table or (len(entry) > 9 and (entry[8] or not table[name].keys)):
                 with contextlib.suppress(LookupError, TypeError, ValueError):
                     facts = _parse_entry(name, entry)
                     table[name] = table.get(name, facts).merged(facts)
@@ -183,7 +185,7 @@ def _parse_entry(name: str, entry: list[Any]) -> CommandFacts:
         if key is not None and "NOT_KEY" not in key_flags:
             keys.append(key)
     first, last, step = map(int, entry[3:6])
-    if first > 0 and not specs:
+    if first > 0 and not specs and "pubsub" not in reported:
         keys.append(KeySpec(first, last=last if last < 0 else last - first, step=step))
     derived = {
         "write": name in WRITING_SCRIPTS,

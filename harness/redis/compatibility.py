@@ -19,6 +19,7 @@ from harness.history.record import TargetInfo
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.client.connection import configured_for
 from harness.redis.client.version import query_version
+from harness.redis.command_table import command_entries
 from harness.redis.probes.commands import HARMLESS_ARGUMENTS, TIMEOUT_S
 from harness.redis.requirements import (
     COMPARISON,
@@ -137,10 +138,9 @@ class Compatibility:
             async with asyncio.timeout(TIMEOUT_S):
                 await connection.open()
                 (entries,) = await connection.calls(("COMMAND",))
-            subcommands = [each for entry in entries if len(entry) > 9 for each in entry[9]]
-            return [each[0].upper().replace("|", " ") for each in entries + subcommands]
-        except (ConnectFailed, rx.RedisError, OSError, TypeError, LookupError, AttributeError):
-            return []  # servers that imitate Redis return errors or other formats
+            return [name.replace("|", " ") for name, _ in command_entries(entries)]
+        except (ConnectFailed, rx.RedisError, OSError):
+            return []
         finally:
             await connection.close()
 

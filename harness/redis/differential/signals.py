@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from harness.history.differential_events import Mismatch
+from harness.redis.command_table import DATABASE_WRITES
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of
 from harness.redis.differential.connection import Pipeline, Rejected
 from harness.redis.differential.node import Node
@@ -19,7 +20,7 @@ from harness.redis.resp import Command
 
 SEPARATOR: Final = b"harness:separator"  # a channel that delimits the messages of one command
 INVALIDATIONS: Final = b"__redis__:invalidate"
-_DATABASE_WIDE: Final = (b"FLUSHALL", b"FLUSHDB", b"SWAPDB")
+_DATABASE_WIDE: Final = frozenset(map(str.encode, DATABASE_WRITES))
 # PFCOUNT changes only a cache within the value, and PFDEBUG only its encoding. XGROUP never counts
 # as a modification, not even when MKSTREAM creates an empty stream.
 _EXEMPT: Final = CONTROL | {b"PFCOUNT", b"PFDEBUG", b"XGROUP"}

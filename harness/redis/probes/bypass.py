@@ -27,11 +27,12 @@ import redis.exceptions as rx
 from harness.history.application_events import UnrecordedTrafficSeen
 from harness.inputs.addresses import format_server_address
 from harness.redis.client import ConnectFailed, RedisConnection
+from harness.redis.command_table import WRITING_SCRIPTS
 
 POLL_INTERVAL_S: Final = 1.0
 TIMEOUT_S: Final = 2.0
 MAX_REPORTED_CLIENTS: Final = 20
-SCRIPT_COMMANDS: Final = frozenset({"eval", "evalsha", "fcall"})
+SCRIPT_COMMANDS: Final = frozenset(map(str.lower, WRITING_SCRIPTS))
 SENTINEL_NAME_PREFIX: Final = "sentinel-"
 _COMMAND_STATS_LINE: Final = re.compile(
     r"^cmdstat_([^:]+):calls=(\d+)(?:.*?failed_calls=(\d+))?", re.MULTILINE

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from harness.errors import EnvironmentFailed
+from harness.redis.command_table import command_entries
 
 TIMEOUT_S: Final = 0.5  # a paused node must not delay the run
 _EXECUTED: Final = re.compile(r"^cmdstat_(\S+):calls=[1-9]", re.MULTILINE)
@@ -47,9 +48,7 @@ class CommandUsage:
         reply = await self._query(node, "COMMAND")
         if not isinstance(reply, list):
             return None
-        commands = [each for each in reply if isinstance(each, list) and each]
-        subcommands = [sub for each in commands if len(each) > 9 for sub in each[9] or ()]
-        return {str(each[0]).lower() for each in (*commands, *subcommands)}
+        return {name.lower() for name, _ in command_entries(reply)}
 
     async def _query(self, node: str, *command: str) -> Any:
         with contextlib.suppress(EnvironmentFailed):

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from harness.redis.client.errors import error_code
 from harness.redis.client.support import NotSent
+from harness.redis.command_table import WHOLE_KEY_READS
 from harness.redis.probes import streams
 from harness.redis.probes.state import (
     FIELD_EXPIRY,
@@ -24,21 +25,6 @@ from harness.redis.probes.state import (
 BATCH_SIZE: Final = 200
 DUMP_TRAILER_BYTES: Final = 10  # the RDB version and a checksum
 _MISSING: Final = -2  # the expiry time of a key or a field that does not exist
-
-# By type, the arguments before and after the key of the command that reads a whole value. Other
-# types are read with DUMP, which is the last resort because equal values can have different dumps.
-READ_COMMANDS: Final[dict[str, tuple[tuple[Any, ...], tuple[Any, ...]]]] = {
-    "string": (("GET",), ()),
-    "list": (("LRANGE",), (0, -1)),
-    "set": (("SMEMBERS",), ()),
-    "hash": (("HGETALL",), ()),
-    "zset": (("ZRANGE",), (0, -1, "WITHSCORES")),
-    "stream": streams.FULL_READ_COMMAND,
-    "array": (("ARSCAN",), (0, 2**64 - 2)),
-    "vectorset": (("VRANDMEMBER",), (2**31 - 1,)),  # all elements
-    "ReJSON-RL": (("JSON.GET",), ()),
-    "hyperloglog": (("PFCOUNT",), ()),  # a separate type in Kvrocks, which cannot dump it
-}
 
 Key = str | bytes
 Calls = Callable[..., Awaitable[list[Any]]]
@@ -249,8 +235,12 @@ def _as_bytes(replies: Sequence[str]) -> list[bytes]:
 
 
 def _read_command(key: Key, type: str) -> tuple[Any, ...]:
-    before, after = READ_COMMANDS.get(type, (("DUMP",), ()))
-    return *before, key, *after
+    if type == "stream":
+        before, after = streams.FULL_READ_COMMAND  # includes the consumer groups
+        return *before, key, *after
+    # DUMP is the last resort, because equal values can have different dumps.
+    name, *options = WHOLE_KEY_READS.get(type, ("DUMP",))
+    return name, key, *options
 
 
 def _key_state(type: str, reply: Any, deadline_ms: int | None) -> KeyState:
@@ -270,7 +260,7 @@ def _normalize(type: str, value: Any) -> Any:
         return tuple(zip(value[::2], map(_score, value[1::2]), strict=True))
     if not isinstance(value, str):
         return tuple(value) if type == "list" else streams.as_tuple(value)
-    if type not in READ_COMMANDS:
+    if type not in WHOLE_KEY_READS:
         value = value[:-DUMP_TRAILER_BYTES]
     if value.startswith("HYLL") and len(value) > 16:
         # Zero the HyperLogLog's cached cardinality, which PFCOUNT updates locally on a replica.

@@ -8,6 +8,7 @@ from typing import Any
 
 import msgspec
 
+from harness.redis.command_table import command_entries
 from harness.redis.workloads.command_arguments import (
     ADDING_COMMANDS,
     ArgumentGenerator,
@@ -62,9 +63,7 @@ def read_docs(docs: Sequence[Any], info: Sequence[Any]) -> list[CommandDoc]:
         docs: The reply to COMMAND DOCS, in RESP2.
         info: The reply to COMMAND INFO, in RESP2.
     """
-    flags: dict[str, frozenset[str]] = {}
-    for entry in info:
-        _collect_flags(entry, flags)
+    flags = {name: frozenset(entry[2]) for name, entry in command_entries(info)}
     found: list[CommandDoc] = []
     for name, doc in _field_value_pairs(docs):
         _parse_command_doc(name, dict(_field_value_pairs(doc)), flags, found)
@@ -75,21 +74,13 @@ def _field_value_pairs(flat: Sequence[Any]) -> list[tuple[str, Any]]:
     return list(zip(flat[::2], flat[1::2], strict=True))
 
 
-def _collect_flags(entry: Any, into: dict[str, frozenset[str]]) -> None:
-    """Store the flags of a COMMAND INFO entry and of its subcommands in `into`, by name."""
-    if entry:
-        into[entry[0]] = frozenset(entry[2])
-        for part in entry[9] if len(entry) > 9 else ():
-            _collect_flags(part, into)
-
-
 def _parse_command_doc(
     name: str, doc: dict[str, Any], flags: dict[str, frozenset[str]], into: list[CommandDoc]
 ) -> None:
     """Append a command and its subcommands to `into`, if they read or write keys."""
     for subcommand, subcommand_doc in _field_value_pairs(doc.get("subcommands", ())):
         _parse_command_doc(subcommand, dict(_field_value_pairs(subcommand_doc)), flags, into)
-    command_flags = flags.get(name, frozenset())
+    command_flags = flags.get(name.upper(), frozenset())
     usable = command_flags & {"readonly", "write"} and not command_flags & {"admin", "pubsub"}
     usable = usable and ("noscript" not in command_flags or "blocking" in command_flags)
     arguments = tuple(

@@ -10,6 +10,7 @@ from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from harness.history.columns import freeze
+from harness.redis.command_table import WHOLE_KEY_READS
 from harness.redis.workloads.command_arguments import (
     ADDING_COMMANDS,
     CONSUMERS,
@@ -66,12 +67,12 @@ LONG_TTLS: Final[TtlChoices] = {
 SHORT_TTLS: Final[TtlChoices] = {
     "seconds": ("1", "2", "1000", "-1"), "milliseconds": ("50", "200", "600", "1000000", "-1"),
 }  # fmt: skip
-# The command that reads a whole value, by type.
+# The command that reads a whole value, by the group in COMMAND DOCS.
 READ_COMMANDS: Final[Mapping[str, Sequence[str]]] = {
-    "string": ("GET",), "list": ("LRANGE", "0", "-1"), "hash": ("HGETALL",), "set": ("SMEMBERS",),
-    "sorted-set": ("ZRANGE", "0", "-1", "WITHSCORES"), "stream": ("XRANGE", "-", "+"),
-    "hyperloglog": ("GET",),
-}  # fmt: skip
+    **WHOLE_KEY_READS,
+    "sorted-set": WHOLE_KEY_READS["zset"],
+    "hyperloglog": WHOLE_KEY_READS["string"],
+}
 
 
 # A command that modifies a value without changing its type, by type.

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from harness.redis.client import RedisConnection
 from harness.redis.client.support import is_missing, missing_on
+from harness.redis.command_table import SCRIPTS, command_entries
 from harness.redis.workloads.command_docs import Argument, CommandDoc, read_docs
 from harness.redis.workloads.server_info import model_of
 
@@ -49,8 +50,7 @@ ALLOW_LIST: Final = {
 }  # fmt: skip
 _WRAPPING_COMMANDS: Final = (
     "MULTI", "EXEC", "DISCARD", "WATCH", "UNWATCH", "SELECT",
-    "COMMAND GETKEYS", "COMMAND GETKEYSANDFLAGS",
-    "EVAL", "EVAL_RO", "EVALSHA", "EVALSHA_RO", "FCALL", "FCALL_RO",
+    "COMMAND GETKEYS", "COMMAND GETKEYSANDFLAGS", *SCRIPTS,
 )  # fmt: skip
 _HOST_OR_PATH: Final = re.compile(
     r"host|port|addr|endpoint|socket|server|ur[il]|path|file|folder|director|\b(ip|dir)\b", re.I
@@ -88,12 +88,12 @@ class Grammar:
         flags: dict[str, Sequence[str]] = {}
         # Servers that imitate Redis return errors or other formats.
         with contextlib.suppress(ValueError, TypeError, LookupError, AttributeError):
-            flags = dict(_command_flags(info))
+            flags = _command_flags(info)
             documented = read_docs(docs, info)
         if not documented:
             docs, info = model_of(_FALLBACK_VERSION).command_docs()
             documented = read_docs(docs, info)
-            flags = flags or dict(_command_flags(info))
+            flags = flags or _command_flags(info)
         containers = {name.split()[0] for name in flags if " " in name}
 
         def exists(words: Sequence[str]) -> bool:
@@ -124,10 +124,8 @@ async def query_grammar(connection: RedisConnection) -> Grammar:
     return Grammar(docs, info, missing)
 
 
-def _command_flags(info: Sequence[Any]) -> Iterator[tuple[str, Sequence[str]]]:
-    for entry in info:
-        yield entry[0].upper().replace("|", " "), entry[2]
-        yield from _command_flags(entry[9] if len(entry) > 9 else ())
+def _command_flags(info: object) -> dict[str, Sequence[str]]:
+    return {name.replace("|", " "): entry[2] for name, entry in command_entries(info)}
 
 
 def _allowed_commands() -> Iterator[CommandDoc]:
