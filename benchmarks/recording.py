@@ -20,6 +20,7 @@ from memorydb import CALIBRATION_REQUESTS, run_redis_benchmark, total_cpu_second
 from harness.db import Database, TargetOptions
 from harness.environments.local import LocalEnvironment
 from harness.environments.protocol import EnvironmentOptions
+from harness.redis.faults.proxy_commands import send_command_table
 from harness.registry import load
 
 # The allowed recording overhead in CPU microseconds per request, by pipeline depth.
@@ -73,6 +74,7 @@ async def main() -> None:
         try:
             await env.open()
             await target.start()
+            await send_command_table(target, env.nodes)
             await asyncio.to_thread(print_recording_overhead, env, args.rounds, args.seconds)
             print(f"recorded: {(await env.heard()).commands:,} commands")
         finally:

@@ -344,6 +344,8 @@ class Traffic:
         """
     def reset_dead(self) -> None:
         """Reset both sockets of all connections that are blocked permanently."""
+    def set_commands(self, rows: list[Sequence[object]]) -> None:
+        """Replace the command table; see `CommandRow`. Unlisted commands count as writes."""
     def add_rule(
         self,
         action: str,

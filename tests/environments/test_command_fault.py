@@ -51,6 +51,7 @@ def test_an_injected_error_equals_the_rejection_by_a_real_server(
 
     async def application(env: Any) -> None:
         nonlocal affected
+        assert env.proxy.has_server_commands
         async with connect(env, protocol) as client:
             await client.set("a", 5)
             await client.execute_command("ACL", "SETUSER", "default", "-incr")

@@ -87,8 +87,9 @@ std::string replies_of(ModelServer& server, const std::vector<Args>& commands) {
 
 // An interceptor between a client and a model server. Both streams arrive in random chunks.
 struct Scenario final : InterceptedConnection {
-  CommandRules rules;
-  CommandInterceptor interceptor{*this, rules, "n1"};
+  InterceptorSettings settings;
+  CommandRules& rules = settings.rules;
+  CommandInterceptor interceptor{*this, settings, "n1"};
   ModelServer server;
   MessageSplitter splitter{Sender::CLIENT};
   std::string forwarded, partial, in_flight, received, lost;
@@ -183,8 +184,6 @@ TEST_CASE("a rule that comes and goes in the middle of messages rejects only who
       expected += std::count(done.begin(), done.end(), commands[i]) ? replies[i] : INJECTED;
     }
     CHECK(scenario.received == expected);
-    scenario.rules.active.clear();
-    CHECK(scenario.interceptor.is_idle());
     total += scenario.notes;
   }
   CHECK(total > 1000);
@@ -236,15 +235,6 @@ TEST_CASE("a transaction loses one reply, wherever in it the rule starts") {
   }
 }
 
-TEST_CASE("categories select the commands that write or read data") {
-  for (const char* name : {"set", "incrby", "evalsha", "blpop", "json.set"})
-    CHECK_MESSAGE((is_selected("@write", name) && !is_selected("@read", name)), name);
-  for (const char* name : {"get", "scan", "xread", "eval_ro"})
-    CHECK_MESSAGE((!is_selected("@write", name) && is_selected("@read", name)), name);
-  for (const char* name : {"hello", "multi", "exec", "publish", "psubscribe", "wait"})
-    CHECK_MESSAGE((!is_selected("@write", name) && !is_selected("@read", name)), name);
-}
-
 TEST_CASE("a delay changes no byte, even of traffic that is not RESP") {
   for (uint32_t seed = 0; seed < 400; seed++) {
     CAPTURE(seed);
@@ -259,18 +249,17 @@ TEST_CASE("a delay changes no byte, even of traffic that is not RESP") {
   }
 }
 
-TEST_CASE("a key pattern is compared with keys, and not with other arguments") {
-  CommandRule rule;
-  rule.key_pattern = "k*";
-  for (const char* line :
-       {"get k", "mget a k", "mset a 1 k 1", "blpop a k 0", "rename a k", "evalsha s 2 a k",
-        "lmpop 2 a k left", "zunionstore a 1 k", "xread count 1 STREAMS a k 0 0",
-        "xreadgroup group streams c streams k >", "xgroup create k g 0", "bitop and a k",
-        "json.set k . 1"})
-    CHECK_MESSAGE(rule.matches("n1", split_inline_args(line)), line);
-  for (const char* line : {"set a k", "mset a k", "blpop a k", "blpop", "eval k 1 a k", "eval k",
-                           "eval k 0 k", "xread streams a k", "keys k", "watch", "auth k"})
-    CHECK_MESSAGE(!rule.matches("n1", split_inline_args(line)), line);
+TEST_CASE("any key specification yields only indexes of arguments") {
+  std::mt19937 rng(0);
+  auto number = [&] { return static_cast<int64_t>(rng() % 9) - 3; };
+  const Args choices = {"keys", "0", "2", "-1", "18446744073709551615", ""};
+  for (int i = 0; i < 5000; i++) {
+    KeySpec spec{number(), rng() % 2 ? "keys" : "", number(), number(), number(), number(),
+                 number()};
+    Args args(1 + rng() % 6);
+    for (std::string& arg : args) arg = choices[rng() % choices.size()];
+    for (size_t at : spec.indexes(args)) CHECK((at > 0 && at < args.size()));
+  }
 }
 
 TEST_CASE("count, probability and node limit a rule") {
@@ -279,11 +268,11 @@ TEST_CASE("count, probability and node limit a rule") {
   rule.node = "n1";
   rule.probability = 0.25;
   rule.max_affected = 500;
-  CHECK(rules.select("n2", {"get", "a"}) == nullptr);
-  CHECK(rules.select("n1", {"hello", "3"}) == nullptr);
-  for (int i = 0; i < 1000; i++) rules.select("n1", {"get", "a"});
+  CHECK(rules.select("n2", {"get", "a"}, {}) == nullptr);
+  CHECK(rules.select("n1", {"hello", "3"}, {"@connection"}) == nullptr);
+  for (int i = 0; i < 1000; i++) rules.select("n1", {"get", "a"}, {});
   CHECK((rule.affected > 180 && rule.affected < 320));
-  for (int i = 0; i < 4000; i++) rules.select("n1", {"get", "a"});
+  for (int i = 0; i < 4000; i++) rules.select("n1", {"get", "a"}, {});
   CHECK(rule.matched == 5000);
   CHECK(rule.affected == 500);
 }

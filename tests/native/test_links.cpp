@@ -116,6 +116,21 @@ std::string random_bytes(std::mt19937& rng, size_t size) {
   return result;
 }
 
+// An interceptor without faults, and the replies that it has forwarded.
+struct Intercepted final : InterceptedConnection {
+  InterceptorSettings settings;
+  CommandInterceptor interceptor;
+  std::string received;
+
+  explicit Intercepted(AddressRewriteCallback rewrite, ConnectionRecorder* recorder = nullptr)
+      : settings{{}, {}, std::move(rewrite)}, interceptor(*this, settings, "n1", recorder) {}
+  void forward_requests(std::string_view) override {}
+  void delay_requests(const CommandRule&) override {}
+  void forward_replies(std::string_view bytes, bool) override { received += bytes; }
+  void on_injected(CommandAction) override {}
+  void sever(const CommandRule&, bool) override {}
+};
+
 }  // namespace
 
 TEST_CASE("message boundaries do not depend on chunking") {
@@ -149,14 +164,17 @@ TEST_CASE("the recorder and the rewriter handle corrupted requests and replies s
   AddressRewriteCallback rename = [](const std::string&, const std::string& reply) {
     return reply;
   };
-  const std::array<std::string, 8> HEADS = {"*1\n$4\nPING\n\n",
-                                            "*2\r\n$4\r\nAUTH\r\n",
-                                            "CONFIG GET *\r\n",
-                                            "*3\r\n$5\r\nhello\r\n",
-                                            "*1\r\n$999999999999999999\r\n",
-                                            "\r\nrequirepass\r\n$18446744073709551615\r\n",
-                                            "$25\r\n\r\nmasterauth\r\n$99999999\r\n",
-                                            "'\\x"};
+  const std::array<std::string, 11> HEADS = {"MULTI\r\nINFO\r\nSUBSCRIBE\r\nEXEC\r\n",
+                                             "+OK\r\n+QUEUED\r\n+QUEUED\r\n",
+                                             ">3\r\n$9\r\nsubscribe\r\n",
+                                             "*1\n$4\nPING\n\n",
+                                             "*2\r\n$4\r\nAUTH\r\n",
+                                             "CONFIG GET *\r\n",
+                                             "*3\r\n$5\r\nhello\r\n",
+                                             "*1\r\n$999999999999999999\r\n",
+                                             "\r\nrequirepass\r\n$18446744073709551615\r\n",
+                                             "$25\r\n\r\nmasterauth\r\n$99999999\r\n",
+                                             "'\\x"};
   auto damaged = [&](std::mt19937& rng, Sender sender) {
     std::string result;
     for (int i = 0; i < 6; i++) {
@@ -173,30 +191,27 @@ TEST_CASE("the recorder and the rewriter handle corrupted requests and replies s
     std::mt19937 rng(seed);
     Recorder recorder(open(none.c_str(), O_WRONLY));
     ConnectionRecorder connection(recorder, "n1");
-    AddressRewriter rewriter(rename, "n1");
+    Intercepted proxy(rename, &connection);
     std::string requests = damaged(rng, Sender::CLIENT), replies = damaged(rng, Sender::SERVER);
     for (const std::string& each : {requests, replies}) {
       split_args(each);
       command_name(each);
       redact_config_reply(each);
     }
-    std::string got;
     for (size_t at = 0; at < std::max(requests.size(), replies.size()); at += 20) {
       // Each chunk is a separate allocation, so that the sanitizer detects reads past its end.
       if (at < requests.size()) {
         std::string chunk = requests.substr(at, 20);
-        connection.on_request_bytes(chunk);
-        rewriter.on_request(chunk);
+        proxy.interceptor.on_request(chunk);
       }
       if (at < replies.size()) {
         std::string chunk = replies.substr(at, 20);
-        connection.on_reply_bytes(chunk);
-        got += rewriter.on_reply(chunk);
+        proxy.interceptor.on_reply(chunk);
         connection.on_delivered(chunk.size());
       }
     }
     connection.end();
-    CHECK(replies.starts_with(got));
+    CHECK(replies.starts_with(proxy.received));
   }
 }
 
@@ -208,8 +223,8 @@ TEST_CASE("only replies that may contain addresses are rewritten, each as a whol
       renamed++;
       return process + "(" + reply + ")";
     };
-    AddressRewriter rewriter(rename, "n1");
-    std::string requests, replies, expected, got;
+    Intercepted proxy(rename);
+    std::string requests, replies, expected;
     size_t wanted = 0;
     for (int i = 0; i < 20; i++) {
       if (rng() % 6 == 0) {
@@ -223,7 +238,7 @@ TEST_CASE("only replies that may contain addresses are rewritten, each as a whol
         expected += ">1\r\n+pushed\r\n";
       }
       std::string reply = random_reply(rng);
-      while (reply[0] == '>') reply = random_reply(rng);
+      while (reply[0] == '>' || reply[0] == '|') reply = random_reply(rng);
       if (rng() % 5 == 0) reply = "-MOVED 1 a:1\r\n";
       bool held = names || reply[1] == 'M';
       wanted += held;
@@ -237,9 +252,9 @@ TEST_CASE("only replies that may contain addresses are rewritten, each as a whol
         take(chunk);
       }
     };
-    feed(requests, [&](const std::string& chunk) { rewriter.on_request(chunk); });
-    feed(replies, [&](const std::string& chunk) { got += rewriter.on_reply(chunk); });
-    CHECK(got == expected);
+    feed(requests, [&](const std::string& chunk) { proxy.interceptor.on_request(chunk); });
+    feed(replies, [&](const std::string& chunk) { proxy.interceptor.on_reply(chunk); });
+    CHECK(proxy.received == expected);
     CHECK(renamed == wanted);
   }
 }
@@ -281,12 +296,13 @@ TEST_CASE("passwords are not recorded") {
   {
     Recorder recorder(open(path.c_str(), O_WRONLY | O_CREAT, 0600));
     ConnectionRecorder connection(recorder, "n1");
-    connection.on_request_bytes(
+    Intercepted proxy({}, &connection);
+    proxy.interceptor.on_request(
         "AUTH secret\r\n\"\\x41uth\" 'me' secret\r\nhello 3 auth me secret setname x\r\n"
         "*4\r\n$6\r\nconfig\r\n$3\r\nSET\r\n$11\r\nRequirePass\r\n$6\r\nsecret\r\n"
         "ACL SETUSER me >secret\r\nMIGRATE h 1 k 0 1 AUTH2 me secret\r\n"
         "SENTINEL SET m auth-pass secret\r\nCONFIG GET *\r\nSET a shown\r\n");
-    connection.on_reply_bytes("*2\r\n$10\r\nmasterauth\r\n$6\r\nsecret\r\n+OK\r\n");
+    proxy.interceptor.on_reply("*2\r\n$10\r\nmasterauth\r\n$6\r\nsecret\r\n+OK\r\n");
     CHECK(recorder.totals.commands == 9);
     CHECK(recorder.end() == 0);
   }

@@ -70,8 +70,7 @@ def test_the_core_faults_load_without_the_redis_library() -> None:
     in_core = (
         f for f in catalogue.all_faults() if type(f).__module__.startswith("harness.nemesis.")
     )
-    # The fault proxy carries out `command`, which therefore needs no client library either.
-    assert loaded == {"command", *(fault.name for fault in in_core)}
+    assert loaded == {fault.name for fault in in_core}
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import subprocess
 from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from harness.environments.nodes import CLIENT
 from harness.environments.protocol import Grudge, TrafficCounts
@@ -16,6 +16,14 @@ from harness.errors import EnvironmentFailed
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.search_path import python_command
+
+
+class CommandRow(NamedTuple):
+    """A command or subcommand in the proxy's table; see `command_table.hpp`."""
+
+    name: str
+    category: str
+    key_specs: list[dict[str, int | str]]
 
 
 class ProxyControl:
@@ -29,6 +37,7 @@ class ProxyControl:
         self._reader: asyncio.Task[None] | None = None
         self._last_id = 0
         self._shaped: set[tuple[str, str]] = set()
+        self.has_server_commands = False  # whether its command table came from a server
         self.ended = False  # set when the proxy closes its stdout
 
     async def open(self) -> None:

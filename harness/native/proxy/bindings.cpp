@@ -42,6 +42,27 @@ uint64_t add_rule(Traffic& self, const std::string& action, const std::string& n
   return self.add_rule(std::move(rule));
 }
 
+// Replaces the command table. Each row is a `CommandRow` of `fault_proxy/control.py`.
+void set_commands(Traffic& self, const nb::list& rows) {
+  CommandTable table;
+  for (nb::handle row : rows) {
+    auto name = to_lower(nb::cast<std::string>(row[0]));
+    CommandFacts& facts = table.by_name[name];
+    facts.category = nb::cast<std::string>(row[1]);
+    facts.keys.clear();
+    for (nb::handle spec : nb::object(row[2])) {
+      auto number = [&](const char* field) { return nb::cast<int32_t>(spec[field]); };
+      facts.keys.push_back({number("start"), to_lower(nb::cast<std::string>(spec["keyword"])),
+                            number("last"), number("step"), number("limit"), number("count_at"),
+                            number("first")});
+    }
+    if (size_t bar = name.find('|'); bar != name.npos)
+      table.by_name[name.substr(0, bar)].has_subcommands = true;
+  }
+  nb::gil_scoped_release released;
+  self.set_commands(std::move(table));
+}
+
 }  // namespace
 
 void bind_proxy(nb::module_& m) {
@@ -58,6 +79,7 @@ void bind_proxy(nb::module_& m) {
       .def("silence_applications", without_gil(&Traffic::silence_applications), nb::arg("there"),
            nb::arg("permanently"))
       .def("reset_dead", without_gil(&Traffic::reset_dead))
+      .def("set_commands", &set_commands, nb::arg("rows"))
       .def("add_rule", &add_rule, nb::arg("action"), nb::arg("node"), nb::arg("commands"),
            nb::arg("key"), nb::arg("error"), nb::arg("delay_ms"), nb::arg("count"),
            nb::arg("probability"))

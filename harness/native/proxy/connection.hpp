@@ -24,7 +24,6 @@
 #include "proxy/flow.hpp"
 #include "proxy/packet_filter.hpp"
 #include "proxy/poller.hpp"
-#include "resp/address_rewriter.hpp"
 #include "resp/interceptor.hpp"
 #include "resp/recorder.hpp"
 
@@ -37,12 +36,11 @@ namespace harness {
 class Connection;
 
 // State that all connections of the proxy share. Only the proxy thread uses it.
-struct ProxyContext {
+struct ProxyContext : InterceptorSettings {
   Poller poller;
   std::mt19937_64 rng;
   std::set<std::pair<int64_t, Pipe*>> timers;  // (due time, pipe) for delayed bytes
   std::vector<Connection*> finished;           // connections that can be deleted
-  CommandRules rules;
 };
 
 // One of a connection's two sockets.
@@ -226,15 +224,12 @@ class Pipe {
 struct ApplicationSide {
   std::string node;  // the destination; empty if the client is not an application
   std::unique_ptr<ConnectionRecorder> recorder;
-  std::unique_ptr<AddressRewriter> rewriter;
   // With TLS, the client's socket is a local relay. This is then an owned copy of the TCP socket.
   int tcp_fd = -1;
 };
 
 // A client's connection through the proxy to a server. An application's traffic passes through
-// these stages, each of which is optional:
-//
-//   client <-> recorder <-> command interceptor <-> address rewriter <-> server
+// a `CommandInterceptor`.
 class Connection final : private InterceptedConnection {
  public:
   const uint64_t number;
@@ -246,15 +241,14 @@ class Connection final : private InterceptedConnection {
         context_(context),
         node_(std::move(application.node)),
         recorder_(std::move(application.recorder)),
-        rewriter_(std::move(application.rewriter)),
         tcp_fd_(application.tcp_fd),
         client_{*this},
         server_{*this},
         upstream_(upstream, client_, server_, context),
         downstream_(downstream, server_, client_, context) {
-    // Without the other stages, only the interceptor can keep track of the message boundaries.
-    if (is_application() && !recorder_ && !rewriter_)
-      interceptor_.emplace(static_cast<InterceptedConnection&>(*this), context.rules, node_);
+    if (is_application())
+      interceptor_.emplace(static_cast<InterceptedConnection&>(*this), context, node_,
+                           recorder_.get());
     open(client_, accepted);
   }
   Connection(const Connection&) = delete;
@@ -370,7 +364,6 @@ class Connection final : private InterceptedConnection {
   ProxyContext& context_;
   std::string node_;
   std::unique_ptr<ConnectionRecorder> recorder_;
-  std::unique_ptr<AddressRewriter> rewriter_;
   std::optional<CommandInterceptor> interceptor_;
   int tcp_fd_;
   ProxySocket client_, server_;
@@ -393,7 +386,7 @@ class Connection final : private InterceptedConnection {
     update_interest();
   }
 
-  // Reads one chunk from a socket, and forwards it through the stages towards the other socket.
+  // Reads one chunk from a socket, and forwards it towards the other socket.
   void read(ProxySocket& end) {
     static thread_local char buffer[READ_BYTES];
     ssize_t got = recv(end.fd, buffer, sizeof buffer, 0);
@@ -405,17 +398,10 @@ class Connection final : private InterceptedConnection {
       return;
     }
     std::string_view data(buffer, static_cast<size_t>(got));
-    if (recorder_)
-      update_interceptor(*recorder_);
-    else if (rewriter_)
-      update_interceptor(*rewriter_);
-    if (&end == &client_) {
-      if (recorder_) recorder_->on_request_bytes(data);
-      return interceptor_ ? interceptor_->on_request(data) : forward_requests(data);
-    }
-    if (downstream_.flow().close_after > 0 && !is_application()) return forward_to_limit(data);
-    if (rewriter_) data = rewriter_->on_reply(data);
-    return interceptor_ ? interceptor_->on_reply(data) : forward_replies(data, false);
+    if (&end == &client_)
+      return interceptor_ ? interceptor_->on_request(data) : upstream_.feed(data);
+    if (interceptor_) return interceptor_->on_reply(data);
+    downstream_.flow().close_after > 0 ? forward_to_limit(data) : downstream_.feed(data);
   }
 
   // Forwards the server's bytes, and ends the connection at `Flow::close_after`. The client gets a
@@ -431,25 +417,11 @@ class Connection final : private InterceptedConnection {
     downstream_.end(Termination::CLOSED);
   }
 
-  // Gives the connection an interceptor only while it needs one. In between, another stage keeps
-  // track of the message boundaries.
-  template <typename Stage>
-  void update_interceptor(const Stage& stage) {
-    if (interceptor_ && interceptor_->is_idle()) interceptor_.reset();
-    if (!interceptor_ && !context_.rules.active.empty() && stage.is_in_sync())
-      interceptor_.emplace(static_cast<InterceptedConnection&>(*this), context_.rules, node_,
-                           stage.request_position(), stage.reply_position());
-  }
-
-  void forward_requests(std::string_view bytes) override {
-    if (rewriter_) rewriter_->on_request(bytes);
-    upstream_.feed(bytes);
-  }
+  void forward_requests(std::string_view bytes) override { upstream_.feed(bytes); }
 
   void delay_requests(const CommandRule& rule) override { upstream_.pause(rule.id, rule.delay_ns); }
 
   void forward_replies(std::string_view bytes, bool lost) override {
-    if (recorder_) recorder_->on_reply_bytes(bytes);
     if (!lost) downstream_.feed(bytes);
   }
 

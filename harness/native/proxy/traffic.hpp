@@ -72,11 +72,9 @@ class Traffic {
   uint64_t accept(int fd, size_t upstream, size_t downstream, const std::string& node,
                   int tcp_fd = -1) {
     return run_on_thread([&] {
-      ApplicationSide application{node, nullptr, nullptr, tcp_fd};
+      ApplicationSide application{node, nullptr, tcp_fd};
       if (recorder_ && !node.empty())
         application.recorder = std::make_unique<ConnectionRecorder>(*recorder_, node);
-      if (rewrite_addresses_ && !node.empty())
-        application.rewriter = std::make_unique<AddressRewriter>(rewrite_addresses_, node);
       uint64_t number = ++accepted_;
       connections_.emplace(number, std::make_unique<Connection>(number, fd, *flows_.at(upstream),
                                                                 *flows_.at(downstream), context_,
@@ -161,6 +159,10 @@ class Traffic {
     });
   }
 
+  void set_commands(CommandTable commands) {
+    run_on_thread([&] { context_.commands = std::move(commands); });
+  }
+
   // Starts a `command` fault, and returns its id.
   uint64_t add_rule(CommandRule rule) {
     return run_on_thread([&] {
@@ -233,7 +235,7 @@ class Traffic {
 
   // Sets the callback that rewrites server addresses in replies. Call it once, before any `accept`.
   void set_address_rewriter(const AddressRewriteCallback& rename) {
-    run_on_thread([&] { rewrite_addresses_ = rename; });
+    run_on_thread([&] { context_.rewrite_addresses = rename; });
   }
 
   // Starts recording new application connections to the open file `fd`, up to the given limits.
@@ -277,7 +279,6 @@ class Traffic {
  private:
   ProxyContext context_;
   std::unique_ptr<Recorder> recorder_;
-  AddressRewriteCallback rewrite_addresses_;
   std::vector<std::unique_ptr<Flow>> flows_;
   std::unordered_map<uint64_t, std::unique_ptr<Connection>> connections_;
   uint64_t accepted_ = 0, rules_added_ = 0;

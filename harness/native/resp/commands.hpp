@@ -1,15 +1,14 @@
-// Inspects RESP requests: splits them into arguments, classifies them as read-only or not, and
-// redacts passwords.
+// Inspects RESP messages: splits requests into arguments, and redacts passwords.
 #pragma once
 
 #include <algorithm>
 #include <cctype>
+#include <charconv>
 #include <cstdlib>
 #include <initializer_list>
 #include <optional>
 #include <string>
 #include <string_view>
-#include <unordered_set>
 #include <vector>
 
 namespace harness {
@@ -19,6 +18,22 @@ inline std::string to_lower(std::string_view arg) {
   for (char& c : result)
     if (c >= 'A' && c <= 'Z') c = static_cast<char>(c + 'a' - 'A');
   return result;
+}
+
+template <size_t... Sizes>
+bool is_one_of(std::string_view text, const char (&... choices)[Sizes]) {
+  return ((text == std::string_view(choices, Sizes - 1)) || ...);
+}
+
+inline bool is_error(std::string_view reply) {
+  return reply.starts_with('-') || reply.starts_with('!');
+}
+
+// Returns the number at the start of `text`, or 0.
+inline size_t parse_count(std::string_view text) {
+  size_t count = 0;
+  std::from_chars(text.data(), text.data() + text.size(), count);
+  return count;
 }
 
 // Splits an inline command into its arguments, which may be quoted.
@@ -89,43 +104,9 @@ inline std::optional<std::string> command_name(std::string_view request) {
   return to_lower(take_bulk_string(request, at));
 }
 
-// Returns whether a command is known to leave the data unchanged. `name` must be in lower case.
-inline bool is_read_only(const std::string& name) {
-  static const std::unordered_set<std::string_view> COMMANDS = {
-      "acl",           "asking",      "auth",        "bitcount",       "bitfield_ro",
-      "bitpos",        "client",      "cluster",     "command",        "config",
-      "dbsize",        "discard",     "dump",        "echo",           "eval_ro",
-      "evalsha_ro",    "exec",        "exists",      "expiretime",     "fcall_ro",
-      "geodist",       "geohash",     "geopos",      "georadius_ro",   "georadiusbymember_ro",
-      "geosearch",     "get",         "getbit",      "getrange",       "hello",
-      "hexists",       "hget",        "hgetall",     "hkeys",          "hlen",
-      "hmget",         "hrandfield",  "hscan",       "hstrlen",        "hvals",
-      "info",          "keys",        "lastsave",    "latency",        "lcs",
-      "lindex",        "llen",        "lolwut",      "lpos",           "lrange",
-      "memory",        "mget",        "module",      "monitor",        "multi",
-      "object",        "pexpiretime", "pfcount",     "ping",           "psubscribe",
-      "psync",         "pttl",        "publish",     "pubsub",         "punsubscribe",
-      "quit",          "randomkey",   "readonly",    "readwrite",      "replconf",
-      "reset",         "role",        "scan",        "scard",          "script",
-      "sdiff",         "select",      "sentinel",    "sinter",         "sintercard",
-      "sismember",     "slowlog",     "smembers",    "smismember",     "sort_ro",
-      "spublish",      "srandmember", "sscan",       "ssubscribe",     "strlen",
-      "subscribe",     "substr",      "sunion",      "sunsubscribe",   "sync",
-      "time",          "touch",       "ttl",         "type",           "unsubscribe",
-      "unwatch",       "wait",        "waitaof",     "watch",          "xinfo",
-      "xlen",          "xpending",    "xrange",      "xread",          "xrevrange",
-      "zcard",         "zcount",      "zdiff",       "zinter",         "zintercard",
-      "zlexcount",     "zmscore",     "zrandmember", "zrange",         "zrangebylex",
-      "zrangebyscore", "zrank",       "zrevrange",   "zrevrangebylex", "zrevrangebyscore",
-      "zrevrank",      "zscan",       "zscore",      "zunion"};
-  return COMMANDS.count(name) > 0;
-}
-
 // Returns whether a command's arguments may include a password. `name` must be in lower case.
 inline bool may_contain_password(const std::string& name) {
-  static const std::unordered_set<std::string_view> COMMANDS = {"auth", "hello",   "config",
-                                                                "acl",  "migrate", "sentinel"};
-  return COMMANDS.count(name) > 0;
+  return is_one_of(name, "auth", "hello", "config", "acl", "migrate", "sentinel");
 }
 
 // Returns how many leading arguments are safe to record: all, unless they may include a password.

@@ -1,5 +1,10 @@
-// Applies `command` faults to one connection of an application. Each outcome is one that a real
-// server or network can produce:
+// Splits the traffic of an application's connection into messages, in order to record them, to
+// rewrite the addresses of servers, and to apply `command` faults.
+//
+// Addresses are rewritten only in redirections, Sentinel events, and the replies to CLUSTER, ROLE,
+// INFO and SENTINEL. Searching every reply would corrupt values that applications have stored.
+//
+// Each outcome of a fault is one that a real server or network can produce:
 //
 //   delay         The request is late, and so are the requests behind it.
 //   error         The command is not executed, and an error takes the place of its reply.
@@ -8,10 +13,9 @@
 //
 // TCP cannot lose one message and deliver the next, which is why a drop ends the connection.
 //
-// Counting replies would not find a command's position in the reply stream, because of Pub/Sub,
-// CLIENT REPLY and commands that were sent before the fault began. So the interceptor sends a
-// marker: an unknown command, whose name the server repeats in an error at exactly that position.
-// Inside MULTI, the marker also makes the server abort the transaction, as a real rejection does.
+// The server receives a marker in place of a rejected command, and at the end of a drop. A marker
+// is an unknown command, so it has no effect, but has a reply for `ReplyMatcher` to find. Inside
+// MULTI, the marker also makes the server abort the transaction, as a real rejection does.
 //
 //   from the client   to the server      from the server                    to the client
 //   GET a             GET a              $1 x                               $1 x
@@ -19,7 +23,8 @@
 #pragma once
 
 #include <cstdint>
-#include <deque>
+#include <functional>
+#include <map>
 #include <optional>
 #include <string>
 #include <string_view>
@@ -28,9 +33,22 @@
 
 #include "resp/command_rule.hpp"
 #include "resp/commands.hpp"
+#include "resp/recorder.hpp"
+#include "resp/reply_matcher.hpp"
 #include "resp/splitter.hpp"
 
 namespace harness {
+
+// Returns a reply from `process` with its addresses rewritten.
+using AddressRewriteCallback =
+    std::function<std::string(const std::string& process, const std::string& reply)>;
+
+// The settings that the interceptors of a proxy share.
+struct InterceptorSettings {
+  CommandTable commands;
+  CommandRules rules;
+  AddressRewriteCallback rewrite_addresses;  // may be empty
+};
 
 // The connection on which a `CommandInterceptor` acts.
 class InterceptedConnection {
@@ -52,63 +70,21 @@ class InterceptedConnection {
 
 class CommandInterceptor {
  public:
-  // `requests` and `replies` are the current positions in the two streams. A message that has
-  // already begun is forwarded unchanged.
-  CommandInterceptor(InterceptedConnection& connection, CommandRules& rules, std::string node,
-                     MessageSplitter requests = MessageSplitter(Sender::CLIENT),
-                     MessageSplitter replies = MessageSplitter(Sender::SERVER))
-      : connection_(connection),
-        rules_(rules),
-        node_(std::move(node)),
-        requests_(std::move(requests)),
-        replies_(std::move(replies)) {}
-
-  // Returns whether all traffic currently passes unchanged.
-  bool is_idle() const { return !inspects_requests() && !inspects_replies(); }
+  // `recorder` may be null. It and `settings` must outlive this object.
+  CommandInterceptor(InterceptedConnection& connection, InterceptorSettings& settings,
+                     std::string node, ConnectionRecorder* recorder = nullptr)
+      : connection_(connection), settings_(settings), node_(std::move(node)), recorder_(recorder) {}
 
   // Takes bytes that the client sent.
   void on_request(std::string_view chunk) {
-    if (dropped_by_) return;
-    if (out_of_sync_ || !inspects_requests()) {
-      skip(requests_, chunk);
-      return connection_.forward_requests(chunk);
-    }
-    for (size_t at = 0; at < chunk.size() && !dropped_by_;) {
-      size_t from = at;
-      bool holds = !request_.empty() || requests_.is_between_messages();
-      auto found = requests_.scan(chunk, at);
-      out_of_sync_ = found == MessageSplitter::Result::NOT_RESP;
-      if (out_of_sync_) at = chunk.size();
-      (holds ? request_ : output_).append(chunk.substr(from, at - from));
-      if (!holds || found == MessageSplitter::Result::INCOMPLETE) continue;
-      std::string request = std::exchange(request_, {});
-      if (out_of_sync_)
-        output_ += request;
-      else
-        handle_request(request);
-    }
+    split(requests_, chunk);
     flush_requests();
   }
 
   // Takes bytes that the server sent.
   void on_reply(std::string_view chunk) {
-    if (!inspects_replies()) {
-      skip(replies_, chunk);
-      return connection_.forward_replies(chunk, false);
-    }
-    for (size_t at = 0; at < chunk.size() && !severed_;) {
-      size_t from = at;
-      bool holds = !reply_.empty() || (replies_.is_between_messages() &&
-                                       (chunk[at] == '-' || (awaits_discard_ && chunk[at] == '+')));
-      auto found = replies_.scan(chunk, at);
-      if (found == MessageSplitter::Result::NOT_RESP) {
-        out_of_sync_ = true;
-        at = chunk.size();
-      }
-      (holds ? reply_ : output_).append(chunk.substr(from, at - from));
-      if (holds && found != MessageSplitter::Result::INCOMPLETE)
-        handle_reply(std::exchange(reply_, {}));
-    }
+    if (requests_.is_opaque && matcher_.expects_only_ordinary_replies()) replies_.is_opaque = true;
+    split(replies_, chunk);
     flush_replies();
   }
 
@@ -118,119 +94,208 @@ class CommandInterceptor {
   }
 
  private:
-  // A marker whose reply has not arrived.
-  struct Marker {
-    std::string name;
-    std::string error;      // the reply for the client; empty if the marker ends the connection
-    bool precedes_discard;  // the next reply belongs to a DISCARD that the client did not send
+  // One direction of the connection.
+  struct Stream {
+    MessageSplitter splitter;
+    std::string part = {};  // the start of an incomplete message
+    bool is_held = false;   // whether `part` is held back, so that the message can still be changed
+    bool is_opaque = false;  // whether the remaining bytes pass without inspection
   };
-  // The reply of servers that do not repeat the command's name.
-  static constexpr std::string_view ANONYMOUS_REJECTION = "-err unknown command\r\n";
+  static constexpr size_t MAX_IDLE_BUFFER_BYTES = 1 << 17;
 
   InterceptedConnection& connection_;
-  CommandRules& rules_;  // outlives this object
+  InterceptorSettings& settings_;
   std::string node_;
-  MessageSplitter requests_, replies_;
-  std::string request_, reply_;  // the incomplete messages that are held back
-  std::string output_;           // the bytes to forward, of the current call
-  std::deque<Marker> markers_;
-  uint64_t marker_count_ = 0;
+  ConnectionRecorder* recorder_;
+  ReplyMatcher matcher_;
+  Stream requests_{MessageSplitter(Sender::CLIENT)}, replies_{MessageSplitter(Sender::SERVER)};
+  std::string output_;  // the bytes to forward, of the current call
+  // The client's reply for each pending marker; empty if the marker ends the connection.
+  std::map<size_t, std::string> markers_;
+  size_t marker_count_ = 0;
   std::optional<CommandRule> dropped_by_;  // the rule that has broken the connection
   std::optional<uint64_t> drop_at_exec_;   // the id of the rule that will drop the reply to EXEC
-  bool awaits_discard_ = false, severed_ = false;
-  bool out_of_sync_ = false;  // the traffic is not RESP, so no further command is intercepted
+  bool sent_multi_ = false, severed_ = false;
 
-  bool inspects_requests() const { return !rules_.active.empty() || !request_.empty(); }
-  bool inspects_replies() const {
-    return !markers_.empty() || !reply_.empty() || awaits_discard_ || dropped_by_;
+  static void clear(std::string& buffer) {
+    buffer.clear();
+    if (buffer.capacity() > MAX_IDLE_BUFFER_BYTES) buffer.shrink_to_fit();
   }
 
-  // Keeps track of the message boundaries in bytes that pass unchanged.
-  void skip(MessageSplitter& splitter, std::string_view chunk) {
-    for (size_t at = 0; at < chunk.size() && !out_of_sync_;)
-      out_of_sync_ = splitter.scan(chunk, at) == MessageSplitter::Result::NOT_RESP;
+  // Handles each message that ends in `chunk`. An incomplete message waits only if it may change.
+  void split(Stream& stream, std::string_view chunk) {
+    if (recorder_) recorder_->on_received();
+    while (!chunk.empty() && !stream.is_opaque) {
+      size_t size = 0;
+      auto found = stream.splitter.scan(chunk, size);
+      if (found == MessageSplitter::Result::NOT_RESP) {
+        stream.is_opaque = true;
+        stop_inspecting("the traffic is not RESP, or is encrypted");
+        break;
+      }
+      add_bytes(stream, chunk.substr(0, size), found == MessageSplitter::Result::COMPLETE);
+      chunk.remove_prefix(size);
+    }
+    if (!stream.is_opaque) return;
+    if (stream.is_held) output_ += std::exchange(stream.part, {});
+    output_ += chunk;
+  }
+
+  void add_bytes(Stream& stream, std::string_view bytes, bool ends_message) {
+    bool is_request = &stream == &requests_;
+    if (stream.part.empty())
+      stream.is_held = ends_message || (is_request ? has_rules() : may_change_reply(bytes[0]));
+    if (!stream.is_held) output_ += bytes;
+    if (!stream.part.empty() || !ends_message) bytes = stream.part.append(bytes);
+    if (!ends_message) return;
+    is_request ? handle_request(bytes) : handle_reply(bytes);
+    clear(stream.part);
+  }
+
+  bool has_rules() const { return !settings_.rules.active.empty(); }
+
+  bool may_change_reply(char type) const {
+    if (!matcher_.expects_only_ordinary_replies()) return true;
+    return settings_.rewrite_addresses && (type == '-' || type == '|' || matcher_.is_subscribed());
+  }
+
+  void stop_inspecting(std::string_view why) {
+    requests_.is_opaque = true;
+    if (recorder_) recorder_->stop_recording(why);
   }
 
   void flush_requests() {
-    if (!output_.empty()) connection_.forward_requests(std::exchange(output_, {}));
+    if (!output_.empty() && !dropped_by_) connection_.forward_requests(output_);
+    clear(output_);
   }
 
   void flush_replies() {
     bool lost = dropped_by_ && dropped_by_->action == CommandAction::DROP_REPLY;
-    if (!output_.empty()) connection_.forward_replies(std::exchange(output_, {}), lost);
+    if (!output_.empty() && !severed_) connection_.forward_replies(output_, lost);
+    clear(output_);
   }
 
-  void handle_request(const std::string& request) {
-    std::vector<std::string> args = split_args(request);
-    if (args.empty()) {
-      output_ += request;
+  void handle_request(std::string_view request) {
+    std::optional<std::string> name = command_name(request);
+    if (!name) {  // an empty request gets no reply
+      if (requests_.is_held) output_ += request;
       return;
     }
-    const std::string& name = args[0] = to_lower(args[0]);
-    bool queued = requests_.is_in_transaction();
+    const CommandFacts& facts = settings_.commands.find(*name, request);
+    if (recorder_) recorder_->add_request(*name, request, is_one_of(facts.category, "@write"));
+    if (is_one_of(*name, "sync", "psync")) stop_inspecting("it follows the server as a replica");
+    if (dropped_by_) return;
+    if (is_one_of(*name, "multi", "exec", "discard", "reset")) sent_multi_ = *name == "multi";
     const CommandRule* rule = nullptr;
-    if (drop_at_exec_ && name == "exec") rule = rules_.count_deferred(*drop_at_exec_);
-    if (!queued) drop_at_exec_.reset();
-    if (rule == nullptr) rule = rules_.select(node_, args, queued);
-    if (rule == nullptr) {
-      output_ += request;
-    } else if (rule->action == CommandAction::DROP_REPLY && queued) {
-      drop_at_exec_ = rule->id;  // a queued command is executed only by EXEC
-      output_ += request;
-    } else {
-      apply(*rule, name, request);
-    }
+    if (requests_.is_held && has_rules()) rule = select_rule(*name, request, facts);
+    if (!sent_multi_) drop_at_exec_.reset();
+    rule ? apply(*rule, *name, request) : forward(*name, request);
   }
 
-  void apply(const CommandRule& rule, const std::string& name, const std::string& request) {
+  // Returns the rule that acts on a request now, or nullptr.
+  const CommandRule* select_rule(const std::string& name, std::string_view request,
+                                 const CommandFacts& facts) {
+    if (drop_at_exec_ && name == "exec")
+      if (const CommandRule* rule = settings_.rules.count_deferred(*drop_at_exec_)) return rule;
+    std::vector<std::string> args = split_args(request);
+    args[0] = name;
+    const CommandRule* rule = settings_.rules.select(node_, args, facts, sent_multi_);
+    if (!rule || rule->action != CommandAction::DROP_REPLY || !sent_multi_) return rule;
+    drop_at_exec_ = rule->id;  // a queued command is executed only by EXEC
+    return nullptr;
+  }
+
+  void forward(std::string_view name, std::string_view request) {
+    bool rewrites =
+        settings_.rewrite_addresses && is_one_of(name, "cluster", "role", "info", "sentinel");
+    matcher_.expect(name, request, {rewrites ? ReplyRole::ADDRESSES : ReplyRole::ORDINARY});
+    if (requests_.is_held) output_ += request;
+  }
+
+  void apply(const CommandRule& rule, const std::string& name, std::string_view request) {
     if (rule.action == CommandAction::ERROR) {
       if (name != "exec") return send_marker("-" + rule.error + "\r\n");
       // A server that rejects EXEC also discards the transaction.
-      send_marker("-EXECABORT Transaction discarded because of: " + rule.error + "\r\n", true);
-      return send_command("DISCARD");
+      send_marker("-EXECABORT Transaction discarded because of: " + rule.error + "\r\n");
+      return send_command("DISCARD", {ReplyRole::HIDDEN});
     }
     connection_.on_injected(rule.action);
     if (rule.action == CommandAction::DELAY) {
       flush_requests();
       connection_.delay_requests(rule);
-      output_ += request;
-      return;
+      return forward(name, request);
     }
-    if (rule.action == CommandAction::DROP_REPLY) output_ += request;
+    if (rule.action == CommandAction::DROP_REPLY) forward(name, request);
     send_marker("");
+    flush_requests();
     dropped_by_ = rule;
   }
 
-  void send_marker(std::string error, bool precedes_discard = false) {
-    std::string name = "harness-fault-" + std::to_string(++marker_count_) + "-";
-    send_command(name);
-    markers_.push_back({std::move(name), std::move(error), precedes_discard});
+  static std::string marker_name(size_t number) {
+    return "harness-fault-" + std::to_string(number) + "-";
   }
 
-  void send_command(std::string_view name) {
+  void send_marker(std::string error) {
+    markers_[++marker_count_] = std::move(error);
+    send_command(marker_name(marker_count_), {ReplyRole::MARKER, marker_count_});
+  }
+
+  void send_command(std::string_view name, ReplyMatcher::Match result) {
+    matcher_.expect(to_lower(name), name, result);
     output_ += "*1\r\n";
     append_bulk_string(output_, name);
   }
 
-  // Handles a complete error, or the reply to the interceptor's own DISCARD.
-  void handle_reply(const std::string& reply) {
-    if (std::exchange(awaits_discard_, false)) return;
-    std::string text = to_lower(reply);
-    auto found = std::find_if(markers_.begin(), markers_.end(), [&](const Marker& each) {
-      return text == ANONYMOUS_REJECTION || text.find(each.name) != std::string::npos;
-    });
-    if (found == markers_.end()) {
-      output_ += reply;
-      return;
+  void handle_reply(std::string_view reply) {
+    if (severed_) return;
+    auto [role, marker] = matcher_.match(without_attributes(reply));
+    if (replies_.is_held) {
+      size_t from = output_.size();
+      if (role == ReplyRole::MARKER)
+        replace_marker(marker, reply);
+      else if (role != ReplyRole::HIDDEN)
+        append_rewritten(reply, role);
+      if (output_.size() <= from) return;
+      reply = std::string_view(output_).substr(from);
     }
-    Marker marker = std::move(*found);
+    if (recorder_) recorder_->add_reply(reply);
+  }
+
+  void replace_marker(size_t number, std::string_view reply) {
+    std::string error = std::move(markers_[number]);
     // CLIENT REPLY has suppressed the replies to any earlier markers.
-    markers_.erase(markers_.begin(), found + 1);
-    flush_replies();
-    if (marker.error.empty()) return sever(text != ANONYMOUS_REJECTION);
-    awaits_discard_ = marker.precedes_discard;
+    markers_.erase(markers_.begin(), markers_.upper_bound(number));
+    if (error.empty()) {
+      flush_replies();
+      // Verdicts rest on `drained`, so it requires a reply that repeats the marker's name.
+      return sever(to_lower(reply).find(marker_name(number)) != std::string::npos);
+    }
     connection_.on_injected(CommandAction::ERROR);
-    output_ = marker.error;
+    output_ += error;
+  }
+
+  void append_rewritten(std::string_view reply, ReplyRole role) {
+    std::string_view value = without_attributes(reply);
+    size_t attributes = reply.size() - value.size();
+    if (role == ReplyRole::TRANSACTION) {
+      output_ += reply.substr(0, attributes + args_offset(value));
+      for (std::string_view each : split_elements(value))
+        append_rewritten(each, matcher_.match(without_attributes(each)).role);
+    } else if (settings_.rewrite_addresses && may_contain_addresses(value, role)) {
+      output_ += reply.substr(0, attributes);
+      output_ += settings_.rewrite_addresses(node_, std::string(value));
+    } else {
+      output_ += reply;
+    }
+  }
+
+  // Sentinels announce addresses on channels that begin with a sign, such as +switch-master.
+  bool may_contain_addresses(std::string_view reply, ReplyRole role) const {
+    if (role == ReplyRole::PUSH)
+      return matcher_.is_subscribed() &&
+             (reply.find("\r\n+") != reply.npos || reply.find("\r\n-") != reply.npos);
+    return role == ReplyRole::ADDRESSES || reply.starts_with("-MOVED ") ||
+           reply.starts_with("-ASK ") || reply.starts_with("-REDIRECT ");
   }
 
   void sever(bool drained) {

@@ -1,18 +1,17 @@
 // Records the traffic between applications and servers in a file of frames. The format is described
 // in `harness/redis/application/recording/frames.py`.
 //
-// The proxy passes in bytes as they flow. The recorder splits them into complete requests and
-// replies, and redacts passwords. It also records when a reply has been delivered to the
-// application, because a fault can delay or drop a reply that the server has already sent.
+// The proxy passes in complete requests and replies, and the recorder redacts their passwords. It
+// also records when a reply has been delivered to the application, because a fault can delay or
+// drop a reply that the server has already sent.
 //
 // Example: an application pipelines two commands, and the link is reset before the second reply is
 // delivered.
 //
 //   call                                   frames written
 //   constructor                            OPENED <node>
-//   on_request_bytes("SET x 1\r\nINC")     REQUEST SET x 1   (INC is buffered)
-//   on_request_bytes("R x\r\n")            REQUEST INCR x
-//   on_reply_bytes("+OK\r\n:2\r\n")        REPLY +OK, REPLY :2
+//   add_request, twice                     REQUEST SET x 1, REQUEST INCR x
+//   add_reply, twice                       REPLY +OK, REPLY :2
 //   on_delivered(5)                        DELIVERED 1       (the first reply, in full)
 //   on_closed('s'), end()                  CLOSED s
 //
@@ -28,13 +27,11 @@
 #include <cstdint>
 #include <cstring>
 #include <deque>
-#include <optional>
 #include <string>
 #include <string_view>
 #include <vector>
 
 #include "resp/commands.hpp"
-#include "resp/splitter.hpp"
 
 namespace harness {
 
@@ -166,24 +163,36 @@ class ConnectionRecorder {
     write(FrameKind::PORT, std::to_string(ntohs(local.sin_port)));
   }
 
-  // Takes bytes that the application sent, and records each request that they complete.
-  void on_request_bytes(std::string_view chunk) {
-    now_ = monotonic_ns();
-    split_messages(requests_, chunk,
-                   [this](std::string_view request, size_t) { add_request(request); });
+  // Notes that bytes have arrived. The messages that they complete share this timestamp.
+  void on_received() { now_ = monotonic_ns(); }
+
+  // Counts and records a request, with any password redacted. `name` must be in lower case.
+  void add_request(const std::string& name, std::string_view request, bool may_write) {
+    recorder_.totals.commands++;
+    recorder_.totals.writes += may_write;
+    if (may_contain_password(name)) {
+      std::vector<std::string> args = split_args(request);
+      size_t shown = count_safe_args(args);
+      if (shown < args.size()) return write(FrameKind::REQUEST, encode_redacted(args, shown));
+      sent_config_ = sent_config_ || name == "config";
+    }
+    write(FrameKind::REQUEST, request);
   }
 
-  // Takes bytes that the server sent, and records each reply that they complete.
-  void on_reply_bytes(std::string_view chunk) {
-    now_ = monotonic_ns();
-    split_messages(replies_, chunk, [this](std::string_view reply, size_t end) {
-      if (sent_config_)
-        write(FrameKind::REPLY, redact_config_reply(reply));
-      else
-        write(FrameKind::REPLY, reply);
-      reply_ends_.push_back(reply_bytes_ + end);
-    });
-    reply_bytes_ += chunk.size();
+  // Records a reply or a push message, in the form in which the application is to receive it.
+  void add_reply(std::string_view reply) {
+    if (recording_stopped_) return;
+    if (sent_config_)
+      write(FrameKind::REPLY, redact_config_reply(reply));
+    else
+      write(FrameKind::REPLY, reply);
+    reply_ends_.push_back(reply_bytes_ += reply.size());
+  }
+
+  // Records why this connection's later requests and replies are missing.
+  void stop_recording(std::string_view why) {
+    if (!recording_stopped_) write(FrameKind::LOST, why);
+    recording_stopped_ = true;
   }
 
   // Notes that the application's socket accepted `bytes` more bytes of replies. If the application
@@ -215,11 +224,6 @@ class ConnectionRecorder {
     write(kind, bytes);
   }
 
-  // Returns whether requests and replies are still recorded. Only then are the positions valid.
-  bool is_in_sync() const { return !recording_stopped_; }
-  const MessageSplitter& request_position() const { return requests_.splitter; }
-  const MessageSplitter& reply_position() const { return replies_.splitter; }
-
   // Records that both sides have closed.
   void end() {
     now_ = monotonic_ns();
@@ -227,17 +231,8 @@ class ConnectionRecorder {
   }
 
  private:
-  // The parsing state of one direction of the connection.
-  struct StreamState {
-    MessageSplitter splitter;
-    std::string part;  // the start of an incomplete message, from earlier chunks
-  };
-  static constexpr size_t MAX_IDLE_BUFFER_BYTES = 1 << 16;
-
   Recorder& recorder_;  // outlives this object
   uint32_t number_;
-  StreamState requests_{MessageSplitter(Sender::CLIENT), {}},
-      replies_{MessageSplitter(Sender::SERVER), {}};
   std::deque<uint64_t> reply_ends_;  // stream offsets at which undelivered replies end
   uint64_t reply_bytes_ = 0, delivered_bytes_ = 0;
   int64_t now_ = 0;  // the timestamp for the frames being written
@@ -248,56 +243,6 @@ class ConnectionRecorder {
 
   void write(FrameKind kind, std::string_view bytes) {
     recorder_.write(kind, number_, now_, bytes);
-  }
-
-  // Calls `on_message(bytes, end offset in the chunk)` for each message that ends in `chunk`.
-  template <typename OnMessage>
-  void split_messages(StreamState& side, std::string_view chunk, OnMessage on_message) {
-    for (size_t at = 0; !recording_stopped_;) {
-      size_t from = at;
-      auto found = side.splitter.scan(chunk, at);
-      std::string_view bytes = chunk.substr(from, at - from);
-      if (found == MessageSplitter::Result::NOT_RESP)
-        return stop_recording("the traffic is not RESP, or is encrypted");
-      if (found == MessageSplitter::Result::INCOMPLETE) {
-        side.part.append(bytes);
-        return;
-      }
-      if (side.part.empty()) {
-        on_message(bytes, at);
-        continue;
-      }
-      side.part.append(bytes);
-      on_message(side.part, at);
-      side.part.clear();
-      if (side.part.capacity() > MAX_IDLE_BUFFER_BYTES) side.part.shrink_to_fit();
-    }
-  }
-
-  // Counts and records a complete request, with any password redacted.
-  void add_request(std::string_view request) {
-    std::optional<std::string> name = command_name(request);
-    if (!name) return;  // an empty line, which gets no reply
-    recorder_.totals.commands++;
-    if (!is_read_only(*name)) recorder_.totals.writes++;
-    if (may_contain_password(*name)) {
-      std::vector<std::string> args = split_args(request);
-      size_t shown = count_safe_args(args);
-      if (shown < args.size()) return write(FrameKind::REQUEST, encode_redacted(args, shown));
-      sent_config_ = sent_config_ || *name == "config";
-    }
-    write(FrameKind::REQUEST, request);
-    // After SYNC or PSYNC the server sends a replication stream instead of replies.
-    if (*name == "sync" || *name == "psync") stop_recording("it follows the server as a replica");
-  }
-
-  // Stops recording this connection's requests and replies, and records why.
-  void stop_recording(std::string_view why) {
-    recording_stopped_ = true;
-    write(FrameKind::LOST, why);
-    requests_.part.clear();
-    replies_.part.clear();
-    reply_ends_.clear();
   }
 };
 

@@ -5,10 +5,6 @@
 // It stores only counters: the bytes left in the current string, and the elements left in each open
 // aggregate. So it reads each byte at most once and skips the contents of strings. A parser that
 // restarts with every chunk, as `RequestParser` does, would be quadratic on large messages.
-//
-// It also tracks whether a client is inside MULTI, which a fault that starts later needs to know.
-// MULTI, EXEC, DISCARD and RESET take no arguments, so only inline commands and commands without
-// arguments are examined.
 #pragma once
 
 #include <algorithm>
@@ -39,7 +35,6 @@ class MessageSplitter {
       }
       if (string_bytes_left_ > 0) {
         uint64_t skipped = std::min<uint64_t>(string_bytes_left_, chunk.size() - at);
-        if (reads_name_) read_name(chunk.substr(at, skipped));
         at += skipped;
         string_bytes_left_ -= skipped;
         if (string_bytes_left_ == 0) end_element();
@@ -51,22 +46,12 @@ class MessageSplitter {
       } else {
         auto* line_end =
             static_cast<const char*>(std::memchr(chunk.data() + at, '\n', chunk.size() - at));
-        size_t end = line_end ? static_cast<size_t>(line_end - chunk.data()) + 1 : chunk.size();
-        if (reads_name_) read_name(chunk.substr(at, end - at));
-        at = end;
+        at = line_end ? static_cast<size_t>(line_end - chunk.data()) + 1 : chunk.size();
         if (line_end) end_element();
       }
     }
     return Result::INCOMPLETE;
   }
-
-  // Returns whether the next byte begins a message.
-  bool is_between_messages() const {
-    return kind_ == 0 && string_bytes_left_ == 0 && elements_left_.empty();
-  }
-
-  // Returns whether the complete requests so far have left a transaction open.
-  bool is_in_transaction() const { return in_transaction_; }
 
  private:
   static constexpr size_t MAX_DEPTH = 1 << 10;
@@ -81,23 +66,6 @@ class MessageSplitter {
   bool saw_cr_ = false;  // whether the length header's \r has been read
   int digits_ = 0;
   uint64_t size_ = 0;
-  // `reads_name_`: the current request may begin or end a transaction.
-  bool reads_name_ = false, in_transaction_ = false;
-  char name_[8] = {};  // the start of that request, in lower case; longer than "discard"
-  size_t name_size_ = 0;
-
-  void read_name(std::string_view bytes) {
-    for (size_t at = 0; at < bytes.size() && name_size_ < sizeof name_; at++)
-      if (bytes[at] > ' ') name_[name_size_++] = static_cast<char>(bytes[at] | 0x20);
-  }
-
-  void end_name() {
-    std::string_view name(name_, name_size_);
-    if (name == "multi") in_transaction_ = true;
-    if (name == "exec" || name == "discard" || name == "reset") in_transaction_ = false;
-    reads_name_ = false;
-    name_size_ = 0;
-  }
 
   // Returns whether a line with this type byte is a length header.
   static bool is_length_header(char kind) {
@@ -125,7 +93,6 @@ class MessageSplitter {
     if (first == '*') return true;
     // Any other line from a client is an inline command.
     in_length_header_ = false;
-    reads_name_ = true;
     return first >= ' ' || first == '\r' || first == '\n' || first == '\t';
   }
 
@@ -163,7 +130,6 @@ class MessageSplitter {
       return true;
     }
     kind_ = 0;
-    reads_name_ = sender_ == Sender::CLIENT && elements == 1;
     elements_left_.push_back(elements);
     return elements_left_.size() <= MAX_DEPTH;
   }
@@ -175,9 +141,23 @@ class MessageSplitter {
       if (--elements_left_.back() > 0) return;
       elements_left_.pop_back();
     }
-    if (reads_name_) end_name();
     ended_ = true;
   }
 };
+
+// Returns the elements of a complete aggregate. For attributes, the last one is the value itself.
+inline std::vector<std::string_view> split_elements(std::string_view reply) {
+  std::vector<std::string_view> elements;
+  MessageSplitter splitter(Sender::SERVER);
+  size_t at = reply.find('\n') + 1;
+  for (size_t from = at; splitter.scan(reply, at) == MessageSplitter::Result::COMPLETE; from = at)
+    elements.push_back(reply.substr(from, at - from));
+  return elements;
+}
+
+inline std::string_view without_attributes(std::string_view reply) {
+  while (reply[0] == '|') reply = split_elements(reply).back();
+  return reply;
+}
 
 }  // namespace harness

@@ -24,6 +24,7 @@ from harness.nemesis.availability import APPLICATIONS
 from harness.nemesis.definition import Definition, Injection, Parameter, integer
 from harness.nemesis.protocol import Arguments, DrawContext, Effect, Layer, Traits
 from harness.nemesis.system import System
+from harness.redis.faults.proxy_commands import send_command_table
 from harness.registry import did_you_mean
 
 Action = Literal["delay", "drop-request", "drop-reply", "error"]
@@ -41,7 +42,7 @@ ERRORS: Final = {
     "TRYAGAIN": "Multiple keys request during rehashing of slot",
     "CLUSTERDOWN": "The cluster is down",
 }
-CATEGORIES: Final = ("@write", "@read")  # see `is_selected` in command_rule.hpp
+CATEGORIES: Final = ("@write", "@read")
 DEFAULT_ERROR: Final = "LOADING"
 DEFAULT_DELAY_MS: Final = 1000
 MAX_TEXT: Final = 500  # the arguments must fit into a history line
@@ -139,6 +140,9 @@ class CommandFault(Definition):
         did = {**arguments, **defaults.get(arguments["action"], {}), **arguments}
         if "victim" in did:
             did["node"] = victims.resolve(did.pop("victim"), system)
+        if not system.env.proxy.has_server_commands:
+            running = [n for n in system.env.nodes if n not in system.down | system.paused]
+            await send_command_table(system.target, running)
         rule = await add_rule(system.env.proxy, _rule_of(did))
 
         async def heal() -> Effect:

@@ -13,6 +13,7 @@ from redis.asyncio import Redis, RedisCluster, Sentinel
 from harness.environments.protocol import ServesApplications
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.frames import Frame
+from harness.redis.faults.proxy_commands import send_command_table
 from harness.running.assembly import assemble
 from harness.spec import Spec
 
@@ -40,6 +41,7 @@ def record_application(folder: Path, spec: Spec, application: Application) -> li
         await parts.env.open()
         try:
             await parts.target.start()
+            await send_command_table(parts.target, parts.env.nodes)
             await application(parts.env)
             await parts.env.end_recording()
         finally:

@@ -4,7 +4,7 @@ A server replies once to each command, in order, with these exceptions: pub/sub 
 lines and invalidations are pushed; SUBSCRIBE and related commands are confirmed once for each
 channel; and CLIENT REPLY suppresses replies. Which rule applies depends on the connection's state.
 A server may refuse any command that changes this state, so the state is updated from replies, not
-requests.
+requests. The proxy applies the same rule to live traffic, in `reply_matcher.hpp`.
 
 For example, a client sends `CLIENT REPLY SKIP`, `SET a 1` and `GET a`, and receives the single
 reply `1`. That is not an error that refuses CLIENT REPLY, so the first two commands are completed
@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.redis.resp import Command, decode
+from harness.redis.resp import Command, decode, parse_tree
 from harness.topology import slot_of
 
 # The prefixes of pub/sub messages in RESP2, which has no type for pushes.
@@ -47,6 +47,7 @@ _STATEFUL_COMMANDS: Final = frozenset(
 )  # fmt: skip
 _REPLICATION_COMMANDS: Final = frozenset({b"SYNC", b"PSYNC"})
 _PUSH: Final = ord(">")
+_ATTRIBUTES: Final = ord("|")
 Trace = Sequence[Command]
 
 
@@ -59,7 +60,7 @@ class Exchange(msgspec.Struct, gc=False):
         called: When the recorder received the command, on the recorder's clock.
         at: The file offset of the command's frame.
         returned: When the recorder received the reply.
-        reply: The raw reply, or None if there was none.
+        reply: The raw reply without its attributes, or None if there was none.
         number: The position of the reply on its connection, starting at 1.
         silent: The reply was suppressed, for example by CLIENT REPLY.
         traces: The commands that each script or function executed, according to MONITOR. None if
@@ -124,6 +125,8 @@ class ReplyMatcher:
 
     def on_reply(self, data: bytes, time: int) -> None:
         """Process a reply or a push message from the server, received at `time`."""
+        while data[0] == _ATTRIBUTES:
+            data = data[parse_tree(data, 0)[1] :]
         self._reply_count += 1
         pending = self._pending_commands
         if (

@@ -40,6 +40,7 @@ from harness.redis.application.running.existing_servers import (
 from harness.redis.application.running.final_read import read_final_state
 from harness.redis.application.running.monitor_observer import MonitorObserver, observe_nodes
 from harness.redis.client import RedisConnection, replies
+from harness.redis.faults.proxy_commands import send_command_table
 from harness.running.assembly import TRAFFIC
 from harness.running.context import RunContext
 from harness.running.endpoint import poll_primaries
@@ -69,6 +70,7 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     after an error or cancellation.
     """
     run.owns_keys = False
+    await send_command_table(run.target, env.nodes)
     start_history_clock(run)
     await run.probes.watch_clocks()
     ahead_ms = await _clock_ahead_ms(run)
