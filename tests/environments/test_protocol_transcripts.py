@@ -29,6 +29,7 @@ OK, QUEUED, DENIED = "+OK\r\n", "+QUEUED\r\n", "-NOPERM denied\r\n"
 DATA, ADDRESS = "$6\r\n-@data\r\n", "*1\r\n$5\r\n@addr\r\n"
 UNKNOWN, INJECTED = "-ERR unknown command\r\n", "-LOADING injected\r\n"
 ATTRIBUTES = "|1\r\n+hint\r\n+@data\r\n"
+LONG = "@data" * 100
 MONITORED = '+1.5 [0 @data] "GET" "a"\r\n'
 RESP3, RESET = ("HELLO 3", "%1\r\n+proto\r\n:3\r\n"), ("RESET", "+RESET\r\n")
 PROBE = [("GET a", DATA), ("CLUSTER SLOTS", ADDRESS), ("GET b", DENIED), ("FAIL", UNKNOWN)]
@@ -65,6 +66,12 @@ SLOT_MOVES = [
 ]
 TRANSCRIPTS: dict[str, list[tuple]] = {
     "errors": [("GET a", "-MOVED 1 @addr\r\n"), ("NO", UNKNOWN.lower()), ("X", "!5\r\n@data\r\n")],
+    "long messages": [
+        RESP3,
+        (f"SET a {LONG} GET", array(LONG)),
+        (f"SUBSCRIBE {LONG} b", push(f"subscribe {LONG} :1"), push("subscribe b :2")),
+        ("SUBSCRIBE secret", DENIED),
+    ],
     "empty requests": [("",), ("ROLE", ADDRESS), ("",)],
     "RESP2 subscriptions": subscriptions(array, [("PING", array("pong x")), ("FAIL", UNKNOWN)]),
     "RESP3 subscriptions": [RESP3, *subscriptions(push, PROBE)],
@@ -115,12 +122,13 @@ TRANSCRIPTS: dict[str, list[tuple]] = {
 
 
 @contextlib.contextmanager
-def proxied(recording: Path, server: socket.socket) -> Iterator[tuple[Traffic, socket.socket]]:
+def proxied(
+    recording: Path | None, server: socket.socket
+) -> Iterator[tuple[Traffic, socket.socket]]:
     """Yield a proxy that takes ownership of the socket `server`, and the client's socket."""
     traffic = Traffic(0)
-    traffic.record(os.open(recording, os.O_WRONLY | os.O_CREAT | os.O_TRUNC), 1 << 30, 1 << 30)
-    traffic.rename(lambda _, reply: reply.replace(b"@", b"#").replace(b"_enabled", b"-enabled"))
-    traffic.add_rule("error", "", ["FAIL"], "", INJECTED[1:-2], 0, 0, 1)
+    if recording:
+        traffic.record(os.open(recording, os.O_WRONLY | os.O_CREAT | os.O_TRUNC), 1 << 30, 1 << 30)
     client, accepted = socket.socketpair()
     for each in accepted, server:
         each.setblocking(False)
@@ -135,14 +143,24 @@ def proxied(recording: Path, server: socket.socket) -> Iterator[tuple[Traffic, s
         traffic.end()
 
 
+def rewrite(_: str, reply: bytes) -> bytes:
+    return reply.replace(b"@", b"#").replace(b"_enabled", b"-enabled")
+
+
+def start_rejecting(traffic: Traffic) -> int:
+    return traffic.add_rule("error", "", ["FAIL"], "", INJECTED[1:-2], 0, 0, 1)
+
+
 def receive_all(client: socket.socket) -> str:
     return b"".join(iter(lambda: client.recv(1 << 16), b"")).decode()
 
 
-def play(steps: Sequence[tuple], recording: Path, rng: random.Random) -> str:
+def play(steps: Sequence[tuple], recording: Path | None, rng: random.Random, rewrites: bool) -> str:
     """Send a transcript with random pipelining and splits; return what the client receives."""
     server, other = socket.socketpair()
     with server, proxied(recording, other) as (traffic, client):
+        if rewrites:
+            traffic.rename(rewrite)
 
         def send(sender: socket.socket, data: bytes) -> None:
             while data:
@@ -155,7 +173,9 @@ def play(steps: Sequence[tuple], recording: Path, rng: random.Random) -> str:
             depth = rng.choice((1, 3, len(steps)))
             batch, steps = steps[:depth], steps[depth:]
             lines = [step[0].encode() for step in batch if step[0] is not None]
+            rule = start_rejecting(traffic) if b"FAIL" in lines else 0
             send(client, b"".join(rng.choice((pack(x.split()), x + b"\r\n")) for x in lines))
+            traffic.remove_rule(rule)
             send(server, "".join(each for step in batch for each in step[1:]).encode())
         server.shutdown(socket.SHUT_WR)
         return receive_all(client)
@@ -180,30 +200,32 @@ def check(steps: Sequence[tuple], recording: Path, rng: random.Random) -> None:
         expected += "".join(messages)
         if request:
             replies.append(messages[-1].removeprefix(ATTRIBUTES) if messages else None)
-    assert play(steps, recording, rng) == expected
+    assert play(steps, None, rng, rewrites=False) == expected.replace("#addr", "@addr")
+    assert play(steps, None, rng, rewrites=True) == expected
+    assert play(steps, recording, rng, rewrites=True) == expected
     assert recorded_replies(recording) == replies
 
 
 @pytest.mark.parametrize("name", TRANSCRIPTS)
 def test_a_transcript_shifts_no_reply(tmp_path: Path, name: str) -> None:
-    for seed in seeds(3):
+    for seed in seeds(1):
         check([*TRANSCRIPTS[name], *PROBE], tmp_path / "traffic", random.Random(seed))
 
 
 @pytest.mark.slow
 def test_transcripts_can_follow_each_other(tmp_path: Path) -> None:
-    for seed in seeds(40):
+    for seed in seeds(25):
         rng = random.Random(seed)
         chosen = rng.choices(list(TRANSCRIPTS.values()), k=5)
         steps = [step for each in chosen for step in (*each, *PROBE, RESET)]
         check(steps, tmp_path / "traffic", rng)
 
 
-def selected(folder: Path, lines: Sequence[str], commands: list[str], key: str = "") -> list[str]:
+def selected(lines: Sequence[str], commands: list[str], key: str = "") -> list[str]:
     """Return the requests that a rule matches, with a server that has the new command PEEK."""
     table, found = COMMANDS.with_reply([["peek", 3, ["readonly"], 2, 2, 1]]), []
     server, other = socket.socketpair()
-    with server, proxied(folder / "traffic", other) as (traffic, client):
+    with server, proxied(None, other) as (traffic, client):
         traffic.set_commands(rows_of(table))
         for line in lines:
             rule = traffic.add_rule("delay", "", commands, key, "", 0, 0, 0)
@@ -213,24 +235,24 @@ def selected(folder: Path, lines: Sequence[str], commands: list[str], key: str =
     return found
 
 
-def test_the_command_table_decides_the_categories(tmp_path: Path) -> None:
+def test_the_command_table_decides_the_categories() -> None:
     writes = ["set", "evalsha", "blpop", "new.command", "xgroup create", "cluster FLUSHSLOT"]
     reads = ["get", "httl", "scan", "xread", "eval_ro", "object encoding", "peek"]
     others = ["publish", "psubscribe", "wait", "function list"]
     lines = [*writes, *reads, *others, "hello", "multi", "exec", "client new", "sentinel masters"]
-    assert selected(tmp_path, lines, ["@write"]) == writes
-    assert selected(tmp_path, lines, ["@read"]) == reads
-    assert selected(tmp_path, lines, []) == writes + reads + others
+    assert selected(lines, ["@write"]) == writes
+    assert selected(lines, ["@read"]) == reads
+    assert selected(lines, []) == writes + reads + others
 
 
-def test_a_key_pattern_applies_to_channels_and_to_new_commands(tmp_path: Path) -> None:
+def test_a_key_pattern_applies_to_channels_and_to_new_commands() -> None:
     hits = ["publish k a", "ssubscribe a k", "peek a k", "new.command k"]
     misses = ["spublish a k", "pubsub channels k", "peek k a", "keys k"]
-    assert selected(tmp_path, hits + misses, [], "k*") == hits
+    assert selected(hits + misses, [], "k*") == hits
 
 
 @pytest.mark.slow
-def test_the_proxy_finds_the_same_keys_as_the_command_table(tmp_path: Path) -> None:
+def test_the_proxy_finds_the_same_keys_as_the_command_table() -> None:
     rng, lines, expected = random.Random(seeds(1)[0]), [], []
     for name, facts in COMMANDS.items():
         choices = ["k", "1", "2", *(spec.keyword or "a" for spec in facts.keys)]
@@ -238,7 +260,7 @@ def test_the_proxy_finds_the_same_keys_as_the_command_table(tmp_path: Path) -> N
             args = [*name.split("|"), *rng.choices(choices, k=size)]
             lines.append(" ".join(args))
             expected += lines[-1:] * any(args[at] == "k" for at in facts.key_positions(args))
-    assert selected(tmp_path, lines, [], "k") == expected
+    assert selected(lines, [], "k") == expected
 
 
 LIVE_COMMANDS = (
@@ -257,7 +279,9 @@ def test_random_pipelines_to_a_real_server_shift_no_reply(tmp_path: Path, versio
             commands = random.Random(seed).choices(LIVE_COMMANDS.split(","), k=15)
             pipeline = ";".join([*commands, "RESET;RESET;INFO cluster;FAIL;QUIT;"])
             server = socket.create_connection(("127.0.0.1", port))
-            with proxied(tmp_path / "traffic", server) as (_, client):
+            with proxied(tmp_path / "traffic", server) as (traffic, client):
+                traffic.rename(rewrite)
+                start_rejecting(traffic)
                 client.sendall(pipeline.replace(";", "\r\n").encode())
                 received = receive_all(client)
             assert received.endswith(f"-enabled:0\r\n\r\n{INJECTED}{OK}"), pipeline

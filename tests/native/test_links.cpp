@@ -191,7 +191,7 @@ TEST_CASE("the recorder and the rewriter handle corrupted requests and replies s
     std::mt19937 rng(seed);
     Recorder recorder(open(none.c_str(), O_WRONLY));
     ConnectionRecorder connection(recorder, "n1");
-    Intercepted proxy(rename, &connection);
+    Intercepted proxy(rename, seed % 2 ? &connection : nullptr);
     std::string requests = damaged(rng, Sender::CLIENT), replies = damaged(rng, Sender::SERVER);
     for (const std::string& each : {requests, replies}) {
       split_args(each);

@@ -77,15 +77,16 @@ class CommandInterceptor {
 
   // Takes bytes that the client sent.
   void on_request(std::string_view chunk) {
-    split(requests_, chunk);
-    flush_requests();
+    split(requests_, chunk, has_rules() || dropped_by_);
+    copies_ ? flush_requests() : connection_.forward_requests(chunk);
   }
 
   // Takes bytes that the server sent.
   void on_reply(std::string_view chunk) {
     if (requests_.is_opaque && matcher_.expects_only_ordinary_replies()) replies_.is_opaque = true;
-    split(replies_, chunk);
-    flush_replies();
+    split(replies_, chunk,
+          settings_.rewrite_addresses || dropped_by_ || !matcher_.expects_only_ordinary_replies());
+    copies_ ? flush_replies() : connection_.forward_replies(chunk, false);
   }
 
   // Ends a drop that still waits for the server, for example for the reply to a blocking command.
@@ -102,6 +103,7 @@ class CommandInterceptor {
     bool is_opaque = false;  // whether the remaining bytes pass without inspection
   };
   static constexpr size_t MAX_IDLE_BUFFER_BYTES = 1 << 17;
+  static constexpr size_t HEAD_BYTES = 256;  // longer than any command name
 
   InterceptedConnection& connection_;
   InterceptorSettings& settings_;
@@ -109,7 +111,8 @@ class CommandInterceptor {
   ConnectionRecorder* recorder_;
   ReplyMatcher matcher_;
   Stream requests_{MessageSplitter(Sender::CLIENT)}, replies_{MessageSplitter(Sender::SERVER)};
-  std::string output_;  // the bytes to forward, of the current call
+  bool copies_ = false;  // whether the current call forwards `output_` instead of its input
+  std::string output_;   // the bytes to forward, of the current call
   // The client's reply for each pending marker; empty if the marker ends the connection.
   std::map<size_t, std::string> markers_;
   size_t marker_count_ = 0;
@@ -123,7 +126,8 @@ class CommandInterceptor {
   }
 
   // Handles each message that ends in `chunk`. An incomplete message waits only if it may change.
-  void split(Stream& stream, std::string_view chunk) {
+  void split(Stream& stream, std::string_view chunk, bool may_change) {
+    copies_ = may_change || (stream.is_held && !stream.part.empty());
     if (recorder_) recorder_->on_received();
     while (!chunk.empty() && !stream.is_opaque) {
       size_t size = 0;
@@ -136,7 +140,7 @@ class CommandInterceptor {
       add_bytes(stream, chunk.substr(0, size), found == MessageSplitter::Result::COMPLETE);
       chunk.remove_prefix(size);
     }
-    if (!stream.is_opaque) return;
+    if (!stream.is_opaque || !copies_) return;
     if (stream.is_held) output_ += std::exchange(stream.part, {});
     output_ += chunk;
   }
@@ -144,12 +148,27 @@ class CommandInterceptor {
   void add_bytes(Stream& stream, std::string_view bytes, bool ends_message) {
     bool is_request = &stream == &requests_;
     if (stream.part.empty())
-      stream.is_held = ends_message || (is_request ? has_rules() : may_change_reply(bytes[0]));
-    if (!stream.is_held) output_ += bytes;
-    if (!stream.part.empty() || !ends_message) bytes = stream.part.append(bytes);
+      stream.is_held =
+          copies_ && (ends_message || (is_request ? has_rules() : may_change_reply(bytes[0])));
+    if (copies_ && !stream.is_held) output_ += bytes;
+    if (!stream.part.empty() || !ends_message) {
+      std::string_view head =
+          bytes.substr(0, HEAD_BYTES - std::min(HEAD_BYTES, stream.part.size()));
+      stream.part += head;
+      if (needs_whole_message(stream)) stream.part += bytes.substr(head.size());
+      bytes = stream.part;
+    }
     if (!ends_message) return;
     is_request ? handle_request(bytes) : handle_reply(bytes);
     clear(stream.part);
+  }
+
+  // The head of most messages is enough to match them, which saves copying large values.
+  bool needs_whole_message(const Stream& stream) const {
+    if (recorder_ || stream.is_held) return true;
+    if (&stream == &replies_) return stream.part[0] == '|' || matcher_.is_subscribed();
+    return stream.part[0] != '*' ||
+           ReplyMatcher::may_change_state(command_name(stream.part).value_or(""));
   }
 
   bool has_rules() const { return !settings_.rules.active.empty(); }
@@ -181,24 +200,25 @@ class CommandInterceptor {
       if (requests_.is_held) output_ += request;
       return;
     }
-    const CommandFacts& facts = settings_.commands.find(*name, request);
-    if (recorder_) recorder_->add_request(*name, request, is_one_of(facts.category, "@write"));
+    if (recorder_)
+      recorder_->add_request(*name, request,
+                             is_one_of(settings_.commands.find(*name, request).category, "@write"));
     if (is_one_of(*name, "sync", "psync")) stop_inspecting("it follows the server as a replica");
     if (dropped_by_) return;
     if (is_one_of(*name, "multi", "exec", "discard", "reset")) sent_multi_ = *name == "multi";
     const CommandRule* rule = nullptr;
-    if (requests_.is_held && has_rules()) rule = select_rule(*name, request, facts);
+    if (requests_.is_held && has_rules()) rule = select_rule(*name, request);
     if (!sent_multi_) drop_at_exec_.reset();
     rule ? apply(*rule, *name, request) : forward(*name, request);
   }
 
   // Returns the rule that acts on a request now, or nullptr.
-  const CommandRule* select_rule(const std::string& name, std::string_view request,
-                                 const CommandFacts& facts) {
+  const CommandRule* select_rule(const std::string& name, std::string_view request) {
     if (drop_at_exec_ && name == "exec")
       if (const CommandRule* rule = settings_.rules.count_deferred(*drop_at_exec_)) return rule;
     std::vector<std::string> args = split_args(request);
     args[0] = name;
+    const CommandFacts& facts = settings_.commands.find(name, request);
     const CommandRule* rule = settings_.rules.select(node_, args, facts, sent_multi_);
     if (!rule || rule->action != CommandAction::DROP_REPLY || !sent_multi_) return rule;
     drop_at_exec_ = rule->id;  // a queued command is executed only by EXEC

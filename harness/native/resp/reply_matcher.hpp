@@ -8,7 +8,9 @@
 // `reply_matching.py` applies this rule to recordings. `test_protocol_transcripts.py` tests both.
 #pragma once
 
+#include <algorithm>
 #include <deque>
+#include <functional>
 #include <string>
 #include <string_view>
 #include <utility>
@@ -35,17 +37,31 @@ class ReplyMatcher {
     size_t marker = 0;  // the number of a MARKER
   };
 
+  static bool may_change_state(std::string_view name) {
+    return is_one_of(name, "client", "discard", "exec", "hello", "monitor", "multi", "reset") ||
+           name.ends_with("subscribe");
+  }
+
   // Notes a request that the server will receive. `match` returns `result` for its reply.
   void expect(std::string_view name, std::string_view request, Match result) {
-    if (is_one_of(name, "client", "discard", "exec", "hello", "monitor", "multi", "reset") ||
-        name.ends_with("subscribe"))
-      append(pending_, parse_state_change(name, split_args(request), result));
+    if (may_change_state(name))
+      pending_.push_back(parse_state_change(name, split_args(request), result));
+    else if (result.role == ReplyRole::ORDINARY && !pending_.empty() &&
+             pending_.back().is_ordinary())
+      pending_.back().count++;
     else
-      append(pending_, {result});
+      pending_.push_back({result});
   }
 
   // Takes the server's next complete message, without its attributes.
   Match match(std::string_view reply) {
+    bool has_modes = replies_off_ || skips_next_ || monitors_ || in_multi_ || after_sunsubscribe_ ||
+                     is_subscribed();
+    // This is a fast path for pipelines of ordinary commands.
+    if (!has_modes && reply[0] != '>' && !pending_.empty() && pending_.front().count > 1) {
+      pending_.front().count--;
+      return {};
+    }
     std::string_view kind = first_string(reply);
     bool confirms = kind.ends_with("subscribe") && reply.substr(1).starts_with("3\r");
     bool pushed = is_push(reply, kind, confirms);
@@ -62,7 +78,9 @@ class ReplyMatcher {
     return !pending_.empty() && is_possible_reply(reply) ? complete(reply) : Match{};
   }
 
-  bool expects_only_ordinary_replies() const { return is_ordinary(pending_); }
+  bool expects_only_ordinary_replies() const {
+    return pending_.empty() || (pending_.size() == 1 && pending_.front().is_ordinary());
+  }
   bool is_subscribed() const { return channels_ + patterns_ + shard_channels_ > 0; }
 
  private:
@@ -82,17 +100,6 @@ class ReplyMatcher {
   // When a slot moves, the server pushes `sunsubscribe`, which looks like the reply to a pending
   // SUNSUBSCRIBE. The real reply then follows: a second confirmation, or MOVED.
   bool after_sunsubscribe_ = false;
-
-  static bool is_ordinary(const std::deque<Request>& requests) {
-    return requests.empty() || (requests.size() == 1 && requests.front().is_ordinary());
-  }
-
-  static void append(std::deque<Request>& requests, Request&& request) {
-    if (request.is_ordinary() && !requests.empty() && requests.back().is_ordinary())
-      requests.back().count++;
-    else
-      requests.push_back(std::move(request));
-  }
 
   static Request parse_state_change(std::string_view name, const std::vector<std::string>& args,
                                     Match result) {
@@ -178,7 +185,7 @@ class ReplyMatcher {
     if (change == "exec") return end_transaction(reply);
     if (in_multi_ && !is_one_of(change, "discard", "multi", "reset") &&
         is_one_of(reply, "", "+QUEUED\r\n")) {
-      append(queued_, std::move(request));
+      queued_.push_back(std::move(request));
       return {};
     }
     bool refused = reply.empty() ? in_subscriber_mode() && change != "reset" : is_error(reply);
@@ -189,7 +196,8 @@ class ReplyMatcher {
   // Makes the queued requests pending again if they were executed and are not all ordinary.
   Match end_transaction(std::string_view reply) {
     bool executed = reply.empty() || (reply[0] == '*' && reply[1] != '-');
-    bool unpacks = executed && !is_ordinary(queued_);
+    bool unpacks = executed &&
+                   !std::all_of(queued_.begin(), queued_.end(), std::mem_fn(&Request::is_ordinary));
     for (; !queued_.empty(); queued_.pop_back())
       if (unpacks) pending_.push_front(std::move(queued_.back()));
     in_multi_ = false;
