@@ -12,10 +12,11 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import takewhile
 from typing import Final
 
+from xxhash import xxh3_64_intdigest
+
 from harness.redis.resp import Command, Error
 from targets.engine.execution import Call
 from targets.engine.models.base import UNUSED_RNG
-from targets.engine.models.digests import MAX_LENGTH, xxh3_64
 from targets.engine.models.nondeterminism import is_determined
 from targets.engine.models.protocol import Keyspace, SentCommand
 from targets.engine.models.replies import equal_in_any_order, is_error
@@ -32,8 +33,7 @@ _DISTANCE_STEP: Final = 0.0002  # replies round distances to four decimals
 def _check_digest_condition(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Check SET or DELEX, which may have the condition IFDEQ or IFDNE.
 
-    The reply shows whether the condition held. If it does not, the model computes the digest, which
-    it can do only for a short value.
+    The reply shows whether the condition held. If it does not, the model computes the digest.
     """
     command, first = sent.command, 3 if sent.entry.name == "SET" else 2
     if len(command) < first + 2:
@@ -49,8 +49,9 @@ def _check_digest_condition(keyspace: Keyspace, sent: SentCommand) -> bool:
         return not sent.known  # a correct server returns an error here
     elif sent.known and b"GET" not in options:
         applies = sent.seen in ("OK", 1)
-    elif len(value) <= MAX_LENGTH and _has_one_digest(command[at:], options):
-        applies = (int(command[at + 1], 16) == xxh3_64(value)) == (command[at].upper() == b"IFDEQ")
+    elif _has_one_digest(command[at:], options):
+        is_equal = int(command[at + 1], 16) == xxh3_64_intdigest(value)
+        applies = is_equal == (command[at].upper() == b"IFDEQ")
     else:
         return keyspace.accept_unchecked(sent)
     if not applies and sent.entry.name == "SET" and b"GET" in options:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from targets.engine.models.digests import MAX_LENGTH, xxh3_64
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.version import Version
 
@@ -16,11 +15,6 @@ DIGESTS = {
 }  # fmt: skip
 
 
-@pytest.mark.parametrize("size", DIGESTS)
-def test_digests_match_redis(size):
-    assert xxh3_64(bytes(range(size))) == int(DIGESTS[size], 16)
-
-
 @pytest.mark.parametrize(
     ("old", "condition", "after"),
     [
@@ -29,7 +23,8 @@ def test_digests_match_redis(size):
         ("", ("IFDEQ", DIGESTS[2]), {""}),
         ("", ("IFDNE", DIGESTS[2]), {"new"}),
         ("", ("IFDEQ", "short"), {"", "new"}),
-        ("x" * (MAX_LENGTH + 1), ("IFDEQ", DIGESTS[0]), {"", "new"}),
+        ("x" * 241, ("IFDNE", DIGESTS[0]), {"new"}),
+        *((bytes(range(n)).decode("latin-1"), ("IFDEQ", DIGESTS[n]), {"new"}) for n in DIGESTS),
     ],
 )
 def test_unanswered_conditional_set_has_one_outcome_if_the_digest_is_known(old, condition, after):
