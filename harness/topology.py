@@ -21,11 +21,12 @@ def split_slots(count: int) -> list[tuple[int, int]]:
     return [(first, last - 1) for first, last in itertools.pairwise(ends)]
 
 
-def slot_of(key: str) -> int:
+def slot_of(key: str | bytes) -> int:
     """Return the hash slot of a key, from its hash tag `{...}` if it has one."""
-    tag, closed, _ = key.partition("{")[2].partition("}")
+    data = key.encode("latin-1") if isinstance(key, str) else key
+    tag, closed, _ = data.partition(b"{")[2].partition(b"}")
     # `crc_hqx` with an initial value of 0 is CRC16-XMODEM, the checksum of Redis Cluster.
-    return crc_hqx((tag if tag and closed else key).encode("latin-1"), 0) % SLOTS
+    return crc_hqx(tag if tag and closed else data, 0) % SLOTS
 
 
 @dataclass(frozen=True, kw_only=True)

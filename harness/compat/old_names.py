@@ -1739,7 +1739,7 @@ NAMES: Final = {
     "targets.engine.hyperloglog:BITS": "targets.engine.datatypes.hyperloglog:INDEX_BITS",
     "targets.engine.interpreter:borrowed": "targets.engine.lua.interpreter:borrow_interpreter",
     "targets.engine.interpreter:forget": "targets.engine.lua.interpreter:discard_idle_interpreter",
-    "targets.engine.keys:matches": "targets.engine.datatypes.keys:matches_glob",
+    "targets.engine.keys:matches": "harness.redis.globs:matches_glob",
     "targets.engine.listpack:HEADER": "targets.engine.serialization.listpack:HEADER_BYTES",
     "targets.engine.listpack:element": "targets.engine.serialization.listpack:encode_element",
     "targets.engine.lists:count_option": "targets.engine.datatypes.lists:parse_count_option",

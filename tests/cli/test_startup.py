@@ -13,8 +13,8 @@ import pytest
 from redis.crc import key_slot
 
 from harness.checkers import consistency, convergence, isolation, model_names
+from harness.topology import slot_of
 from targets.memorydb_py.deployment import SERVER_IMPORTS
-from targets.memorydb_py.slots.ownership import slot_of
 
 pytestmark = pytest.mark.system
 

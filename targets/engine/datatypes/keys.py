@@ -3,9 +3,6 @@
 Every key is read through `Call.peek`. On a primary, `peek` deletes an expired key, so even a
 read-only command can propagate a DEL. Commands that read the whole keyspace set `Call.whole`,
 because their replies depend on keys that they do not name.
-
-The glob matcher backtracks only to the last star. With full backtracking, `*a*a*a*a*b` would try
-every way to divide a long run of `a` among the stars, and one KEYS would block all clients.
 """
 
 from __future__ import annotations
@@ -13,6 +10,7 @@ from __future__ import annotations
 import copy
 from typing import Any
 
+from harness.redis.globs import matches_glob
 from harness.redis.resp import OK, BadSyntax, Command, Error, Simple
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import INT64, integer, quote_for_error
@@ -20,8 +18,6 @@ from targets.engine.table import ALL, ONE
 from targets.engine.values import KINDS, VectorSet
 
 COMMANDS: Commands = Commands()
-
-MAX_STARS = 1000  # a glob pattern with more stars never matches, as in Redis since 7.2.6
 
 
 @COMMANDS.command("PING", -1, "fast")
@@ -98,57 +94,6 @@ def _keys(call: Call, cmd: Command) -> Any:
     found = [key for key in call.state.values if matches_glob(key, cmd[1])]
     expired = {key for key in found if call.state.is_expired(key, call.time_ms)}
     return [key for key in found if key not in expired or call.peek(key) is not None]
-
-
-def matches_glob(text: bytes, pattern: bytes) -> bool:
-    """Match Redis' glob patterns: `*`, `?`, `[a-z]`, `[^a]`; a backslash escapes."""
-    p = t = stars = 0
-    backtrack: tuple[int, int] | None = None  # pattern and text positions after the last star
-    while t < len(text):
-        if pattern[p : p + 1] == b"*":
-            stars += pattern[p + 1 : p + 2] != b"*"
-            p += 1
-            backtrack = p, t
-            if p == len(pattern) or stars > MAX_STARS:
-                return stars <= MAX_STARS
-            continue
-        matched, after = (
-            _match_pattern_element(pattern, p, text[t]) if p < len(pattern) else (False, p)
-        )
-        if matched:
-            p, t = after, t + 1
-        elif backtrack is None:
-            return False
-        else:
-            p, t = backtrack = backtrack[0], backtrack[1] + 1
-    return not pattern[p:].strip(b"*")
-
-
-def _match_pattern_element(pattern: bytes, p: int, byte: int) -> tuple[bool, int]:
-    """Match a byte against the pattern element at `p`; return (matched, next pattern index)."""
-    one = pattern[p : p + 1]
-    if one == b"?":
-        return True, p + 1
-    if one == b"\\" and p + 1 < len(pattern):
-        return pattern[p + 1] == byte, p + 2
-    if one != b"[":
-        return pattern[p] == byte, p + 1
-    p += 1
-    negated = pattern[p : p + 1] == b"^"
-    p += negated
-    matched = False
-    while p < len(pattern) and pattern[p : p + 1] != b"]":
-        if pattern[p : p + 1] == b"\\" and p + 1 < len(pattern):
-            p += 1
-            matched |= pattern[p] == byte
-        elif pattern[p + 1 : p + 2] == b"-" and p + 2 < len(pattern):
-            low, high = sorted((pattern[p], pattern[p + 2]))
-            matched |= low <= byte <= high
-            p += 2
-        else:
-            matched |= pattern[p] == byte
-        p += 1
-    return matched != negated, min(p + 1, len(pattern))
 
 
 def _flush_keyspace(call: Call, cmd: Command) -> Any:

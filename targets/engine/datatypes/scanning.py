@@ -15,8 +15,8 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 from zlib import crc32
 
+from harness.redis.globs import matches_glob
 from harness.redis.resp import BadSyntax, Command, Error, number_text
-from targets.engine.datatypes.keys import matches_glob
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer
 from targets.engine.table import ONE

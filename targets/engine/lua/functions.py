@@ -17,8 +17,8 @@ from typing import Any, Final
 
 from lupa import lua51
 
+from harness.redis.globs import matches_glob
 from harness.redis.resp import OK, Command, Error, Map, Members, Simple
-from targets.engine.datatypes.keys import matches_glob
 from targets.engine.execution import Call, Commands, add_container
 from targets.engine.lua.conversion import to_lua
 from targets.engine.lua.eval_commands import NOT_BUSY, RUN_FLAGS, split_keys_and_argv, split_shebang

@@ -6,15 +6,13 @@ same result at that time.
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
-from targets.engine.datatypes.keys import matches_glob
+from harness.redis.globs import glob_matcher
 from targets.engine.history_encoding import argument_bytes, shorten_reply_string
 
 LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
-_SPECIAL: Final = re.compile(rb"[*?\\\[]")
 
 
 def listing_differences(
@@ -55,15 +53,6 @@ def _parse_listing_args(args: Sequence[Any]) -> tuple[bytes, bool]:
         return argument_bytes(args[1]), True
     options = {str(w).upper(): each for w, each in zip(args[2::2], args[3::2], strict=False)}
     return argument_bytes(options.get("MATCH", "*")), "TYPE" not in options
-
-
-def glob_matcher(pattern: bytes) -> Callable[[bytes], bool]:
-    """Return a predicate that matches keys against a glob pattern."""
-    if pattern == b"*":
-        return lambda key: True
-    if pattern[-1:] == b"*" and _SPECIAL.search(pattern[:-1]) is None:
-        return lambda key: key.startswith(pattern[:-1])
-    return lambda key: matches_glob(key, pattern)
 
 
 def _key_as_in_reply(key: bytes) -> str:

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 from harness.history.recorded_commands import RecordedCommand, commands_in
 from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
+from harness.redis.globs import glob_matcher
 from harness.redis.resp import Error
 from targets.engine.frozen_state import (
     FrozenEntries,
@@ -32,7 +33,6 @@ from targets.engine.models.commands import modelled_commands
 from targets.engine.models.database_transfers import Transfers
 from targets.engine.models.fast_path import FastPath
 from targets.engine.models.guesses import Guesses
-from targets.engine.models.key_listings import glob_matcher
 from targets.engine.models.keyspace import (
     FLUSHES,
     OTHER,

@@ -16,8 +16,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
-import anycrc
-
+from harness.redis.checksum import crc64
 from targets.engine.datatypes.stream_groups import entries_added_up_to
 from targets.engine.datatypes.streams import UINT64, append_entry, new_block, to_signed_64
 from targets.engine.serialization import listpack
@@ -50,17 +49,10 @@ SET_LISTPACK, STREAM_3 = 20, 21
 
 # a quicklist node that holds one element instead of a listpack
 _PLAIN_NODE: Final = 1
-_CRC: Final = anycrc.Model("CRC64-REDIS")
 
 
 class Malformed(ValueError):
     """The data is not valid RDB; the message describes the fault and usually its position."""
-
-
-def crc64(data: bytes, before: int = 0) -> int:
-    """Return Redis's CRC-64 of `data`, continuing from the checksum `before`."""
-    found: int = _CRC.calc(data, before)
-    return found
 
 
 # --- writing

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Final
 
+from harness.redis.checksum import crc64
 from harness.redis.resp import Error
 from targets.engine.lua import functions
 from targets.engine.serialization import rdb
@@ -52,7 +53,7 @@ def assemble_file(body: bytes, auxiliary: Mapping[bytes, bytes]) -> bytes:
     head = bytearray(_MAGIC + b"%04d" % rdb.VERSION)
     for name, text in auxiliary.items():
         head += bytes([_AUX]) + rdb.encode_string(name) + rdb.encode_string(text)
-    checksum = rdb.crc64(body, rdb.crc64(bytes(head)))
+    checksum = crc64(body, crc64(bytes(head)))
     return b"".join((head, body, checksum.to_bytes(8, "little")))
 
 
@@ -65,7 +66,7 @@ def is_damaged(data: bytes) -> bool:
     """Return whether a file of any RDB version has a checksum that does not match."""
     stored = int.from_bytes(data[-8:], "little")
     # Redis stores 0 if checksums are disabled (`rdbchecksum no`).
-    return stored != 0 and stored != rdb.crc64(data[:-8])
+    return stored != 0 and stored != crc64(data[:-8])
 
 
 class Loader:

@@ -7,6 +7,7 @@ from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol, runtime_checkable
 
+from harness.topology import slot_of
 from targets.engine.protocol import DigestEngine, Engine, KeyMigrationEngine, SynchronousEngine
 from targets.memorydb_py import entries
 from targets.memorydb_py.entries import InapplicableEntry, check_applied
@@ -17,7 +18,6 @@ from targets.memorydb_py.slots.migrations import (
     slot_in_ranges,
     split_migrating_effects,
 )
-from targets.memorydb_py.slots.ownership import slot_of
 
 REPLAY_ERRORS = (InapplicableEntry, entries.UndecodableBatch)  # the exceptions that `replay` raises
 

@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from harness.redis.resp import Command
+from harness.topology import slot_of
 from targets.bugs import Bugs, Hit, OriginalMethod
 from targets.engine.python import PythonEngine
 from targets.engine.table import CommandSpec
@@ -21,7 +22,6 @@ from targets.memorydb_py.slots.migrations import (
     MigrationState,
     split_migrating_effects,
 )
-from targets.memorydb_py.slots.ownership import slot_of
 
 REAPPLIED_ENTRIES = 1  # how many entries `resumed_too_early` applies twice
 # How long `old_owner_serves_on` keeps serving migrated slots.

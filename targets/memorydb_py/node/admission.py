@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol
 
 from harness.points import sometimes
 from harness.redis.resp import Command, Error
+from harness.topology import slot_of
 from targets.engine.protocol import CostEstimatingEngine, Engine, ScriptingEngine
 from targets.engine.table import (
     FUNCTIONS,
@@ -35,7 +36,7 @@ from targets.memorydb_py.node.lease import LONG_WORK_ELEMENTS
 from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.slots.ownership import crosses_slots, slot_of
+from targets.memorydb_py.slots.ownership import crosses_slots
 from targets.servers.statistics import Statistics
 
 # The commands that Amazon MemoryDB does not offer, for `--option restricted-commands=1`. They are

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
+from harness.redis.globs import matches_glob
 from harness.redis.resp import Error, Push
-from targets.engine.datatypes.keys import matches_glob
 from targets.engine.protocol import Event, Message
 from targets.memorydb_py.log.interface import Directory
 from targets.memorydb_py.node.connection import Connection

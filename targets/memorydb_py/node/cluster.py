@@ -19,9 +19,10 @@ import msgspec
 
 from harness.host import Address
 from harness.redis.resp import Error
+from harness.topology import SLOTS
 from targets.memorydb_py.log.interface import NodeInfo
 from targets.memorydb_py.node.context import NodeContext
-from targets.memorydb_py.slots.ownership import NEVER_SEEN, SLOTS, Range, SlotMap, equal_value_runs
+from targets.memorydb_py.slots.ownership import NEVER_SEEN, Range, SlotMap, equal_value_runs
 
 NEW_OWNER_TIMEOUT_S = 2.0  # how long clients wait for the new owner of a slot
 NOT_SERVED = Error("CLUSTERDOWN Hash slot not served")

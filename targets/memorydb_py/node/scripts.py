@@ -25,6 +25,7 @@ from greenlet import getcurrent, greenlet
 from harness.host import Host
 from harness.points import sometimes
 from harness.redis.resp import OK, Command, Error, Map
+from harness.topology import slot_of
 from targets.engine.lua.functions import function_stats_reply
 from targets.engine.lua.scripts import READ_ONLY
 from targets.engine.protocol import Context, Engine, Outcome, ScriptingEngine
@@ -36,7 +37,6 @@ from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.monitoring import CommandMonitoring
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
-from targets.memorydb_py.slots.ownership import slot_of
 from targets.servers.statistics import Statistics
 
 COMMANDS_PER_PAUSE = 200  # simulated cost, in commands, of a script's work between two pauses

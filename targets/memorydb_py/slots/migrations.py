@@ -16,6 +16,7 @@ from typing import Any
 
 import msgspec
 
+from harness.topology import slot_of
 from targets.engine.parsing import quote_for_error
 from targets.engine.protocol import Engine, KeyMigrationEngine, SynchronousEngine
 from targets.engine.serialization.rdb import Malformed
@@ -29,7 +30,6 @@ from targets.memorydb_py.slots.ownership import (
     Range,
     format_slot_ranges,
     parse_slot_ranges,
-    slot_of,
 )
 
 _state_decoder = msgspec.msgpack.Decoder(

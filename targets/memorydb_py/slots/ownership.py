@@ -1,22 +1,13 @@
-"""Hash slots, as in Redis Cluster, and the slots that a shard owns according to its log."""
+"""The hash slots that a shard owns according to its log."""
 
 from __future__ import annotations
 
 import itertools
-from binascii import crc_hqx
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Generic, TypeVar
 
-SLOTS = 16384
-
-
-def slot_of(key: bytes) -> int:
-    """Return a key's hash slot, 0 to 16383, honouring hash tags."""
-    start = key.find(b"{") + 1
-    end = key.find(b"}", start) if start else 0
-    # `crc_hqx` is the checksum of Redis Cluster. Importing redis-py for it would slow every start.
-    return crc_hqx(key[start:end] if end > start else key, 0) % SLOTS
+from harness.topology import SLOTS, slot_of
 
 
 def crosses_slots(keys: Sequence[bytes]) -> bool:

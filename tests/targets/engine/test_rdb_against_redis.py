@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from harness.redis.checksum import crc64
 from harness.redis.resp import encode
 from targets.engine.serialization import rdb_file
 from targets.engine.serialization.digest import digest
-from targets.engine.serialization.rdb import crc64
 from targets.engine.state import State
 from tests.support.command_shapes import RandomCommands
 from tests.support.engine import execute

@@ -6,12 +6,11 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from harness.topology import split_slots
+from harness.topology import slot_of, split_slots
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.processes import Parts
-from targets.memorydb_py.slots.ownership import slot_of
 from tests.targets.memorydb_py.logs import AZS
 from tests.targets.memorydb_py.shards import CLOSED, SHORT, TIMED_OUT, NodeConnection, Shards
 

@@ -10,7 +10,7 @@ import struct
 from collections.abc import Sequence
 from typing import Final
 
-import anycrc
+from harness.redis.checksum import crc64
 
 # With elements and counts up to this size, every length in a ziplist or zipmap takes one byte.
 MAX_SIZE: Final = 63
@@ -23,7 +23,6 @@ RDB_TYPES: Final = {
     "hash": (_ZIPMAP, _HASH_ZIPLIST),
     "sorted-set": (_ZSET, _ZSET_ZIPLIST),
 }
-_CRC: Final = anycrc.Model("CRC64-REDIS")
 
 
 def old_payload(rng: random.Random, kind: str, members: Sequence[bytes]) -> bytes:
@@ -40,7 +39,7 @@ def old_payload(rng: random.Random, kind: str, members: Sequence[bytes]) -> byte
         node_count = b"\1" if rdb_type == _QUICKLIST else b""
         body = node_count + _string(_ziplist(items))
     data = bytes([rdb_type]) + body + struct.pack("<H", _RDB_VERSION)
-    return data + struct.pack("<Q", _CRC.calc(data))
+    return data + struct.pack("<Q", crc64(data))
 
 
 def _string(data: bytes) -> bytes:

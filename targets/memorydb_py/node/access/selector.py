@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Literal, NamedTuple
 
+from harness.redis.globs import matches_glob
 from harness.redis.resp import Command
-from targets.engine.datatypes.keys import matches_glob
 from targets.engine.introspection.permissions import CATEGORIES, categories_of, key_flags
 from targets.engine.table import CommandSpec
 

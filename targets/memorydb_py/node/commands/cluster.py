@@ -9,11 +9,11 @@ from itertools import islice
 from typing import Any
 
 from harness.redis.resp import OK, Command, Error, Map
+from harness.topology import SLOTS, slot_of
 from targets.engine.parsing import integer
 from targets.memorydb_py.node.commands.table import Commands, add_container
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.slots.ownership import SLOTS, slot_of
 
 COMMANDS: Commands = Commands()
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
+from harness.redis.globs import matches_glob
 from harness.redis.resp import BadSyntax, Command, Error, Members, Simple
-from targets.engine.datatypes.keys import matches_glob
 from targets.engine.introspection.descriptions import (
     Table,
     command_docs_reply,

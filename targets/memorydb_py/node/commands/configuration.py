@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import asdict
 
+from harness.redis.globs import matches_glob
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map
-from targets.engine.datatypes.keys import matches_glob
 from targets.engine.encodings import Encodings
 from targets.engine.parsing import integer, quote_for_error
 from targets.memorydb_py.node.channels import normalize_event_flags

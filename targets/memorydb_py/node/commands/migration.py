@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import Any
 
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map
+from harness.topology import SLOTS
 from targets.engine.parsing import integer, quote_for_error
 from targets.memorydb_py.node.commands.cluster import cluster_subcommand, leader_of, node_id
 from targets.memorydb_py.node.commands.table import Commands
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.slots.migrations import slot_in_ranges
-from targets.memorydb_py.slots.ownership import SLOTS
 
 COMMANDS: Commands = Commands()
 

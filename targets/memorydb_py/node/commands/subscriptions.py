@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import asyncio
 
+from harness.redis.globs import matches_glob
 from harness.redis.resp import Command, Push
-from targets.engine.datatypes.keys import matches_glob
+from harness.topology import slot_of
 from targets.engine.table import wrong_subcommand_args
 from targets.memorydb_py.node.admission import CROSSSLOT
 from targets.memorydb_py.node.channels import Listeners
 from targets.memorydb_py.node.commands.table import Commands, add_container
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.slots.ownership import crosses_slots, slot_of
+from targets.memorydb_py.slots.ownership import crosses_slots
 
 COMMANDS: Commands = Commands()
 

@@ -30,6 +30,7 @@ from typing import Protocol
 from harness.host import Host
 from harness.points import sometimes
 from harness.redis.resp import Command
+from harness.topology import slot_of
 from targets.engine.parsing import quote_for_error
 from targets.engine.protocol import Engine, KeyMigrationEngine
 from targets.memorydb_py import entries
@@ -47,7 +48,7 @@ from targets.memorydb_py.slots.migrations import (
     slot_in_ranges,
     split_migrating_effects,
 )
-from targets.memorydb_py.slots.ownership import Range, format_slot_ranges, slot_of
+from targets.memorydb_py.slots.ownership import Range, format_slot_ranges
 
 MIGRATION_MIN_VERSION = 3  # the first engine version that supports slot migration
 POLL_INTERVAL_S = 0.02

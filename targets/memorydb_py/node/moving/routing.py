@@ -13,6 +13,7 @@ from typing import Any, Protocol
 from harness.host import Host
 from harness.points import sometimes
 from harness.redis.resp import Command, Error
+from harness.topology import slot_of
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py.log.interface import Directory, NodeInfo
 from targets.memorydb_py.node.blocking import Blocking
@@ -23,7 +24,7 @@ from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.migrations import FLUSHES, slot_in_ranges
-from targets.memorydb_py.slots.ownership import Range, format_slot_ranges, slot_of
+from targets.memorydb_py.slots.ownership import Range, format_slot_ranges
 from targets.servers.transactions import Transactions
 
 

@@ -10,7 +10,7 @@ import random
 
 import pytest
 
-from targets.engine.serialization import rdb
+from harness.redis.checksum import crc64
 from tests.redis.application.recording.recording_builder import Tape, bulk
 from tests.support.application.recordings import QUEUED, check_recording
 from tests.support.exploration import seeds
@@ -139,7 +139,7 @@ def test_a_move_in_a_transaction_that_watches_another_key_is_tracked(tmp_path):
 @pytest.mark.parametrize(("restored", "is_checked"), [(b"1", True), (b"wrong", False)])
 def test_restoring_an_unparsable_payload_yields_the_dumped_value(tmp_path, restored, is_checked):
     body = b"\xc8a format of the future\x0a\x00"
-    payload = body + rdb.crc64(body).to_bytes(8, "little")
+    payload = body + crc64(body).to_bytes(8, "little")
     tape = Tape(tmp_path / "traffic.bin")
     tape.open()
     tape.exchange("SET a 1")

@@ -8,7 +8,7 @@ import pytest
 from harness.redis.application.checking.streaming import StreamingVerifier
 from harness.redis.application.recording.activity.queues import MAX_QUEUES, QUEUE_COMMANDS
 from harness.redis.application.recording.activity.spans import Spans, TimeSample
-from harness.redis.application.recording.activity.subscriptions import glob_regex
+from harness.redis.globs import glob_matcher
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.symptoms.scenario import (
     NOSCRIPT,
@@ -49,7 +49,7 @@ def test_a_sample_of_times_keeps_its_ends():
     ],
 )  # fmt: skip
 def test_patterns_match_as_in_redis(pattern, channel, matches):
-    assert bool(glob_regex(pattern).fullmatch(channel)) is matches
+    assert glob_matcher(pattern)(channel) is matches
 
 
 @pytest.mark.slow

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 import pytest
 
+from harness.topology import slot_of
 from targets.engine.python import PythonEngine
 from targets.memorydb_py import entries
 from targets.memorydb_py.audit.reconstruction import Replayed, changed_by_moves, replay
 from targets.memorydb_py.entries import check_applied
 from targets.memorydb_py.log.interface import Batch
-from targets.memorydb_py.slots.ownership import slot_of
 
 
 def replay_on_new_engine(log: Sequence[Batch]) -> Replayed:

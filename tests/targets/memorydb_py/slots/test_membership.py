@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from targets.memorydb_py.slots.ownership import SLOTS
+from harness.topology import SLOTS
 from tests.targets.memorydb_py.clusters import Cluster, keys_in_slots
 from tests.targets.memorydb_py.shards import TIMED_OUT
 

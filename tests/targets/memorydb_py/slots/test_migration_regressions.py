@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
+from harness.topology import SLOTS as SLOTS_IN_ALL
 from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.node.lease import Lease
 from targets.memorydb_py.node.moving.imports import Imports
-from targets.memorydb_py.slots.ownership import SLOTS as SLOTS_IN_ALL
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.clusters import Client, Cluster, keys_in_slots
 from tests.targets.memorydb_py.logs import AZS

@@ -5,9 +5,9 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from harness.topology import SLOTS
 from targets.memorydb_py.slots.ownership import (
     EVERY_SLOT,
-    SLOTS,
     Ownership,
     Range,
     SlotMap,

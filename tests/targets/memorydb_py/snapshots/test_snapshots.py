@@ -7,9 +7,10 @@ from typing import Any
 
 import pytest
 
+from harness.redis.checksum import crc64
 from harness.simulation.link import Delays
 from targets.engine.python import PythonEngine
-from targets.engine.serialization.rdb import Malformed, crc64
+from targets.engine.serialization.rdb import Malformed
 from targets.engine.serialization.rdb_file import Loader
 from targets.memorydb_py import entries
 from targets.memorydb_py.entries import check_applied, running_checksum

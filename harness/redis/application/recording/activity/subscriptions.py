@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import re
+from collections.abc import Callable
 from typing import Final
 
 from msgspec.structs import replace
@@ -10,39 +10,13 @@ from msgspec.structs import replace
 from harness.history.client_activity import GapCause, SubscriptionGap
 from harness.redis.application.recording.activity.queues import name_text
 from harness.redis.application.recording.activity.spans import Clock
+from harness.redis.globs import glob_matcher
 
 PUBLISH_COMMANDS: Final = frozenset({b"PUBLISH", b"SPUBLISH"})
 MAX_SUBSCRIPTIONS: Final = 10_000
 MAX_GAPS: Final = 200  # those with the most missed messages are kept
 # A subscriber that receives a message within this time was merely slow.
 MIN_SILENCE_NS: Final = 1_000_000_000
-_GLOB_TOKEN: Final = re.compile(rb"\\.|\[(?:\\.|[^\]])*\]?|.", re.DOTALL)
-_CLASS_ITEM: Final = re.compile(rb"\\(.)|(.)-(.)|(.)", re.DOTALL)
-
-
-def glob_regex(pattern: bytes) -> re.Pattern[bytes]:
-    """Return a regular expression whose `fullmatch` matches like a Redis glob pattern."""
-    segments = [b""]  # the parts between asterisks, each of which matches a fixed length
-    for token in _GLOB_TOKEN.findall(pattern):
-        if token == b"*":
-            segments.append(b"")
-        elif token[:1] == b"[":
-            segments[-1] += _class_regex(token[1:].removesuffix(b"]"))
-        else:
-            segments[-1] += b"." if token == b"?" else re.escape(token[-1:])
-    # Atomic groups prevent exponential backtracking in patterns with many asterisks.
-    middle = b"".join(b"(?>.*?%s)" % segment for segment in segments[1:-1])
-    last = b".*" + segments[-1] if len(segments) > 1 else b""
-    return re.compile(segments[0] + middle + last, re.DOTALL)
-
-
-def _class_regex(body: bytes) -> bytes:
-    members: set[int] = set()
-    for escaped, low, high, single in _CLASS_ITEM.findall(body.removeprefix(b"^")):
-        members.update(range(min(low + high), max(low + high) + 1) if low else escaped + single)
-    if body.startswith(b"^"):
-        members = set(range(256)) - members
-    return b"[%s]" % b"".join(b"\\x%02x" % each for each in sorted(members)) if members else b"(?!)"
 
 
 class Subscriber:
@@ -79,7 +53,7 @@ class SubscriptionTracker:
     def __init__(self) -> None:
         self.omitted = 0
         self._wanted: dict[tuple[bytes, bytes], _Subscription] = {}
-        self._patterns: dict[bytes, re.Pattern[bytes]] = {}
+        self._patterns: dict[bytes, Callable[[bytes], bool]] = {}
         self._gaps: list[SubscriptionGap] = []  # on the recorder's clock
 
     def subscribed(self, subscriber: Subscriber, key: tuple[bytes, bytes], time: int) -> None:
@@ -91,7 +65,7 @@ class SubscriptionTracker:
                 return
             wanted = self._wanted[key] = _Subscription()
             if key[0] == b"PSUBSCRIBE":
-                self._patterns[key[1]] = glob_regex(key[1])
+                self._patterns[key[1]] = glob_matcher(key[1])
         else:
             self._end_gap(key, wanted, time)
         wanted.holders.add(subscriber)
@@ -136,7 +110,7 @@ class SubscriptionTracker:
         keys = [(b"SSUBSCRIBE" if command == b"SPUBLISH" else b"SUBSCRIBE", channel)]
         if command == b"PUBLISH":
             patterns = self._patterns.items()
-            keys += [(b"PSUBSCRIBE", text) for text, regex in patterns if regex.fullmatch(channel)]
+            keys += [(b"PSUBSCRIBE", text) for text, matches in patterns if matches(channel)]
         for key in keys:
             if (wanted := self._wanted.get(key)) is None:
                 continue

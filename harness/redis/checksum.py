@@ -1,0 +1,15 @@
+"""The checksum of RDB files and DUMP payloads."""
+
+from __future__ import annotations
+
+from typing import Final
+
+import anycrc
+
+_CRC: Final = anycrc.Model("CRC64-REDIS")
+
+
+def crc64(data: bytes, before: int = 0) -> int:
+    """Return Redis's CRC-64 of `data`, continuing from the checksum `before`."""
+    found: int = _CRC.calc(data, before)
+    return found
