@@ -1836,7 +1836,7 @@ NAMES: Final = {
     "targets.engine.values:Block": "targets.engine.values:StreamBlock",
     "targets.engine.values:Group": "targets.engine.values:ConsumerGroup",
     "targets.engine.values:Pending": "targets.engine.values:PendingEntry",
-    "targets.engine.version:Number": "targets.engine.version:VersionNumber",
+    "targets.engine.version:Number": "harness.redis.version:VersionNumber",
     "targets.engine.version:compatible_with": "targets.engine.version:reported_redis_version",
     "targets.engine.version:names_version": "targets.engine.version:names_server_version",
     "targets.engine.version:unjudged": "targets.engine.version:model_coverage_warnings",

@@ -11,6 +11,7 @@ from functools import lru_cache
 from typing import Any
 
 from harness.redis.resp import Command, Double, Error, Formatted, number_text
+from harness.redis.version import Version
 from targets.engine.commands import commands_of
 from targets.engine.datatypes import hyperloglog
 from targets.engine.execution import Call, Commands, Run
@@ -18,7 +19,6 @@ from targets.engine.introspection.documentation import synopses
 from targets.engine.lua import functions
 from targets.engine.lua.eval_commands import NO_SCRIPT
 from targets.engine.table import merged
-from targets.engine.version import Version
 
 _VALKEY_8_COMMANDS: Commands = Commands()
 

@@ -6,6 +6,7 @@ from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
+from harness.redis.version import Version, VersionNumber
 from targets.engine.datatypes import (
     bits,
     field_expiry,
@@ -33,7 +34,7 @@ from targets.engine.execution import Commands
 from targets.engine.lua import eval_commands
 from targets.engine.serialization import dump_restore
 from targets.engine.table import merged
-from targets.engine.version import REFERENCE, Version, VersionNumber
+from targets.engine.version import REFERENCE
 
 _MODULES = (
     bits,

@@ -10,9 +10,9 @@ from collections import deque
 from collections.abc import Collection, Iterable
 from typing import Final, NamedTuple
 
+from harness.redis.version import Version
 from targets.engine.serialization import listpack
 from targets.engine.values import Hash, Set, Stream, Value
-from targets.engine.version import Version
 
 MAX_EMBSTR_BYTES: Final = 44
 MAX_LISTPACK_BYTES: Final = 8192  # applies when list-max-listpack-size is an element count

@@ -11,9 +11,9 @@ from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, 
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from harness.redis.resp import Command, Error
+from harness.redis.version import Version
 from targets.engine.encodings import Encodings
 from targets.engine.table import CommandSpec
-from targets.engine.version import Version
 
 # The clock value with which a replica applies replicated write commands. No key is expired at this
 # time: those commands have absolute times, and the primary propagates each expiry as a DEL.

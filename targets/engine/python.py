@@ -8,6 +8,7 @@ from contextlib import suppress
 from typing import Any
 
 from harness.redis.resp import Command, Error
+from harness.redis.version import Version
 from targets.engine.command_table import server_command_table
 from targets.engine.commands import commands_of
 from targets.engine.cost_estimate import cheap_command_names, estimate_work
@@ -22,7 +23,7 @@ from targets.engine.serialization import digest, rdb, rdb_file
 from targets.engine.serialization.aof_rewrite import rewrite_commands
 from targets.engine.state import State
 from targets.engine.table import CommandSpec
-from targets.engine.version import REFERENCE, Version
+from targets.engine.version import REFERENCE
 
 
 class PythonEngine:

@@ -10,9 +10,10 @@ from zlib import crc32
 
 from sortedcontainers import SortedKeyList
 
+from harness.redis.version import Version
 from targets.engine.encodings import DEFAULT, Encodings
 from targets.engine.values import Library, Value
-from targets.engine.version import REFERENCE, Version
+from targets.engine.version import REFERENCE
 
 MAX_STALE_HEAP_ENTRIES = 1000
 

@@ -3,37 +3,23 @@
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from typing import Final
 
-VersionNumber = tuple[int, int]
-
-
-class Version(NamedTuple):
-    """A server version. `kind` is `redis` or `valkey`, which are numbered separately."""
-
-    kind: str
-    number: VersionNumber
-
-    def since(
-        self, redis: VersionNumber | None = None, valkey: VersionNumber | None = None
-    ) -> bool:
-        """Return whether this version is at least the minimum given for its kind of server.
-
-        A minimum of None means that no version of that kind qualifies.
-        """
-        first = redis if self.kind == "redis" else valkey
-        return first is not None and self.number >= first
-
+from harness.redis.version import Version
 
 OLDEST: Final = (6, 2)  # older versions are not modelled
 # The newest versions whose replies the engine has been compared with.
 NEWEST: Final = {"redis": (8, 2), "valkey": (9, 1)}
 REFERENCE: Final = Version("redis", (7, 0))
+VALKEY_9_0: Final = Version("valkey", (9, 0))
 _VERSION_PATTERN: Final = re.compile(r"(redis|valkey)\D*(\d+)\.(\d+)", re.IGNORECASE)
 
 
 def parse_version(text: str) -> Version:
-    """Parse the version in a text such as `Valkey 9.1.2`; Redis 7.0 if there is none."""
+    """Return the version to emulate for a name such as `valkey-9.1`; by default, Redis 7.0.
+
+    The result has no patch level, because the engine emulates all patch releases alike.
+    """
     found = _VERSION_PATTERN.search(text)
     if found is None:
         return REFERENCE

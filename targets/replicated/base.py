@@ -20,6 +20,7 @@ from harness.history.sentences import format_count
 from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
+from harness.redis.version import version_in_info
 from harness.topology import Shard, Topology
 from targets.control import MAX_POLL_S, POLL_BACKOFF, POLL_S, ControlPath, parse_info_fields
 from targets.replicated.attached import AttachedServers
@@ -248,9 +249,8 @@ class ReplicatedDatabase(RedisDatabase):
 
     def _record_version(self, info: Mapping[str, str]) -> None:
         """Take the version from the reply to INFO, if it was not known before."""
-        for name in ("valkey_version", "redis_version"):
-            if name in info and self.version == "unknown version":
-                self.version = f"{name.removesuffix('_version').capitalize()} {info[name]}"
+        if self.version == "unknown version":
+            self.version = version_in_info(info, imitated=True).capitalize() or self.version
 
     async def close(self) -> None:
         if self._attached is not None:

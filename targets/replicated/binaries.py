@@ -8,6 +8,7 @@ from pathlib import Path, PurePath
 
 from harness.errors import UsageError
 from harness.redis.binaries import version_of
+from harness.redis.version import Version
 
 BinaryResolver = Callable[[str | None], PurePath]
 
@@ -54,8 +55,7 @@ class NodeBinaries:
 
 def needs_enable_debug_command(version: str) -> bool:
     """Return whether a server needs `enable-debug-command`, as Redis 7.0 and later do."""
-    product, _, number = version.partition(" ")
-    return product == "Valkey" or (product == "Redis" and int(number.partition(".")[0]) >= 7)
+    return Version.parse(version).since((7, 0), (0, 0))
 
 
 @cache

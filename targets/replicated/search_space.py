@@ -6,13 +6,13 @@ in their options too, so that the opening runs cover the ways of replicating and
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from harness.hunting import Hunting, HuntScenario, Variant
+from harness.redis.version import Version
 from targets.replicated.expected_failures import DURABLE_OPTIONS, WEAKNESSES
 
 Options = Mapping[str, str]
@@ -74,11 +74,10 @@ class _Server:
     """The features of a server, given its name and version. An unknown server has none."""
 
     def __init__(self, text: str) -> None:
-        found = re.match(r"(Redis|Valkey) (\d+)\.(\d+)", text)
-        name, version = (found[1], (int(found[2]), int(found[3]))) if found else ("", (0, 0))
-        self.version = version
-        self.redis = version if name == "Redis" else (0, 0)
-        self.valkey = version if name == "Valkey" else (0, 0)
+        found = Version.parse(text)
+        self.redis = found.number if found.kind == "redis" else (0, 0)
+        self.valkey = found.number if found.kind == "valkey" else (0, 0)
+        self.version = version = max(self.redis, self.valkey)
         self.timestamps = {"aof-timestamp-enabled": "yes"} if version >= (7, 0) else {}
         self.acl = ACL if version >= (6, 2) else {}
         # The following options are the opposite of the version's defaults.

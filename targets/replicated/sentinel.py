@@ -43,6 +43,7 @@ from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.inputs.quantities import parse_duration_s
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
+from harness.redis.version import Version
 from harness.topology import Shard, Topology
 from targets.control import PolledValue, parse_info_fields, suppress_unless_refused
 from targets.replicated import search_space
@@ -159,7 +160,12 @@ class Sentinel(Vanilla):
             )
         for i, sentinel in enumerate(self.sentinels):
             env.declare(sentinel, env.nodes[i % len(env.nodes)])
-        if self._failover_args and self.version.startswith(("Redis", "Valkey 7", "Valkey 8")):
+        found = Version.parse(self.version)
+        if (
+            self._failover_args
+            and found.kind in ("redis", "valkey")
+            and not found.since(valkey=(9, 0))
+        ):
             raise UsageError(
                 "--option failover=coordinated requires Valkey 9 or later, but found "
                 f"{self.version}"

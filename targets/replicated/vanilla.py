@@ -26,7 +26,8 @@ from harness.history.record import TargetInfo
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.suggestions import Suggestion
-from harness.redis.binaries import find_server, is_at_least, stand_in_notice, version_of
+from harness.redis.binaries import find_server, stand_in_notice, version_of
+from harness.redis.version import Version
 from targets.control import POLL_S, ControlPath, parse_info_fields, suppress_unless_refused
 from targets.replicated import guarantees, search_space
 from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
@@ -205,8 +206,8 @@ class Vanilla(OperatorFailover):
                 options.binary, upgrade_paths, env.nodes, partial(find_server, self.kind)
             )
             self.version = version_of(Path(self._binary_for(env.nodes[0])))
-            minimum = self.kind.partition("-")[2]
-            if self.version.startswith("Redis") and not is_at_least(self.version, minimum):
+            found, minimum = Version.parse(self.version), self.kind.partition("-")[2]
+            if found.kind == "redis" and not found.is_at_least(minimum):
                 raise UsageError(
                     f"target {self.name} requires Redis {minimum} or later, but found "
                     f"{self.version}"

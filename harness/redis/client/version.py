@@ -5,6 +5,7 @@ from __future__ import annotations
 import redis.exceptions as rx
 
 from harness.redis.client.connection import RedisConnection
+from harness.redis.version import version_in_info
 
 
 async def query_version(connection: RedisConnection) -> str:
@@ -13,8 +14,4 @@ async def query_version(connection: RedisConnection) -> str:
         info = str(await connection.call("INFO", "server"))
     except rx.ResponseError:
         return ""
-    for name in ("valkey", "redis"):
-        for line in info.splitlines():
-            if line.startswith(f"{name}_version:"):
-                return f"{name} {line.partition(':')[2].strip()}"
-    return ""
+    return version_in_info(info, imitated=True)

@@ -21,6 +21,7 @@ from harness.redis.probes.state import (
     KeyState,
     ServerState,
 )
+from harness.redis.version import version_in_info
 
 BATCH_SIZE: Final = 200
 DUMP_TRAILER_BYTES: Final = 10  # the RDB version and a checksum
@@ -57,10 +58,7 @@ class StateReader:
         """Return the product and its version, such as `valkey 9.1.0`, or "" if it is unknown."""
         if self._version is None:
             (info,) = await self.calls(("INFO", "server"))
-            found = dict(re.findall(r"^(\w+)_version:(\S+)", str(info), re.MULTILINE))
-            # The other products also report the version of Redis that they are compatible with.
-            products = (p for p in ("valkey", "kvrocks", "dragonfly", "redis") if p in found)
-            self._version = next((f"{product} {found[product]}" for product in products), "")
+            self._version = version_in_info(str(info))
         return self._version
 
     async def time_ms(self) -> int:

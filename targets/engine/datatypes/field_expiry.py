@@ -18,6 +18,7 @@ from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, integer
 from targets.engine.table import ONE, arity_error
 from targets.engine.values import Hash
+from targets.engine.version import VALKEY_9_0
 
 COMMANDS: Commands = Commands()
 
@@ -104,7 +105,7 @@ def _make_hexpire_command(
             )  # fmt: skip
         value = lookup_hash(call, cmd[1])
         # Valkey 9.0 ignores NX, XX, GT and LT if the expiry time has already passed.
-        ignores_conditions = call.version == ("valkey", (9, 0)) and expiry_ms <= call.time_ms
+        ignores_conditions = call.version == VALKEY_9_0 and expiry_ms <= call.time_ms
         replies = [
             _expire_field(
                 call, value, f, expiry_ms, frozenset() if ignores_conditions else condition

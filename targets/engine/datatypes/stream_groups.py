@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
 from harness.redis.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
+from harness.redis.version import Version
 from targets.engine.datatypes.objects import KEY_AT_TWO
 from targets.engine.datatypes.streams import (
     entry_reply,
@@ -36,7 +37,6 @@ from targets.engine.values import (
     Stream,
     StreamId,
 )
-from targets.engine.version import Version
 
 COMMANDS: Commands = Commands()
 

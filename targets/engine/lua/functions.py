@@ -19,6 +19,7 @@ from lupa import lua51
 
 from harness.redis.globs import matches_glob
 from harness.redis.resp import OK, Command, Error, Map, Members, Simple
+from harness.redis.version import Version
 from targets.engine.execution import Call, Commands, add_container
 from targets.engine.lua.conversion import to_lua
 from targets.engine.lua.eval_commands import NOT_BUSY, RUN_FLAGS, split_keys_and_argv, split_shebang
@@ -29,7 +30,7 @@ from targets.engine.protocol import NEVER_MS
 from targets.engine.serialization import rdb
 from targets.engine.table import numkeys_finder, wrong_subcommand_args
 from targets.engine.values import Function, Library
-from targets.engine.version import REFERENCE, Version
+from targets.engine.version import REFERENCE
 
 COMMANDS: Commands = Commands()
 

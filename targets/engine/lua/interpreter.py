@@ -26,9 +26,10 @@ from weakref import WeakKeyDictionary
 from lupa import lua51
 
 from harness.redis.resp import Error
+from harness.redis.version import Version
 from targets.engine.lua.libraries import MAX_ELEMENTS, TableOperations, build_lua_libraries
 from targets.engine.values import Library
-from targets.engine.version import Version, reported_redis_version
+from targets.engine.version import reported_redis_version
 
 MAX_MEMORY_BYTES = 128 << 20  # per interpreter
 MAX_GARBAGE_BYTES = MAX_MEMORY_BYTES // 4  # an interpreter that uses more is not reused

@@ -9,9 +9,10 @@ from typing import Any, Final, NamedTuple, Self
 
 from harness.models.base import INCONSISTENT
 from harness.redis.resp import to_resp2
+from harness.redis.version import Version
 from targets.engine.frozen_state import UncertainExpiry
 from targets.engine.models.replies import reply_of
-from targets.engine.version import Version, names_server_version, parse_version
+from targets.engine.version import names_server_version, parse_version
 
 MAX_CACHED_STEPS: Final = 100_000
 WATCH: Final = "WATCH"

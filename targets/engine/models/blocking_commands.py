@@ -13,11 +13,11 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
 from harness.redis.resp import Error
+from harness.redis.version import Version
 from targets.engine.datatypes.streams import parse_stream_id
 from targets.engine.history_encoding import argument_bytes, shorten_reply_string
 from targets.engine.models.replies import is_error
 from targets.engine.values import Stream, Value
-from targets.engine.version import Version
 
 Words = tuple[Any, ...]
 

@@ -12,6 +12,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from harness.redis.resp import BadSyntax, Command
+from harness.redis.version import Version
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call, Commands
 from targets.engine.models import arrays, vectors
@@ -21,7 +22,6 @@ from targets.engine.models.option_rules import OPTION_RULES
 from targets.engine.models.protocol import Keyspace, SentCommand
 from targets.engine.models.streams import STREAM_RULES
 from targets.engine.table import ONE, merged
-from targets.engine.version import Version
 
 # Single-key commands that the engine cannot execute: (name, arity, flags, first Redis version).
 # Such a read is accepted unchecked and changes nothing. Each such write has an entry in

@@ -8,9 +8,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from harness.redis.version import Version
 from targets.engine.introspection.syntax import RANDOM
 from targets.engine.models.replies import GEO_SEARCH_COMMANDS, TTL_REPLY_UNITS_MS, uppercase_args
-from targets.engine.version import Version
+from targets.engine.version import VALKEY_9_0
 
 RANDOM_MEMBER_COMMANDS: Final = ("SPOP", "SRANDMEMBER")
 # Commands whose replies depend on the server, on chance, or on an unspecified order.
@@ -41,7 +42,6 @@ _EXCLUDED_OPTIONS: Final = frozenset(
     {"*", "~", "BY", "GET", "GT", "LT", "DB", "BYLEX", "TIME", "IDLE", "ANY", "BYPOLYGON",
      "IDMP", "IDMPAUTO", "IFNE"}
 )  # fmt: skip
-_VALKEY_9_0: Final = Version("valkey", (9, 0))
 # Commands whose known bugs in Valkey 9.0 would break a connection or a history; see the tests.
 _BROKEN_IN_VALKEY_9_0: Final = frozenset(
     {"HPERSIST", "HSETEX", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"}
@@ -54,7 +54,7 @@ def is_excluded_command(name: str, version: Version) -> bool:
         name in _EXCLUDED_COMMANDS
         # the engine returns Valkey's error messages, not Redis's
         or (name == "MSETEX" and version.kind == "redis")
-        or (version == _VALKEY_9_0 and name in _BROKEN_IN_VALKEY_9_0)
+        or (version == VALKEY_9_0 and name in _BROKEN_IN_VALKEY_9_0)
         # Up to Redis 6.2.5, geo searches do not validate their arguments if the key is absent.
         or (version.number < (7, 0) and name in (*GEO_SEARCH_COMMANDS, "GEOSEARCHSTORE"))
     )
@@ -74,7 +74,7 @@ def depends_on_release(name: str, words: Sequence[Any], fits: bool, version: Ver
     if name == "SET" and version.since((8, 4)):
         # the engine returns Valkey's error messages, not Redis's
         return "IFEQ" in uppercase_args(words[3:])
-    if version == _VALKEY_9_0 and name in ("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"):
+    if version == VALKEY_9_0 and name in ("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"):
         # 9.0.0 ignores the condition if the expiry time is in the past; 9.0.3 does not.
         return bool({"NX", "XX"} & uppercase_args(words[3:]))
     return False

@@ -20,6 +20,7 @@ from targets.engine.models.protocol import NEVER_MS, Keyspace, SentCommand
 from targets.engine.models.replies import TTL_REPLY_UNITS_MS, is_error, ttl_matches
 from targets.engine.parsing import integer
 from targets.engine.values import Hash, Value
+from targets.engine.version import VALKEY_9_0
 
 _CONDITIONS: Final = frozenset({b"NX", b"XX", b"GT", b"LT"})
 _EXPIRE_COMMANDS: Final = ("EXPIRE", "PEXPIRE", "EXPIREAT", "PEXPIREAT")
@@ -185,7 +186,7 @@ def _unchecked_on_valkey_9_0(
     """Wrap a command's check so that it is skipped on Valkey 9.0, whose releases differ."""
 
     def run(keyspace: Keyspace, sent: SentCommand) -> bool:
-        differs = keyspace.state.version == ("valkey", (9, 0))
+        differs = keyspace.state.version == VALKEY_9_0
         return keyspace.accept_unchecked(sent) if differs else rule(keyspace, sent)
 
     return run

@@ -13,11 +13,11 @@ from collections.abc import Iterable
 from typing import Final
 
 from harness.redis.resp import Command, encode
+from harness.redis.version import Version
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call
 from targets.engine.models.keyspace import Keyspace
 from targets.engine.protocol import Context
-from targets.engine.version import Version
 
 # Each command has one key, which is its first argument.
 _READS: Final = frozenset(

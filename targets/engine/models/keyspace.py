@@ -22,6 +22,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.history.recorded_commands import RecordedCommand
 from harness.redis.resp import Command, Error
+from harness.redis.version import Version
 from targets.engine.execution import Call
 from targets.engine.frozen_state import UncertainExpiry, copy_value
 from targets.engine.history_encoding import argument_bytes, command_bytes
@@ -47,7 +48,6 @@ from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import find
 from targets.engine.values import Hash, Value
-from targets.engine.version import Version
 
 OTHER: Final = "other"  # the operation type of a command that the model does not support
 FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})

@@ -17,6 +17,7 @@ from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
 from harness.redis.globs import glob_matcher
 from harness.redis.resp import Error
+from harness.redis.version import Version
 from targets.engine.frozen_state import (
     FrozenEntries,
     FrozenEntry,
@@ -56,7 +57,7 @@ from targets.engine.models.value_diff import Differences, differences
 from targets.engine.state import State
 from targets.engine.table import find, merged
 from targets.engine.values import Hash, Library, SortedSet, Stream, Value
-from targets.engine.version import REFERENCE, Version, model_coverage_warnings
+from targets.engine.version import REFERENCE, model_coverage_warnings
 
 # Limits the possibly expired keys whose combinations an operation tries.
 MAX_EXPIRY_CANDIDATES: Final = 4

@@ -23,6 +23,7 @@ from functools import cache, lru_cache
 from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import Command, Error
+from harness.redis.version import Version
 from targets.engine.execution import Call
 from targets.engine.lua.eval_commands import parse_script_flags, split_keys_and_argv
 from targets.engine.lua.functions import load_function_bodies
@@ -44,7 +45,6 @@ from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import CommandSpec, find
 from targets.engine.values import Hash, Stream
-from targets.engine.version import Version
 
 Table = Mapping[bytes, CommandSpec[Any]]
 _ON_ANY_TYPE: Final = frozenset({"DEL", "EXISTS", "TYPE", "UNLINK"})

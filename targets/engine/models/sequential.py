@@ -23,6 +23,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.models.base import INCONSISTENT, unknown_operation
 from harness.redis.resp import BadSyntax, Error, to_resp2
+from harness.redis.version import Version
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call
 from targets.engine.frozen_state import FrozenEntries, FrozenEntry, freeze_state, size_of, thaw
@@ -68,12 +69,7 @@ from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import find
 from targets.engine.value_summary import ValueSummary, describe_states, summarize_value
-from targets.engine.version import (
-    OLDEST,
-    REFERENCE,
-    Version,
-    model_coverage_warnings,
-)
+from targets.engine.version import OLDEST, REFERENCE, model_coverage_warnings
 
 TIME_MS: Final = 1_700_000_000_000  # the clock for operations that have no recorded times
 SAME_ENGINE: Final = (

@@ -6,7 +6,8 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 
-from targets.engine.version import REFERENCE, Version
+from harness.redis.version import Version
+from targets.engine.version import REFERENCE
 from targets.memorydb_py.node.channels import normalize_event_flags
 from targets.servers.options import option
 from targets.servers.output_limits import (

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from harness.redis.resp import Error, to_resp2
+from harness.redis.version import Version
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.version import Version
 
 REDIS_6_2, REDIS_8_2 = Version("redis", (6, 2)), Version("redis", (8, 2))
 NOW_MS = 1_800_000_000_000

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from harness.redis.version import Version
 from targets.engine.models.recorded import RecordedCommands
-from targets.engine.version import Version
 
 # The reply of Redis 8.8.0 to DIGEST for the value `bytes(range(n))`, by n.
 DIGESTS = {

@@ -18,6 +18,7 @@ from harness.history.columns import freeze
 from harness.models.base import INCONSISTENT
 from harness.pipeline import execute as execute_run
 from harness.redis.resp import to_resp2
+from harness.redis.version import Version
 from harness.redis.workloads.command_arguments import KEYS_PER_KIND
 from harness.redis.workloads.command_docs import CommandDoc, read_docs
 from harness.redis.workloads.command_generator import LONG_TTLS, CommandGenerator
@@ -27,7 +28,6 @@ from targets.engine.commands import COMMANDS as TABLE
 from targets.engine.models.base import AnyOf
 from targets.engine.models.sequential import TIME_MS, CommandModel, reply_of
 from targets.engine.state import State
-from targets.engine.version import Version
 from targets.memorydb_py.node.commands import command as command_table
 from tests.support.engine import execute
 from tests.support.exploration import seeds

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from harness.redis.resp import Error
+from harness.redis.version import Version
 from targets.engine.command_table import server_command_table
 from targets.engine.lua.interpreter import (
     MAX_MEMORY_BYTES,
@@ -18,7 +19,7 @@ from targets.engine.lua.interpreter import (
 from targets.engine.lua.scripts import MAX_SECONDS, MAX_UNITS
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
-from targets.engine.version import REFERENCE, Version
+from targets.engine.version import REFERENCE
 from tests.support.exploration import EXPLORING
 
 LIMIT_ERROR_MESSAGES = (

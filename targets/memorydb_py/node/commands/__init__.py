@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from harness.redis.version import Version
 from targets.engine.table import merged
-from targets.engine.version import Version
 from targets.memorydb_py.node.commands import (
     acl,
     clients,
