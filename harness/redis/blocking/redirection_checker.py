@@ -14,12 +14,6 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
-from harness.redis.blocking.known_bugs import (
-    CHANNEL_ROUTED_AS_KEY,
-    MOVED_REPLICA_KEEPS_SUBSCRIBERS,
-    RESYNC_MISSES_WATCHERS,
-    Excuses,
-)
 from harness.redis.blocking.records import (
     KEYS,
     POLL_S,
@@ -31,6 +25,12 @@ from harness.redis.blocking.records import (
     Probe,
 )
 from harness.redis.blocking.wakeup_checker import Violation, report
+from harness.redis.known_bugs import (
+    CHANNEL_ROUTED_AS_KEY,
+    MOVED_REPLICA_KEEPS_SUBSCRIBERS,
+    RESYNC_MISSES_WATCHERS,
+    Excuses,
+)
 
 STATE_DESCRIPTIONS = {
     "replica": "had become a replica",

@@ -20,14 +20,6 @@ from harness.history.faults import Tag, has_tag
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
-from harness.redis.blocking.known_bugs import (
-    OVERWRITE_WAKES_NOBODY,
-    RESTORE_MISSES_WATCHERS,
-    WAIT_IGNORES_BLOCKED_WRITE,
-    WAKEUP_RESTARTS_TIMEOUT,
-    WOKEN_BY_DELETED_ENTRY,
-    Excuses,
-)
 from harness.redis.blocking.records import (
     NO_REPLY,
     TIMEOUT_SLACK_MS,
@@ -43,7 +35,15 @@ from harness.redis.blocking.records import (
     WakeupResult,
 )
 from harness.redis.blocking.serving import Blocked, BlockedCommand, final_states
-from harness.redis.probes.known_differences import KnownDifference
+from harness.redis.known_bugs import (
+    OVERWRITE_WAKES_NOBODY,
+    RESTORE_MISSES_WATCHERS,
+    WAIT_IGNORES_BLOCKED_WRITE,
+    WAKEUP_RESTARTS_TIMEOUT,
+    WOKEN_BY_DELETED_ENTRY,
+    Excuses,
+    KnownBug,
+)
 from harness.violations import TYPES
 
 KEYLESS_WRITES: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})
@@ -63,7 +63,7 @@ class Violation(NamedTuple):
     id: str
     command: str
     detail: str
-    known_as: KnownDifference | None = None
+    known_as: KnownBug | None = None
 
 
 class Wakeups:
@@ -253,7 +253,7 @@ class WakeupRules:
             detail = f"returned nil before its timeout {self._after}"
             yield Violation("wrong-blocking-timeout", waiter.command, detail)
 
-    def _overwrite_bug(self) -> KnownDifference | None:
+    def _overwrite_bug(self) -> KnownBug | None:
         """Return the known bug if STORE may have replaced a value that the change itself wrote."""
         overwrites = any(re.search(r"(?<!^RE)STORE", each) for each in self._scenario.change[1:])
         return OVERWRITE_WAKES_NOBODY if overwrites else None
@@ -346,7 +346,7 @@ class WakeupRules:
             detail = f"aborted EXEC {context}, although no watched key had changed"
             yield Violation("wakeup-wrong-result", waiter.command, detail)
 
-    def _restore_bug(self, waiter: Waiter) -> KnownDifference | None:
+    def _restore_bug(self, waiter: Waiter) -> KnownBug | None:
         """Return the known bug if RESTORE replaced a watched key that may have been expired."""
         scenario = self._scenario
         replaced = {c.split()[1] for c in scenario.change if re.match("RESTORE .* REPLACE", c)}

@@ -23,7 +23,6 @@ from harness.generators import AnyOf, Context, Generator, On, Step, invocation
 from harness.history.operations import Op, Pair
 from harness.redis.blocking.acknowledgement import execute_acknowledgement
 from harness.redis.blocking.generator import Features, ScenarioGenerator
-from harness.redis.blocking.known_bugs import FLUSH_MISSES_WATCHERS
 from harness.redis.blocking.linger import IDLE_POLLS, LingerExecutor
 from harness.redis.blocking.migration import SlotMigration
 from harness.redis.blocking.records import (
@@ -42,7 +41,9 @@ from harness.redis.blocking.wakeup_checker import Wakeups
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.client.parsers import rejection_text
 from harness.redis.client.version import query_version
+from harness.redis.known_bugs import FLUSH_MISSES_WATCHERS
 from harness.redis.requirements import WATCHING, UsesCommands
+from harness.redis.version import Version
 from harness.redis.workloads.command_arguments import chance
 from harness.workloads.base import WorkloadOptions
 
@@ -138,7 +139,7 @@ class Blocking(UsesCommands):
         self._features = Features(
             is_cluster,
             has_waitaof,
-            flushes_alone=is_cluster and FLUSH_MISSES_WATCHERS.affects(version),
+            flushes_alone=is_cluster and FLUSH_MISSES_WATCHERS.affects(Version.parse(version)),
             # A fault could interrupt the migration, or migrate the same slot.
             moves_slots=is_cluster and self.options.fault_free,
         )

@@ -12,7 +12,6 @@ together.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Hashable, Sequence
 from typing import Any
 
@@ -35,6 +34,8 @@ from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, format_duration_ms
 from harness.models.register import Expiring
+from harness.redis.known_bugs import RELATIVE_TTL
+from harness.redis.version import Version
 from harness.violations import TYPES, ViolationType
 
 EXPIRED_EARLY = TYPES["key-expired-early"]
@@ -320,12 +321,12 @@ class LinearizableExpiry:
 
 def _relative_ttl_note(recorded: Recorded, findings: Findings) -> str:
     """Return a note if the violations fit the relative TTLs that Redis replicated before 7.0."""
-    version = recorded.record.target.version if recorded.record is not None else ""
+    version = Version.parse(recorded.record.target.version if recorded.record is not None else "")
     primaries = {p.done.node for p in recorded.primary_pairs if p.done is not None and p.done.node}
     explains = (
         findings.counts.keys() <= {EXPIRED_LATE, KEY_REAPPEARED, TTL_CHANGED} and len(primaries) > 1
     )
-    return f"{RELATIVE_TTL_NOTE}: " if explains and re.match(r"Redis [0-6]\.", version) else ""
+    return f"{RELATIVE_TTL_NOTE}: " if explains and RELATIVE_TTL.affects(version) else ""
 
 
 def _as_register_op(op: Op) -> Op:

@@ -13,7 +13,8 @@ from harness.history.differential_events import Mismatch
 from harness.redis.differential.actions import Action, commands_of, name_of
 from harness.redis.differential.connection import Interrupted
 from harness.redis.differential.node import MARKER, Node, Position
-from harness.redis.probes.known_differences import Comparison, excuse
+from harness.redis.known_bugs import Comparison
+from harness.redis.probes.known_differences import excuse
 from harness.redis.probes.state import ServerState, StateDifference, differences
 
 ATTEMPTS: Final = 8  # expiry, eviction and replication PINGs may each spoil one reading

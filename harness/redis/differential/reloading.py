@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from harness.redis.differential.connection import Interrupted, Rejected
 from harness.redis.differential.node import Node
-from harness.redis.probes.known_differences import Comparison
+from harness.redis.known_bugs import Comparison
 from harness.redis.probes.state import FUNCTIONS_DB, ServerState
 
 POLL_S: Final = 0.004

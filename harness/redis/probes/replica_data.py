@@ -30,13 +30,8 @@ from msgspec.structs import replace
 from harness.history.events import Difference, ReplicasCompared
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.client.support import NotSent
-from harness.redis.probes.known_differences import (
-    RELATIVE_TTL,
-    Commands,
-    KnownDifference,
-    excuse,
-    why_unverified,
-)
+from harness.redis.known_bugs import RELATIVE_TTL, KnownBug
+from harness.redis.probes.known_differences import Commands, excuse, why_unverified
 from harness.redis.probes.state import (
     FUNCTIONS_DB,
     KeyState,
@@ -79,7 +74,7 @@ class Scope:
 
     def classify(
         self, primary: ServerState, replica: ServerState
-    ) -> list[tuple[StateDifference, KnownDifference | None, bool]]:
+    ) -> list[tuple[StateDifference, KnownBug | None, bool]]:
         """Return (difference, its excuse or None, whether that excuse is verified) for two nodes.
 
         An excuse is verified if it applies to a version that a node has reported.
@@ -96,7 +91,7 @@ class Scope:
             found.append((each, known, is_verified))
         return found
 
-    def verified_excuse(self, difference: StateDifference) -> KnownDifference | None:
+    def verified_excuse(self, difference: StateDifference) -> KnownBug | None:
         """Return an excuse that applies to a version that a node has reported."""
         versions = sorted(filter(None, self.versions))
         excuses = (excuse(difference, each, "replica", self.commands) for each in versions)

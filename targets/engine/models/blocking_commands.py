@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from harness.redis.known_bugs import WOKEN_BY_DELETED_ENTRY
 from harness.redis.resp import Error
 from harness.redis.version import Version
 from targets.engine.datatypes.streams import parse_stream_id
@@ -93,7 +94,7 @@ def is_woken_by_deleted_entry(
     reader blocked. The reply is then correct wherever nil is, which the caller must verify.
     """
     name = str(words[0]).upper()
-    if version.since((7, 2), (0, 0)) or name not in ("XREAD", "XREADGROUP"):
+    if name not in ("XREAD", "XREADGROUP") or not WOKEN_BY_DELETED_ENTRY.affects(version):
         return False
     try:
         for key, variant in _split_stream_read(tuple(words)):

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from harness.redis.blocking.generator import Features, ScenarioGenerator
-from harness.redis.blocking.known_bugs import WAKEUP_RESTARTS_TIMEOUT, Excuses
 from harness.redis.blocking.records import (
     NO_REPLY,
     TTL_MS,
@@ -27,6 +26,7 @@ from harness.redis.blocking.records import (
 )
 from harness.redis.blocking.redirection_checker import linger_violations, migration_violations
 from harness.redis.blocking.wakeup_checker import WakeupRules, wait_problem
+from harness.redis.known_bugs import WAKEUP_RESTARTS_TIMEOUT, Excuses
 from tests.support.redis_plugin.waiters import ABORTED, EXECUTED, LIST, POP, WATCH
 
 SERVED, BLOCKED = WaiterResult([["@a", "e"]]), WaiterResult([None], released=True)

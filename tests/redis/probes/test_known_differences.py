@@ -10,14 +10,16 @@ import pytest
 
 from harness.inputs.credentials import Credentials
 from harness.redis.client import RedisConnection
-from harness.redis.probes.known_differences import KNOWN_DIFFERENCES, Comparison, excuse, to_avoid
+from harness.redis.known_bugs import KNOWN_BUGS, Comparison
+from harness.redis.probes.known_differences import excuse, to_avoid
 from harness.redis.probes.state import StateDifference, differences
 from harness.redis.probes.state_reader import StateReader
+from harness.redis.version import Version
 from tests.support.exploration import soak
 from tests.support.live_redis import redis_server
 from tests.support.redis_plugin.fake_nodes import KEYS, SETUP_COMMANDS, FakeNode, primary, replica
 
-KNOWN = {known.id: known for known in KNOWN_DIFFERENCES}
+KNOWN = {known.id: known for known in KNOWN_BUGS}
 STREAM = ("XADD x 1-1 a 1", "XADD x 1-2 a 2", "XGROUP CREATE x g 0")
 PENDING = (*STREAM, "XCLAIM x g c 0 1-1 FORCE TIME 1")
 RECIPES: dict[str, Sequence[str]] = {
@@ -68,7 +70,9 @@ async def check_table(port: int) -> None:
                     each, version, comparison, commands
                 )
                 assert known is KNOWN[id], (version, id, each.expected, each.actual)
-        assert observed == {id for id in RECIPES if KNOWN[id].affects(version)}, version
+        assert observed == {id for id in RECIPES if KNOWN[id].affects(Version.parse(version))}, (
+            version
+        )
     finally:
         await connection.close()
 

@@ -1,0 +1,350 @@
+"""The bugs of released versions that checkers excuse or workloads avoid.
+
+If the release with a fix is unknown, a range ends at a later release, which may excuse too much.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Final, Literal
+
+from harness.redis.version import Version
+
+# `aof` is a replayed log of commands, and `aof-rewrite` a file rewritten without an RDB preamble.
+Comparison = Literal["replica", "rdb", "aof", "aof-rewrite"]
+_Strings = tuple[str, ...]  # a command, or the path to a part of a key
+
+_PROPAGATION: Final[tuple[Comparison, ...]] = ("replica", "aof")
+_UNFIXED: Final = {"redis": "..8.9", "valkey": "..9.2"}
+_KVROCKS: Final = {"kvrocks": "..2.15"}  # later versions are untested, so they get no excuse
+_KVROCKS_PAGE: Final = "docs/findings/kvrocks.md"
+_SUBNORMAL: Final = re.compile(r"[-(\d.]+E-3[12]\d")
+
+
+@dataclass(frozen=True, kw_only=True, eq=False)
+class KnownBug:
+    """A known bug or limitation of a server.
+
+    Attributes:
+        reference: The upstream issue or pull request.
+        versions: By product, the affected ranges as `FIRST..FIXED`. `FIRST` may be empty. For an
+            unfixed bug, `FIXED` is the first untested release, so that a later fix is verified.
+        aspects: The aspects of a key in which a copy may differ. If a bug has commands but no
+            aspects, its effect resembles any other bug, so fuzzers avoid its trigger instead.
+        commands: The names of the commands that can cause the difference; empty for any command.
+        trigger: Tests whether such a command, in upper case, can cause the difference in a part.
+    """
+
+    id: str
+    summary: str
+    reference: str
+    versions: Mapping[str, str]
+    comparisons: tuple[Comparison, ...] = _PROPAGATION
+    aspects: tuple[str, ...] = ()
+    commands: tuple[str, ...] = ()
+    trigger: Callable[[_Strings, _Strings], bool] = lambda command, part: True
+
+    @property
+    def label(self) -> str:
+        return f"{self.id} ({self.reference})"
+
+    def affects(self, version: Version) -> bool:
+        ranges = (each.split("..") for each in self.versions.get(version.kind, "").split())
+        return any(
+            version.is_at_least(first) and not (fixed and version.is_at_least(fixed))
+            for first, fixed in ranges
+        )
+
+
+# --- triggers
+
+
+def _reads_as(command: _Strings, reader: _Strings) -> bool:
+    """Test whether XREADGROUP names a group, or a group and a consumer."""
+    return any(
+        command[at : at + 1 + len(reader)] == ("GROUP", *reader) for at in range(len(command))
+    )
+
+
+def _reads_with_ack(command: _Strings, reader: _Strings) -> bool:
+    return _reads_as(command, reader) and "NOACK" not in command
+
+
+def _reads_history(command: _Strings, entry: _Strings) -> bool:
+    if not _reads_as(command, entry[:1]) or "STREAMS" not in command:
+        return False
+    keys_and_ids = command[command.index("STREAMS") + 1 :]
+    return any(id != ">" for id in keys_and_ids[len(keys_and_ids) // 2 :])
+
+
+# --- copies that differ, and commands to avoid
+
+RELATIVE_TTL: Final = KnownBug(
+    id="relative-ttl",
+    summary="TTLs are replicated instead of expiry times, so keys expire later on a replica",
+    reference="redis 8433",
+    versions={"redis": "..7.0"},
+    comparisons=("replica",),
+    aspects=("expiry",),
+)
+NOACK_CONSUMER: Final = KnownBug(
+    id="noack-consumer",
+    summary="a consumer without pending entries is neither propagated nor rewritten",
+    reference="redis 7140",
+    versions={"redis": "..6.2"},
+    comparisons=(*_PROPAGATION, "aof-rewrite"),
+    aspects=("consumers",),
+)
+EMPTY_READ_CONSUMER: Final = KnownBug(
+    id="empty-read-consumer",
+    summary="a consumer is not propagated if the XREADGROUP that creates it delivers nothing",
+    reference="redis 14963",
+    versions={"redis": "..8.8", "valkey": "..9.2"},
+    aspects=("consumers",),
+    commands=("XREADGROUP",),
+    trigger=_reads_with_ack,
+)
+EMPTY_CLAIM_CONSUMER: Final = KnownBug(
+    id="empty-claim-consumer",
+    summary="a consumer is not propagated if the command that creates it claims nothing",
+    reference="redis 6744",
+    versions={"redis": "7.2..8.9", "valkey": "..9.2"},
+    aspects=("consumers",),
+    commands=("XCLAIM", "XAUTOCLAIM"),
+    trigger=lambda command, consumer: command[2:4] == consumer,
+)
+ENTRIES_READ: Final = KnownBug(
+    id="entries-read",
+    summary="XREADGROUP propagates a group's entries-read only with NOACK",
+    reference="redis 12898",
+    versions={"redis": "7.0..7.4", "valkey": "..8.0"},
+    aspects=("entries-read",),
+    commands=("XREADGROUP",),
+    trigger=_reads_with_ack,
+)
+CAPPED_ENTRIES_READ: Final = KnownBug(
+    id="capped-entries-read",
+    summary="an entries-read that was set too high is capped at entries-added only in the copy",
+    reference="docs/findings/redis-propagation.md",
+    versions={"redis": "8.2..8.9"},
+    comparisons=(*_PROPAGATION, "aof-rewrite"),
+    aspects=("entries-read",),
+    commands=("XGROUP", "XSETID"),
+    trigger=lambda command, _: "ENTRIESREAD" in command or "ENTRIESADDED" in command,
+)
+ESTIMATED_COUNTERS: Final = KnownBug(
+    id="estimated-counters",
+    summary="after an upgrade, each node estimates the stream counters that Redis 6 lacks",
+    reference="redis 9127",
+    versions={"redis": "..7.0"},
+    aspects=("entries-added", "max-deleted-entry-id", "entries-read"),
+)
+HISTORY_READ: Final = KnownBug(
+    id="history-read",
+    summary="XREADGROUP does not propagate the redelivery of a consumer's pending entries",
+    reference="docs/findings/sort-and-xreadgroup.md",
+    versions=_UNFIXED,
+    aspects=("delivery-count", "delivery-time"),
+    commands=("XREADGROUP",),
+    trigger=_reads_history,
+)
+DELETED_PENDING_ENTRY: Final = KnownBug(
+    id="deleted-pending-entry",
+    summary="an AOF rewrite drops the pending entries that were deleted from the stream",
+    reference="redis 15729",
+    versions=_UNFIXED,
+    comparisons=("aof-rewrite",),
+    aspects=("pending", "consumers"),
+)
+XDELEX_DELETED_ENTRY: Final = KnownBug(
+    id="xdelex-deleted-entry",
+    summary="XDELEX DELREF is not propagated if it only removes pending entries",
+    reference="redis 15569",
+    versions={"redis": "8.2..8.9"},
+    aspects=("pending",),
+    commands=("XDELEX",),
+    trigger=lambda command, _: "DELREF" in command,
+)
+BITFIELD_OVERFLOW_FAIL: Final = KnownBug(
+    id="bitfield-overflow-fail",
+    summary="if every write of a BITFIELD fails, only the primary pads the string",
+    reference="redis 15599",
+    versions={"redis": "7.0..8.9", "valkey": "..9.2"},
+    commands=("BITFIELD",),
+    trigger=lambda command, _: "FAIL" in command,
+)
+SORT_TIES: Final = KnownBug(
+    id="sort-ties",
+    summary="SORT BY ALPHA stores elements of equal weight in the order of a hash table",
+    reference="docs/findings/sort-and-xreadgroup.md",
+    versions=_UNFIXED,
+    commands=("SORT",),
+    trigger=lambda command, _: {"BY", "ALPHA", "STORE"} <= set(command),
+)
+SORT_AFTER_UNDERFLOW: Final = KnownBug(
+    id="sort-after-underflow",
+    summary="parsing a subnormal score sets errno, which makes a later SORT fail in the copy",
+    reference="docs/findings/sort-and-xreadgroup.md",
+    versions={"redis": "..8.8", "valkey": "..9.1"},
+    commands=(
+        "ZADD",
+        "ZINCRBY",
+        "ZUNIONSTORE",
+        "ZINTERSTORE",
+        "ZRANGESTORE",
+        "ZREMRANGEBYSCORE",
+    ),
+    trigger=lambda command, _: any(_SUBNORMAL.fullmatch(each) for each in command),
+)
+NEGATIVE_LIMIT_OFFSET: Final = KnownBug(
+    id="negative-limit-offset",
+    summary="a negative LIMIT offset counts from the end in a skiplist, but not in a listpack",
+    reference="redis 14043, valkey 4637",
+    versions={"redis": "7.4..8.2", "valkey": "8.0..9.2"},
+    commands=(
+        "ZRANGE",
+        "ZRANGESTORE",
+        "ZRANGEBYLEX",
+        "ZRANGEBYSCORE",
+        "ZREVRANGEBYLEX",
+        "ZREVRANGEBYSCORE",
+    ),
+    trigger=lambda command, _: " LIMIT -" in " ".join(command),
+)
+XSETID_BELOW_DELETED_ID: Final = KnownBug(
+    id="xsetid-below-deleted-id",
+    summary="XSETID accepts an id below a deleted id, and its rewritten form then fails",
+    reference="redis 11444",
+    versions={"redis": "7.0..7.2"},
+    comparisons=("aof-rewrite",),
+    aspects=("last-generated-id", "entries-added", "max-deleted-entry-id"),
+)
+SORT_CRASH: Final = KnownBug(
+    id="sort-crash",
+    summary="SORT can crash the server",
+    reference=_KVROCKS_PAGE,
+    versions=_KVROCKS,
+    commands=("SORT", "SORT_RO"),
+    trigger=lambda command, _: {"BY", "ALPHA"} <= set(command),
+)
+XREVRANGE_CRASH: Final = KnownBug(
+    id="xrevrange-crash",
+    summary="XREVRANGE can crash the server",
+    reference=_KVROCKS_PAGE,
+    versions=_KVROCKS,
+    commands=("XREVRANGE",),
+    trigger=lambda command, _: len(command) == 3,
+)
+PIPELINE_AFTER_TIMEOUT: Final = KnownBug(
+    id="pipeline-after-timeout",
+    summary="after a blocking command times out, the rest of its pipeline is not executed",
+    reference=_KVROCKS_PAGE,
+    versions=_KVROCKS,
+    commands=("BLPOP", "BRPOP", "BLMOVE", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP"),
+    trigger=lambda command, _: any(each.startswith("0.00") for each in command),
+)
+STREAM_READ_CRASH: Final = KnownBug(
+    id="stream-read-crash",
+    summary="XREAD or XREADGROUP can crash the server",
+    reference=_KVROCKS_PAGE,
+    versions=_KVROCKS,
+    commands=("XREAD", "XREADGROUP"),
+    # Blocked clients use other timeouts, so they are still tested.
+    trigger=lambda command, _: " BLOCK 1 " in " ".join(command),
+)
+GEO_SEARCH_HANG: Final = KnownBug(
+    id="geo-search-hang",
+    summary="a geospatial search can fail to return",
+    reference=_KVROCKS_PAGE,
+    versions=_KVROCKS,
+    commands=(
+        "GEORADIUS",
+        "GEORADIUS_RO",
+        "GEORADIUSBYMEMBER",
+        "GEORADIUSBYMEMBER_RO",
+        "GEOSEARCH",
+        "GEOSEARCHSTORE",
+    ),
+    trigger=lambda command, _: bool(re.search(r" -\S+ (\S+ )?(K?M|FT|MI)\b", " ".join(command))),
+)
+
+# --- waiting clients
+
+WAIT_IGNORES_BLOCKED_WRITE: Final = KnownBug(
+    id="wait-after-blocking",
+    summary="WAIT does not cover the write of a client that was blocked",
+    reference="docs/findings/wait-and-watch.md",
+    versions=_UNFIXED,
+)
+WAKEUP_RESTARTS_TIMEOUT: Final = KnownBug(
+    id="restarted-timeout",
+    summary="the timeout restarts when a client is woken and blocks again",
+    reference="redis 13004",
+    versions={"redis": "7.2..7.2.5", "valkey": "..7.2.6"},
+)
+WOKEN_BY_DELETED_ENTRY: Final = KnownBug(
+    id="woken-by-deleted-entry",
+    summary="a blocked stream read returns no entries if the new entry was deleted at once",
+    reference="related to redis 11012",
+    versions={"redis": "..7.2"},
+)
+FLUSH_MISSES_WATCHERS: Final = KnownBug(
+    id="flush-misses-watchers",
+    summary="in a cluster, a flush in a transaction or script aborts no WATCH of another slot",
+    reference="valkey 4380",
+    versions={"redis": "7.4..8.9", "valkey": "8.0..9.2"},
+)
+RESTORE_MISSES_WATCHERS: Final = KnownBug(
+    id="restore-misses-watchers",
+    summary="RESTORE REPLACE aborts no WATCH of a key that had expired but was not deleted yet",
+    reference="redis 14752",
+    versions={"redis": "7.0..8.8", "valkey": "..9.2"},
+)
+RESYNC_MISSES_WATCHERS: Final = KnownBug(
+    id="resync-misses-watchers",
+    summary="a key that a full resynchronization creates aborts no WATCH on the replica",
+    reference="docs/findings/wait-and-watch.md",
+    versions=_UNFIXED,
+)
+CHANNEL_ROUTED_AS_KEY: Final = KnownBug(
+    id="channel-routed-as-key",
+    summary="EXEC treats the channel of a queued SPUBLISH as a key",
+    reference="redis 13276",
+    versions={"redis": "..7.2.11", "valkey": "..8.0"},
+)
+MOVED_REPLICA_KEEPS_SUBSCRIBERS: Final = KnownBug(
+    id="moved-replica-keeps-subscribers",
+    summary="a replica that moves to another shard keeps its sharded subscribers",
+    reference="redis 12577",
+    versions={"redis": "..7.4", "valkey": "..8.0"},
+)
+OVERWRITE_WAKES_NOBODY: Final = KnownBug(
+    id="overwrite-wakes-nobody",
+    summary="a list or sorted set that replaces a value of another type wakes no blocked client",
+    reference="redis 15452",
+    versions=_UNFIXED,
+)
+
+KNOWN_BUGS: Final = tuple(row for row in globals().values() if isinstance(row, KnownBug))
+
+
+class Excuses:
+    """Counts the violations that the known bugs of a server, such as `Redis 7.0.15`, explain."""
+
+    def __init__(self, server: str) -> None:
+        self._server = Version.parse(server)
+        self.counts: Counter[str] = Counter()
+
+    def apply(self, bug: KnownBug | None) -> bool:
+        """Return whether the server has a bug, and if so count one excused violation."""
+        if bug is None or not bug.affects(self._server):
+            return False
+        self.counts[bug.label] += 1
+        return True
+
+    def describe(self) -> str:
+        """Return a clause for a verdict that names the excused bugs, if any."""
+        return f", apart from known bugs: {', '.join(self.counts)}" if self.counts else ""
