@@ -7,9 +7,11 @@ are in ms on the server's clock, so that a slow client or network cannot cause a
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal
+from typing import Any, Final, Literal, NamedTuple, TypeVar
 
 import msgspec
+
+from harness.history.operations import Pair
 
 KEYS: Final = ("@a", "@b", "@c")
 GROUP: Final = "g"  # the only consumer group
@@ -19,6 +21,21 @@ TTL_MS: Final = 60
 TIMEOUT_SLACK_MS: Final = 10
 # A client is stuck after this many consecutive polls. Servers inspect each client once a second.
 STUCK_POLLS, POLL_S = 25, 0.1
+S = TypeVar("S")
+R = TypeVar("R")
+
+
+class Numbered(NamedTuple):
+    """The value of an operation: a scenario's number, and the scenario or its result as JSON."""
+
+    number: int
+    record: object
+
+
+def decode(pair: Pair, scenario: type[S], result: type[R]) -> tuple[S, R]:
+    """Return the scenario and the result of a successful operation."""
+    request, reply = Numbered(*pair.invoke.value), Numbered(*pair.value)
+    return msgspec.convert(request.record, scenario), msgspec.convert(reply.record, result)
 
 
 class Record(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-import msgspec
-
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
@@ -23,6 +21,7 @@ from harness.redis.blocking.records import (
     Migration,
     MigrationResult,
     Probe,
+    decode,
 )
 from harness.redis.blocking.wakeup_checker import Violation, report
 from harness.redis.known_bugs import (
@@ -59,16 +58,13 @@ class Redirections:
             ):
                 continue
             if pair.invoke.f == "linger":
-                waited = msgspec.convert(pair.value[1], LingerResult)
+                scenario, waited = decode(pair, Linger, LingerResult)
                 node, changes = waited.node, changes + (len(waited.states) > 1)
-                scenario = msgspec.convert(pair.invoke.value[1], Linger)
                 found = linger_violations(scenario, waited, is_calm=pair.done.time < first_fault)
             else:
-                result = msgspec.convert(pair.value[1], MigrationResult)
+                migration, result = decode(pair, Migration, MigrationResult)
                 node, migrations = result.source, migrations + 1
-                found = migration_violations(
-                    msgspec.convert(pair.invoke.value[1], Migration), result
-                )
+                found = migration_violations(migration, result)
             if first := next((each for each in found if not excuses.apply(each.known_as)), None):
                 report(findings, pair, first, node, [])
         evidence = {

@@ -11,7 +11,6 @@ import re
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
-import msgspec
 from msgspec.structs import replace
 
 from harness.checkers.findings import Findings, Row
@@ -26,6 +25,7 @@ from harness.redis.blocking.records import (
     TTL_MS,
     Acknowledgement,
     AcknowledgementResult,
+    Numbered,
     Snapshot,
     Value,
     Waiter,
@@ -33,8 +33,10 @@ from harness.redis.blocking.records import (
     WaitResult,
     Wakeup,
     WakeupResult,
+    decode,
 )
 from harness.redis.blocking.serving import Blocked, BlockedCommand, final_states
+from harness.redis.command_table import DATABASE_WRITES
 from harness.redis.known_bugs import (
     OVERWRITE_WAKES_NOBODY,
     RESTORE_MISSES_WATCHERS,
@@ -46,7 +48,6 @@ from harness.redis.known_bugs import (
 )
 from harness.violations import TYPES
 
-KEYLESS_WRITES: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})
 # These faults change the server's clock, end pauses, or move keys away and back.
 INTERFERING_FAULTS: Final[tuple[Tag, ...]] = ("clock", "holds-writes", "hands-over")
 # These bugs affect a single reply or its time, so the rest of the scenario can still be checked.
@@ -122,15 +123,14 @@ def report(findings: Findings, pair: Pair, found: Violation, node: str, rows: li
     name = found.command.partition(" ")[0]
     cause = "blocking pop" if name.startswith("B") else name
     findings.report(
-        TYPES[found.id], [(pair, f"scenario {pair.value[0]}")], nodes=[node], more=rows,
+        TYPES[found.id], [(pair, f"scenario {Numbered(*pair.value).number}")], nodes=[node], more=rows,
         cause=cause, command=found.command, detail=found.detail,
     )  # fmt: skip
 
 
 def _check_wakeup(pair: Pair, faults: list[str], findings: Findings, excuses: Excuses) -> int:
     """Report a scenario's first violation, which often causes more; return the checked clients."""
-    scenario = msgspec.convert(pair.invoke.value[1], Wakeup)
-    result = msgspec.convert(pair.value[1], WakeupResult)
+    scenario, result = decode(pair, Wakeup, WakeupResult)
     # Any fault may withhold the replies of a single connection.
     lacks_reply = NO_REPLY in str(pair.value)
     if any(lacks_reply or has_tag(fault, tag) for fault in faults for tag in INTERFERING_FAULTS):
@@ -148,8 +148,7 @@ def _check_acknowledgement(pair: Pair, faults: list[str], findings: Findings, _:
     """Report a scenario's violations, and return the number of checked clients."""
     if faults:  # a node that restarts or reopens its append-only file revokes acknowledgements
         return 0
-    scenario = msgspec.convert(pair.invoke.value[1], Acknowledgement)
-    result = msgspec.convert(pair.value[1], AcknowledgementResult)
+    scenario, result = decode(pair, Acknowledgement, AcknowledgementResult)
     for command, seen in zip(scenario.waits, result.waits, strict=True):
         if problem := wait_problem(command, seen):
             found = Violation(
@@ -329,7 +328,7 @@ class WakeupRules:
                 return True
         if len(scenario.change) == 1 and key not in self._initial:
             return False
-        return bool(self._names & KEYLESS_WRITES) or any(key[1:] in c for c in scenario.change)
+        return bool(self._names & DATABASE_WRITES) or any(key[1:] in c for c in scenario.change)
 
     def _check_watch(self, waiter: Waiter, seen: WaiterResult) -> Iterator[Violation]:
         lasting = [key for key in waiter.keys if key not in self._scenario.expiring]

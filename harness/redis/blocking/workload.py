@@ -32,6 +32,7 @@ from harness.redis.blocking.records import (
     Acknowledgement,
     Linger,
     Migration,
+    Numbered,
     Wakeup,
 )
 from harness.redis.blocking.redirection_checker import Redirections
@@ -169,7 +170,7 @@ class Blocking(UsesCommands):
         return None if pair.invoke.f == "linger" else pair
 
     def _prefix(self, op: Op) -> str:
-        return f"{self.options.prefix}{{b{op.value[0]}}}"
+        return f"{self.options.prefix}{{b{Numbered(*op.value).number}}}"
 
     def keys_of(self, op: Op) -> list[str]:
         return [self._prefix(op) + key[1:] for key in KEYS]
@@ -187,12 +188,13 @@ class Blocking(UsesCommands):
         except (Disturbed, ConnectFailed, rx.RedisError, OSError) as e:
             await asyncio.sleep(BACKOFF_S)
             return op.completed("info", error=(rejection_text(e) or error_reason(e))[:160])
-        return op.completed("ok", value=[op.value[0], _as_json(result)])
+        return op.completed("ok", value=[Numbered(*op.value).number, _as_json(result)])
 
     async def _execute(self, session: Session, op: Op) -> object:
-        turn, value = op.value[0] // 2, op.value[1]
+        number, value = Numbered(*op.value)
         if op.f == "linger":
-            return await LingerExecutor(session, msgspec.convert(value, Linger), turn).execute()
+            linger = msgspec.convert(value, Linger)
+            return await LingerExecutor(session, linger, number // 2).execute()
         if op.f == "migration":
             migration = msgspec.convert(value, Migration)
             return await SlotMigration(session).probe(migration)
