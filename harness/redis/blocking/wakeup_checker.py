@@ -122,8 +122,9 @@ def report(findings: Findings, pair: Pair, found: Violation, node: str, rows: li
     """Add the violation of a scenario. Hunts group violations by the kind of their command."""
     name = found.command.partition(" ")[0]
     cause = "blocking pop" if name.startswith("B") else name
+    number = Numbered(*pair.value).number
     findings.report(
-        TYPES[found.id], [(pair, f"scenario {Numbered(*pair.value).number}")], nodes=[node], more=rows,
+        TYPES[found.id], [(pair, f"scenario {number}")], nodes=[node], more=rows,
         cause=cause, command=found.command, detail=found.detail,
     )  # fmt: skip
 

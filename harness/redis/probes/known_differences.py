@@ -1,6 +1,6 @@
 """The differences between a server and its copies that released versions are known to have.
 
-A known bug excuses a difference only in the affected versions, only in the parts of a key that the bug
+A known bug excuses a difference only in the affected versions, only in the parts of a key that it
 affects and, if the commands are known, only after the responsible command.
 """
 
