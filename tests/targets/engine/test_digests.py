@@ -24,7 +24,7 @@ DIGESTS = {
         ("", ("IFDNE", DIGESTS[2]), {"new"}),
         ("", ("IFDEQ", "short"), {"", "new"}),
         ("x" * 241, ("IFDNE", DIGESTS[0]), {"new"}),
-        *((bytes(range(n)).decode("latin-1"), ("IFDEQ", DIGESTS[n]), {"new"}) for n in DIGESTS),
+        *(((bytes(range(n)).decode("latin-1"),), ("IFDEQ", DIGESTS[n]), {"new"}) for n in DIGESTS),
     ],
 )
 def test_unanswered_conditional_set_has_one_outcome_if_the_digest_is_known(old, condition, after):
