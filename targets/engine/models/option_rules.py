@@ -19,7 +19,7 @@ from targets.engine.execution import Call
 from targets.engine.models.base import UNUSED_RNG
 from targets.engine.models.nondeterminism import is_determined
 from targets.engine.models.protocol import Keyspace, SentCommand
-from targets.engine.models.replies import equal_in_any_order, is_error
+from targets.engine.models.replies import equal_in_any_order, is_error, is_shortened
 from targets.engine.protocol import Context
 from targets.engine.values import Set, SortedSet
 
@@ -33,7 +33,8 @@ _DISTANCE_STEP: Final = 0.0002  # replies round distances to four decimals
 def _check_digest_condition(keyspace: Keyspace, sent: SentCommand) -> bool:
     """Check SET or DELEX, which may have the condition IFDEQ or IFDNE.
 
-    The reply shows whether the condition held. If it does not, the model computes the digest.
+    The reply shows whether the condition held. If it does not, the model computes the digest,
+    provided that the history has the whole value.
     """
     command, first = sent.command, 3 if sent.entry.name == "SET" else 2
     if len(command) < first + 2:
@@ -49,7 +50,7 @@ def _check_digest_condition(keyspace: Keyspace, sent: SentCommand) -> bool:
         return not sent.known  # a correct server returns an error here
     elif sent.known and b"GET" not in options:
         applies = sent.seen in ("OK", 1)
-    elif _has_one_digest(command[at:], options):
+    elif _has_one_digest(command[at:], options) and not is_shortened(value.decode(errors="ignore")):
         is_equal = int(command[at + 1], 16) == xxh3_64_intdigest(value)
         applies = is_equal == (command[at].upper() == b"IFDEQ")
     else:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.redis.version import Version
+from targets.engine.history_encoding import shorten_reply_string
 from targets.engine.models.recorded import RecordedCommands
 
 # The reply of Redis 8.8.0 to DIGEST for the value `bytes(range(n))`, by n.
@@ -23,6 +24,7 @@ DIGESTS = {
         ("", ("IFDEQ", DIGESTS[2]), {""}),
         ("", ("IFDNE", DIGESTS[2]), {"new"}),
         ("", ("IFDEQ", "short"), {"", "new"}),
+        (shorten_reply_string("x" * 241), ("IFDEQ", DIGESTS[0]), {"", "new"}),
         ("x" * 241, ("IFDNE", DIGESTS[0]), {"new"}),
         *(((bytes(range(n)).decode("latin-1"),), ("IFDEQ", DIGESTS[n]), {"new"}) for n in DIGESTS),
     ],
