@@ -60,6 +60,8 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
         waits: The outcomes of the WAITs after the writes; None unless --write-concern applies.
         verified_patterns: The patterns of --may-lose and --must-keep that match a key of the
             operations in `verified`.
+        unmodelled_reads: The commands that the server flags as read-only and the model lacks. The
+            history omits them, except in the traces of scripts.
     """
 
     NAME: ClassVar[str] = "traffic"
@@ -77,6 +79,7 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     verified: Verified | None = None
     waits: WaitOutcomes | None = None
     verified_patterns: list[str] = []
+    unmodelled_reads: list[str] = []
 
 
 class UnrecordedTrafficSeen(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Final
 
+from harness.redis.command_table import SCRIPTS
 from harness.redis.version import Version
 from targets.engine.introspection.syntax import RANDOM
 from targets.engine.models.replies import GEO_SEARCH_COMMANDS, TTL_REPLY_UNITS_MS, uppercase_args
@@ -23,10 +24,7 @@ _EXCLUDED_COMMANDS: Final = frozenset(RANDOM) - {
 } | {
     "XINFO|STREAM",
     "MEMORY|USAGE",
-    "EVAL",
-    "EVALSHA",
-    "EVAL_RO",
-    "EVALSHA_RO",
+    *SCRIPTS,
     "SPUBLISH",
     "RESTORE",
     "XPENDING",

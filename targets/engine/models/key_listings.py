@@ -7,12 +7,10 @@ same result at that time.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import Any, Final
+from typing import Any
 
 from harness.redis.globs import glob_matcher
 from targets.engine.history_encoding import argument_bytes, shorten_reply_string
-
-LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
 
 
 def listing_differences(

@@ -21,6 +21,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.history.recorded_commands import RecordedCommand
+from harness.redis.command_table import FLUSHES, KEY_LISTINGS
 from harness.redis.resp import Command, Error
 from harness.redis.version import Version
 from targets.engine.execution import Call
@@ -30,7 +31,7 @@ from targets.engine.models.base import UNUSED_RNG, WATCH, recorded_reply
 from targets.engine.models.commands import COMMAND_RULES, modelled_commands
 from targets.engine.models.expiry import may_have_expired_fields, run_with_expiring_fields
 from targets.engine.models.guesses import Guesses
-from targets.engine.models.key_listings import LISTINGS, listing_differences
+from targets.engine.models.key_listings import listing_differences
 from targets.engine.models.nondeterminism import (
     destination_keys_of,
     rejects_arguments,
@@ -50,7 +51,6 @@ from targets.engine.table import find
 from targets.engine.values import Hash, Value
 
 OTHER: Final = "other"  # the operation type of a command that the model does not support
-FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
 # Error codes that depend on the data alone, and can therefore be checked. A server may refuse any
 # command with any other error.
 _DATA_ERROR_CODES: Final = frozenset({"WRONGTYPE", "BUSYGROUP", "NOGROUP", "BUSYKEY"})
@@ -278,7 +278,7 @@ class Keyspace:
     def listing_mismatches(self, words: Any, seen: Any) -> list[tuple[bytes, bool]]:
         """Return (key, is listed) for each key that KEYS, SCAN or RANDOMKEY wrongly lists or
         omits."""
-        if words[0] not in LISTINGS or is_error(seen):
+        if words[0] not in KEY_LISTINGS or is_error(seen):
             return []
         found = listing_differences(words, seen, self.state.values, self.unknown)
         return [

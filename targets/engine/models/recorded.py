@@ -15,6 +15,14 @@ from typing import Any, Final, NamedTuple
 from harness.history.recorded_commands import RecordedCommand, commands_in
 from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
+from harness.redis.command_table import (
+    COMMANDS,
+    FLUSHES,
+    SCRIPTS,
+    WRITING_SCRIPTS,
+    CommandFacts,
+    CommandTable,
+)
 from harness.redis.globs import glob_matcher
 from harness.redis.resp import Error
 from harness.redis.version import Version
@@ -35,7 +43,6 @@ from targets.engine.models.database_transfers import Transfers
 from targets.engine.models.fast_path import FastPath
 from targets.engine.models.guesses import Guesses
 from targets.engine.models.keyspace import (
-    FLUSHES,
     OTHER,
     KeySnapshot,
     Keyspace,
@@ -48,7 +55,6 @@ from targets.engine.models.replies import is_error, reply_of
 from targets.engine.models.script_interpretation import FirstCommandProbe, command_keys_or_none
 from targets.engine.models.scripted_keyspace import (
     FUNCTION,
-    SCRIPTS,
     RecordedScripts,
     ScriptedKeyspace,
 )
@@ -61,8 +67,6 @@ from targets.engine.version import REFERENCE, model_coverage_warnings
 
 # Limits the possibly expired keys whose combinations an operation tries.
 MAX_EXPIRY_CANDIDATES: Final = 4
-# Commands that may write, although COMMAND INFO does not flag them as writes.
-WRITING: Final = frozenset({"EVAL", "EVALSHA", "FCALL", "PFCOUNT"})
 WHOLE: Final = FLUSHES | SCRIPTS  # commands that may use keys that they do not name
 _SPLITTABLE_COMMANDS: Final = frozenset({"DEL", "EXISTS", "MGET", "MSET", "UNLINK"})
 KINDS: Final = ("read", "write", "script", "exec", OTHER)
@@ -96,6 +100,7 @@ class RecordedCommands(EngineModel):
         self.slack_ms = slack_ms
         self.clustered = False
         self.shared = False
+        self.command_table = COMMANDS
         self._commands = merged([modelled_commands(version), functions.COMMANDS])
         self._programs = RecordedScripts(self._commands, {})
         self._transfers = Transfers()
@@ -112,6 +117,18 @@ class RecordedCommands(EngineModel):
         """Register the scripts and libraries of recorded traffic, by SHA-1, with their calls."""
         self._programs = RecordedScripts(self._commands, scripts)
         self.step.cache_clear()
+
+    def learn_reads(self, names: Iterable[str]) -> None:
+        """Register the commands that the recorded server flagged as read-only."""
+        self.command_table = table = CommandTable(COMMANDS)
+        for name in names:
+            table[name.partition("|")[0]] = CommandFacts(frozenset({"container"}))
+            table[name] = CommandFacts(frozenset({"readonly"}))
+
+    def is_unmodelled_read(self, command: Sequence[bytes]) -> bool:
+        """Return whether the model lacks a command that is flagged as read-only."""
+        is_unmodelled = find(self._commands, tuple(command)) is None
+        return is_unmodelled and "readonly" in self.command_table.find(command).flags
 
     def new_transfers(self) -> Transfers:
         """Reset and return the state of MOVE, COPY and SWAPDB, before checking another history."""
@@ -167,13 +184,14 @@ class RecordedCommands(EngineModel):
         """Return (whether a command may write, the keys that it names).
 
         Returns None if the model lacks the command, or if it is a write whose keys cannot be found
-        and which a newer server may accept.
+        and which a newer server may accept. A read that the model lacks counts as having no keys,
+        because it neither changes nor confirms a value. PFCOUNT writes its cached result.
         """
         entry = find(self._commands, tuple(command))
         keys = command_keys_or_none(entry, tuple(command))
         if entry is None or (keys is None and entry.write):
-            return None
-        return entry.write or entry.name in WRITING, keys or ()
+            return (False, ()) if self.is_unmodelled_read(command) else None
+        return entry.write or entry.name in WRITING_SCRIPTS or entry.name == "PFCOUNT", keys or ()
 
     def data_flow(self, command: Sequence[bytes]) -> tuple[Sequence[bytes], Sequence[bytes]] | None:
         """Return a command's (source keys, destination keys), or None if they are not known.

@@ -22,6 +22,7 @@ from decimal import Decimal
 from functools import cache, lru_cache
 from typing import Any, Final, NamedTuple
 
+from harness.redis.command_table import FLUSHES
 from harness.redis.resp import Command, Error
 from harness.redis.version import Version
 from targets.engine.execution import Call
@@ -38,7 +39,7 @@ from targets.engine.lua.static_analysis import (
     analyse_script,
 )
 from targets.engine.models.base import UNUSED_RNG
-from targets.engine.models.keyspace import FLUSHES, Keyspace, Times
+from targets.engine.models.keyspace import Keyspace, Times
 from targets.engine.models.protocol import NEVER_MS
 from targets.engine.models.watch_rules import keys_ignored_by_watch
 from targets.engine.protocol import Context

@@ -16,12 +16,12 @@ from harness.history.recorded_commands import RecordedCommand
 from harness.history.script_events import (
     AMBIGUOUS_ERROR,
     LIBRARIES_KEY,
-    SCRIPT_CALL_COMMANDS,
     ScriptCall,
     call_number,
     decoded_call,
     may_raise,
 )
+from harness.redis.command_table import SCRIPTS
 from harness.redis.resp import Command
 from targets.engine.history_encoding import argument_bytes, command_bytes
 from targets.engine.lua.static_analysis import analyse_script
@@ -41,7 +41,6 @@ from targets.engine.models.script_results import PartialScript
 from targets.engine.table import find
 from targets.engine.values import Hash
 
-SCRIPTS: Final = SCRIPT_CALL_COMMANDS | {"EVAL", "EVAL_RO"}
 FUNCTION: Final = "FUNCTION"
 # Errors with which a server refuses a script, so that no part of it was executed.
 _REFUSED: Final = frozenset(

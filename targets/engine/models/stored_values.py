@@ -9,9 +9,10 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
 from harness.history.recorded_commands import commands_in
+from harness.redis.command_table import FLUSHES
 from targets.engine.history_encoding import command_bytes, shorten_reply_string
 from targets.engine.models.base import WATCH
-from targets.engine.models.keyspace import FLUSHES, OTHER
+from targets.engine.models.keyspace import OTHER
 from targets.engine.models.replies import is_error, uppercase_args
 
 # Commands that store nothing in a key except some of their arguments, verbatim.

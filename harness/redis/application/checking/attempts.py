@@ -13,12 +13,9 @@ from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.recorded_commands import command_of
 from harness.redis.application.checking.formatting import connection_of
+from harness.redis.command_table import BLOCKING_POPS, COMMANDS, timeout_position
 
-# For each blocking pop, the position of its timeout in seconds.
-_TIMEOUT_POSITION: Final = {
-    **dict.fromkeys(("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX"), -1),
-    **dict.fromkeys(("BLMPOP", "BZMPOP"), 1),
-}
+_WAITING_FOR_DATA: Final = {name for name in COMMANDS.named("blocking") if COMMANDS[name].keys}
 # Errors that a client handles by sending the command again, possibly on another connection.
 _ROUTINE_ERRORS: Final = ("MOVED", "ASK", "NOSCRIPT")
 # A period of failures becomes attempts of this length, so that a success inside it ends only the
@@ -65,16 +62,11 @@ def _shows_state_of_connection(pair: Pair) -> bool:
 def blocking_time_ns(args: Sequence[Any]) -> float:
     """Return how long a command may wait for data: 0 if it never waits, or infinity."""
     name = str(args[0]).upper()
+    if name not in _WAITING_FOR_DATA or (at := timeout_position(args)) is None:
+        return 0
     try:
-        if name in _TIMEOUT_POSITION:
-            timeout_ns = float(args[_TIMEOUT_POSITION[name]]) * 1e9
-        elif name in ("XREAD", "XREADGROUP"):
-            options = [str(arg).upper() for arg in args[4 if name == "XREADGROUP" else 1 :]]
-            options = options[: options.index("STREAMS")]
-            timeout_ns = float(options[options.index("BLOCK") + 1]) * 1e6
-        else:
-            return 0
-    except (LookupError, TypeError, ValueError):  # no BLOCK, or arguments that a server refuses
+        timeout_ns = float(args[at]) * (1e9 if name in BLOCKING_POPS else 1e6)
+    except (TypeError, ValueError):  # a server refuses such a timeout
         return 0
     return math.inf if timeout_ns == 0 else timeout_ns if timeout_ns > 0 else 0
 

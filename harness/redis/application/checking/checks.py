@@ -144,6 +144,7 @@ class Analyzer:
         model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
         traffic = [event.what for event in recorded.events.of(TrafficSeen)]
         model.learn({sha: text for each in traffic for sha, text in each.scripts.items()})
+        model.learn_reads(name for each in traffic for name in each.unmodelled_reads)
         changes = terms_of_primaries(recorded)
         verified = next((each.verified for each in traffic if each.verified is not None), None)
         has_existing_data = not all(each.empty for each in traffic)

@@ -28,6 +28,7 @@ from harness.redis.application.checking.formatting import (
     describe_command,
 )
 from harness.redis.application.checking.symptoms.base import GUIDE
+from harness.redis.command_table import BLOCKING_POPS, FLUSHES
 from harness.violations import TYPES
 
 # A write that takes at least this long counts as an interruption.
@@ -35,11 +36,10 @@ SLOW_WRITE_NS: Final = 500_000_000
 WRITE_RESENT: Final = TYPES["write-perhaps-resent"]
 # Writes that are harmless to repeat, and blocking pops, which consumers send in a loop anyway.
 _IDEMPOTENT_COMMANDS: Final = frozenset(
-    b"BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN DEL EXPIRE EXPIREAT FLUSHALL "
-    b"FLUSHDB GEOADD HDEL HMSET HSET LSET MSET PERSIST PEXPIRE PEXPIREAT PFADD PSETEX SADD SETBIT "
-    b"SETEX SETRANGE SREM UNLINK XACK XDEL XREADGROUP XTRIM ZREM ZREMRANGEBYLEX "
+    b"DEL EXPIRE EXPIREAT GEOADD HDEL HMSET HSET LSET MSET PERSIST PEXPIRE PEXPIREAT PFADD PSETEX "
+    b"SADD SETBIT SETEX SETRANGE SREM UNLINK XACK XDEL XREADGROUP XTRIM ZREM ZREMRANGEBYLEX "
     b"ZREMRANGEBYSCORE".decode().split()
-)
+).union(BLOCKING_POPS, FLUSHES)
 # With these options, a second SET or ZADD changes the value again, or reports a false conflict.
 _UNREPEATABLE_OPTIONS: Final = frozenset({"GET", "INCR", "NX"})
 

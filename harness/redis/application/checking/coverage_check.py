@@ -9,6 +9,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.application_events import TrafficSeen
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 from harness.redis.application.checking.checks import KEYLESS_READS, Analyzer, keyless_commands
@@ -118,8 +119,10 @@ def _unchecked_features(recorded: Recorded, coverage: WriteCoverage) -> Iterator
     if coverage.untraced_calls:
         calls = format_count(coverage.untraced_calls, "script call")
         yield f"the commands that {calls} really executed, as MONITOR did not observe them"
+    reads = (event.what.unmodelled_reads for event in recorded.events.of(TrafficSeen))
     skipped = sorted(
-        coverage.unchecked_replies | {name for name in KEYLESS_READS if keyless_counts[name]}
+        coverage.unchecked_replies.union(*reads)
+        | {name for name in KEYLESS_READS if keyless_counts[name]}
     )
     if skipped:
         yield f"some replies to {join_with_and([name.replace('|', ' ') for name in skipped])}"

@@ -10,6 +10,7 @@ from harness.history.names import CONNECTION_NUMBER_MODULUS
 from harness.history.operations import Pair
 from harness.history.recorded_commands import Arguments, command_of
 from harness.history.script_events import strip_call_numbers
+from harness.redis.command_table import DATABASE_WRITES, SCRIPTS
 
 # The display limit for a command's key, and separately for its remaining arguments.
 MAX_ARGUMENT_CHARS: Final = 48
@@ -17,11 +18,8 @@ MAX_REPLY_CHARS: Final = 80
 MAX_NESTED_COMMANDS: Final = 3  # maximum commands displayed for a transaction or script
 # Matches a long value that the recorder shortened to its beginning, its size and its hash.
 _SHORTENED_VALUE: Final = re.compile(r"(.*)… \((\d+) bytes, sha256 [0-9a-f]+\)", re.DOTALL)
-# Commands into which the recorder inserts a serial number (`#n`) as the first argument.
-_NUMBERED_COMMANDS: Final = frozenset({"FLUSHALL", "FLUSHDB", "SWAPDB"})
-WritesOf = Callable[
-    [Arguments], Sequence[Arguments]
-]  # returns the writes that a script call executed
+# Returns the writes that a script call executed.
+WritesOf = Callable[[Arguments], Sequence[Arguments]]
 
 
 def connection_of(pair: Pair) -> int:
@@ -62,9 +60,10 @@ def command_text(args: Arguments, writes_of: WritesOf = lambda args: ()) -> str:
     name = str(args[0]).upper()
     if name == "EXEC":
         return f"MULTI {_join_commands([command_text(each, writes_of) for each in args[2]])} EXEC"
-    if name in _NUMBERED_COMMANDS and args[1:] and str(args[1]).startswith("#"):
+    # The recorder inserts a serial number (`#n`) into these commands.
+    if name in DATABASE_WRITES and args[1:] and str(args[1]).startswith("#"):
         return _format_plain_command([args[0], *args[2:]])
-    if not name.startswith(("EVAL", "FCALL")) or len(args) < 3:
+    if name not in SCRIPTS or len(args) < 3:
         return _format_plain_command(args)
     script = (
         "a script"

@@ -29,6 +29,8 @@ from harness.redis.application.checking.execution import try_execute
 from harness.redis.application.checking.loss_effects import ACCUMULATING_COMMANDS
 from harness.redis.application.checking.model import Keyspace, PartialScript, ServerModel
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.recording.command_classes import SCRIPT_CALLS
+from harness.redis.command_table import SCRIPTS
 
 # Simulating lost writes may execute MAX_STEPS operations, plus STEPS_PER_OPERATION for each
 # operation of the history. When this budget is used up, the remaining losses are assumed to be
@@ -337,7 +339,7 @@ class _LossSimulation:
             expires_ms = op.value.called_ms + int(command[2][:20]) * _TTL_UNITS_MS[name]
             if expires_ms - self._model.slack_ms > self._end_ms:
                 return ()
-        return op.keys if access is None or name.startswith((b"EVAL", b"FCALL")) else access[1]
+        return op.keys if access is None or name in SCRIPT_CALLS else access[1]
 
     def _finish_loss(self, loss: _SimulatedLoss, *, is_hidden: bool) -> None:
         """Stop simulating a lost write. With `is_hidden`, report that its loss could go
@@ -376,7 +378,7 @@ def _may_have_affected_script(
 def has_untraced_script(model: ServerModel, op: AppOperation) -> bool:
     """Return whether an operation runs a script whose commands were not observed."""
     return op.is_scripted and any(
-        str(args[0]).upper().startswith(("EVAL", "FCALL")) and model.trace_of(args) is None
+        str(args[0]).upper() in SCRIPTS and model.trace_of(args) is None
         for args in op.value.commands
     )
 

@@ -253,6 +253,10 @@ class ServerModel(Model, Protocol):
         calls."""
         ...
 
+    def learn_reads(self, names: Iterable[str]) -> None:
+        """Register the commands that the recorded server flagged as read-only."""
+        ...
+
     def key_access_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
         """Return (whether a command may write, its keys); None for an unknown command."""
         ...

@@ -22,10 +22,9 @@ from harness.history.recorded_commands import (
 from harness.history.wait_outcomes import UNCONFIRMED, UNWAITED
 from harness.redis.application.checking.formatting import connection_of
 from harness.redis.application.checking.model import ServerModel
+from harness.redis.command_table import FLUSHES, SCRIPTS
 
 NO_CONNECTION: Final = -1
-FLUSHES: Final = frozenset({"FLUSHALL", "FLUSHDB"})
-_SCRIPT_COMMAND_PREFIXES: Final = "EVAL", "FCALL"  # prefixes of the commands that run scripts
 
 
 class AppOperation(msgspec.Struct, eq=False, gc=False):
@@ -71,9 +70,7 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
         """Whether the operation runs a script, which may use keys that the operation does not
         name."""
         if self.f == "exec":
-            return any(
-                str(args[0]).startswith(_SCRIPT_COMMAND_PREFIXES) for args in self.value.commands
-            )
+            return any(args[0] in SCRIPTS for args in self.value.commands)
         return self.f == "script"
 
     @property
@@ -113,9 +110,8 @@ def by_database(pairs: Collection[Pair], model: ServerModel) -> dict[str, list[A
     """Return the operations on each database, in order of invocation."""
     databases: dict[str, list[AppOperation]] = {}
     watched: dict[str, frozenset[bytes]] = {}
-    flushes: set[tuple[str, Arguments]] = (
-        set()
-    )  # the (database, command) of each flush already added
+    # The (database, command) of each flush already added.
+    flushes: set[tuple[str, Arguments]] = set()
     frozen = _ReplyFreezer()
     keys: dict[frozenset[bytes], frozenset[bytes]] = {}  # interned, to save memory
     for p in pairs:

@@ -36,6 +36,7 @@ from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.pipelines import search_linearization
 from harness.redis.application.checking.rollback import Explains, Rollback
+from harness.redis.command_table import KEY_LISTINGS
 
 BUDGET: Final = Budget(configurations=200_000, bytes=1 << 28)
 # The search budget for histories with scripts, which is smaller because they are slow to model.
@@ -67,7 +68,6 @@ OPS_AFTER_LISTING: Final = 8
 MAX_REFUTED_GROUPS: Final = 20
 # Guesses for the number of operations that a node has executed since it restarted.
 OPS_SINCE_RESTART: Final = (1, 2, 3, 4, 6, 8, 16, 32)
-LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
 # Given the completed operations and an operation with an unexplained reply, yields guesses for the
 # operations that followed a rollback.
 Suffixes = Callable[[Sequence[AppOperation], AppOperation], Iterator[list[AppOperation]]]
@@ -421,7 +421,7 @@ class _SegmentChecker:
 
         That is the case if the next operations on the key are valid once the listing is ignored.
         """
-        if suspect.value.name != "EXISTS" or command_of(suspect.pair).name not in LISTINGS:
+        if suspect.value.name != "EXISTS" or command_of(suspect.pair).name not in KEY_LISTINGS:
             return False
         later = sorted(
             op.ret

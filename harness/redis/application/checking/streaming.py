@@ -28,36 +28,30 @@ from harness.redis.application.checking.invisible_writes import may_be_invisible
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.recording.collector import (
     ANY,
-    DATABASE_WIDE_COMMANDS,
-    KEYLESS,
     OperationCollector,
     RecordedOperation,
 )
+from harness.redis.application.recording.command_classes import (
+    BLOCKING,
+    DATABASE_WIDE_COMMANDS,
+    SCRIPT_CALLS,
+    is_keyless,
+)
 from harness.redis.application.recording.keys import KeyRegistry
-from harness.redis.application.recording.monitor import SCRIPT_CALLS
 from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.application.recording.sessions import SentCommand, Session
 from harness.redis.application.recording.values import LongArgument, to_history_arg
+from harness.redis.command_table import KEY_LISTINGS
 from harness.redis.resp import Command
 
 # The number of operations that are sorted together; few enough to stay in the CPU cache.
 SORT_BATCH_SIZE: Final = 256
 # Commands that may read or change keys that they do not name.
-_UNNAMED_KEY_COMMANDS: Final = DATABASE_WIDE_COMMANDS | {
-    b"DBSIZE",
-    b"DEBUG",
-    b"KEYS",
-    b"MOVE",
-    b"RANDOMKEY",
-    b"SCAN",
-}
+_UNNAMED_KEY_COMMANDS: Final = DATABASE_WIDE_COMMANDS.union(
+    map(str.encode, KEY_LISTINGS), (b"DBSIZE", b"DEBUG", b"MOVE")
+)
 # Commands that make one-pass verification impossible if a transaction or script executes them.
 _UNNAMED_KEY_COMMANDS_IF_NESTED: Final = _UNNAMED_KEY_COMMANDS | {b"COPY", b"FUNCTION", b"SELECT"}
-# Blocking commands. MONITOR shows them when they begin to wait, but they take effect when they
-# reply.
-_BLOCKING: Final = frozenset(
-    b"BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN XREAD XREADGROUP".split()
-)
 _TIME: Final = itemgetter(0)
 
 
@@ -130,7 +124,7 @@ class StreamingVerifier:
         if name in _UNNAMED_KEY_COMMANDS:
             # KEYS is harmless if the harness itself sends it, to read the final state.
             self.gave_up = self.gave_up or not self.in_final_read
-        if name in _UNNAMED_KEY_COMMANDS or (name in KEYLESS and name not in SCRIPT_CALLS):
+        if name in _UNNAMED_KEY_COMMANDS or is_keyless(name, args, self._model.command_table):
             return None
         self._scratch.command(session, exchange)
         return self._accept_or_reject(
@@ -163,6 +157,7 @@ class StreamingVerifier:
 
         Returns the kind of a queued operation, or None if the operation is left to the full check.
         """
+        is_special = watched or bool(self._scratch.unmodelled_reads)
         recorded, keys = self._drain_scratch_collector()
         if not recorded:
             return None
@@ -170,9 +165,9 @@ class StreamingVerifier:
         scripted = any(each.words[0].upper() in SCRIPT_CALLS for each in sent)
         if scripted:
             keys |= self._traced_keys(exchange)
-        elif len(recorded) > 1 or recorded[0].f == "other":
+        if recorded[0].f == "other" or (len(recorded) > 1 and not scripted):
             self.gave_up = True
-        is_special = scripted or watched or any(may_be_invisible(each.words) for each in sent)
+        is_special |= scripted or any(may_be_invisible(each.words) for each in sent)
         if is_special or recorded[0].type != "ok" or not database.rejected.isdisjoint(keys):
             self.reject(number, keys)
             return None
@@ -180,7 +175,8 @@ class StreamingVerifier:
             self._used_together.join([self._used_together.number(number, key) for key in keys])
         for key in keys:
             database.accepted[key] = recorded[0].writes or database.accepted.get(key, False)
-        if exchange.name in _BLOCKING:
+        # MONITOR shows a command when it begins to block, but it takes effect when it replies.
+        if exchange.name in BLOCKING:
             self.executed_ns = exchange.returned
         if not self._finished:
             self._enqueue(
@@ -207,7 +203,8 @@ class StreamingVerifier:
         self.gave_up = self.gave_up or exchange.traces is None
         for command in (command for trace in exchange.traces or () for command in trace):
             name, use = command[0].upper(), self._model.key_access_of(command)
-            if name in _UNNAMED_KEY_COMMANDS_IF_NESTED or (use is None and name not in KEYLESS):
+            is_unknown = use is None and not is_keyless(name, command, self._model.command_table)
+            if name in _UNNAMED_KEY_COMMANDS_IF_NESTED or is_unknown:
                 self.gave_up = True
             keys.update(() if use is None else use[1])
         return keys

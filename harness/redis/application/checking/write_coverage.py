@@ -31,7 +31,7 @@ from harness.redis.application.checking.moved_writes import moved_writes
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
 from harness.redis.application.checking.transfers import carries_data
-from harness.redis.application.recording.collector import KEYLESS
+from harness.redis.application.recording.command_classes import KEYLESS
 
 EXISTING_DATA: Final = "existing data"
 NO_FINAL_READ: Final = "a missing final read"

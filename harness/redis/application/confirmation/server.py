@@ -18,8 +18,9 @@ from harness.history.application_events import TrafficSeen
 from harness.history.recorded_commands import commands_in
 from harness.history.script_events import call_number, decoded_call, strip_call_numbers
 from harness.redis.application.checking.operations import AppOperation
-from harness.redis.application.recording.collector import DATABASE_WIDE_COMMANDS, KEYLESS
+from harness.redis.application.recording.command_classes import DATABASE_WIDE_COMMANDS, KEYLESS
 from harness.redis.application.recording.server import Server
+from harness.redis.command_table import SCRIPTS
 from harness.redis.resp import Command, decode, pack, read_reply
 
 REPLY_TIMEOUT_S: Final = 5.0
@@ -45,7 +46,7 @@ def _arg_bytes(word: Any) -> bytes:
 
 
 def _is_script_call(args: Sequence[Any]) -> bool:
-    return str(args[0]).upper().startswith(("EVAL", "FCALL"))
+    return str(args[0]).upper() in SCRIPTS
 
 
 class _Connection:

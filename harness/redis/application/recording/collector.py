@@ -6,8 +6,9 @@ The keys are grouped later, by `ordering`, when all operations are known.
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Sequence
+from functools import cached_property
 from itertools import chain, count, pairwise
 from typing import Any, Final, NamedTuple
 
@@ -21,10 +22,14 @@ from harness.history.script_events import (
     AMBIGUOUS_ERROR,
     LIBRARIES_DATABASE,
     LIBRARIES_KEY,
-    SCRIPT_CALL_COMMANDS,
     may_raise,
 )
 from harness.redis.application.recording import scripts
+from harness.redis.application.recording.command_classes import (
+    DATABASE_WIDE_COMMANDS,
+    SCRIPT_CALLS,
+    is_keyless,
+)
 from harness.redis.application.recording.keys import KeyRegistry
 from harness.redis.application.recording.listings import LISTING, SCAN, ScanTracker
 from harness.redis.application.recording.replies import (
@@ -38,7 +43,6 @@ from harness.redis.application.recording.scripts import (
     EVAL_TO_EVALSHA,
     FLUSHALL,
     FUNCTION_CALLS,
-    SCRIPTS,
     ScriptRegistry,
 )
 from harness.redis.application.recording.server import Server
@@ -51,7 +55,9 @@ from harness.redis.application.recording.values import (
 )
 from harness.redis.application.recording.waits import WAIT_COMMANDS, WaitLog
 from harness.redis.client import DEFINITE_CODES, Form, outcome_of
+from harness.redis.command_table import FLUSHES, WRITING_SCRIPTS
 from harness.redis.resp import Command, decode, error_text
+from harness.topology import slot_of
 
 # Error codes that count as ordinary results: the server executed the command, and the model can
 # predict the error.
@@ -65,30 +71,16 @@ _REFUSAL_ERROR_CODES: Final = DEFINITE_CODES["command"] - {"WRONGTYPE"}
 _NOT_EXECUTED_ERRORS: Final = ("ERR unknown command", "ERR Can't execute")
 # Errors with which a server rejects the arguments of a command before it changes anything.
 _BAD_ARGUMENT_ERRORS: Final = (b"-ERR wrong number of arguments", b"-ERR syntax error")
-FLUSHES: Final = frozenset({b"FLUSHALL", b"FLUSHDB"})
-# Commands that affect all keys of a database. DEBUG POPULATE is treated the same way.
-DATABASE_WIDE_COMMANDS: Final = FLUSHES | {b"SWAPDB"}
 # Commands that may write, but that a replica does not reject outright.
-WRITES_ALLOWED_ON_REPLICAS: Final = SCRIPTS | {b"PFCOUNT"}
+WRITES_ALLOWED_ON_REPLICAS: Final = SCRIPT_CALLS | {b"PFCOUNT"}
 # A pseudo-key that stands for all keys of a database, as used by scripts that declare no keys.
 ANY: Final = b"(any key)"
 # A pseudo-key for scripts that used no key according to MONITOR. Operations are checked by key, so
 # each needs at least one.
 NO_KEY: Final = b"(no key)"
 DEFAULT_DATABASE_COUNT: Final = 16  # The number of databases that Redis has by default.
-_WRITING_SCRIPT_CALLS: Final = frozenset(
-    name for name in SCRIPT_CALL_COMMANDS if not name.endswith("_RO")
-)
 # An argument of an unknown command is considered a possible key only up to this size.
 MAX_POSSIBLE_KEY_BYTES: Final = 1024
-# Commands that name no keys. The data model need not implement them.
-KEYLESS: Final = frozenset(
-    b"ACL ASKING AUTH BGREWRITEAOF BGSAVE CLIENT CLUSTER COMMAND CONFIG DBSIZE DEBUG ECHO FAILOVER "
-    b"FUNCTION HELLO INFO KEYS LASTSAVE LATENCY LOLWUT MEMORY MODULE MONITOR PFDEBUG "
-    b"PFSELFTEST PING PSUBSCRIBE PSYNC PUBLISH PUBSUB PUNSUBSCRIBE QUIT RANDOMKEY READONLY "
-    b"READWRITE REPLCONF REPLICAOF ROLE SAVE SCAN SCRIPT SELECT SENTINEL SHUTDOWN SLAVEOF SLOWLOG "
-    b"SPUBLISH SSUBSCRIBE SUBSCRIBE SUNSUBSCRIBE SYNC TIME UNSUBSCRIBE UNWATCH WAIT WAITAOF".split()
-)
 
 
 class RecordedOperation(msgspec.Struct, gc=False):
@@ -181,6 +173,7 @@ class OperationCollector:
         operations: The operations in order of completion.
         sweeps: The operations that affect whole databases, such as FLUSHALL.
         asked: How often each command without keys was sent, by name.
+        unmodelled_reads: The names of the reads that were sent, but that the model lacks.
         iterations: The SCAN iterations in progress.
         waits: The WAIT and WAITAOF commands.
     """
@@ -191,6 +184,7 @@ class OperationCollector:
         self.operations: list[RecordedOperation] = []
         self.sweeps: list[DatabaseWideOp] = []
         self.asked: Counter[str] = Counter()
+        self.unmodelled_reads: set[str] = set()
         self.iterations = ScanTracker()
         self.waits = WaitLog()
         self._server = server
@@ -222,7 +216,7 @@ class OperationCollector:
             local_use, self._stored_args(sent, use, session, exchange), session, exchange
         )
         self._add_with_outcome(
-            operation, exchange, "script" if exchange.name in SCRIPTS else "command"
+            operation, exchange, "script" if exchange.name in SCRIPT_CALLS else "command"
         )
         if use.f == "other":
             self._note_unknown_commands(operation, [sent])
@@ -257,7 +251,7 @@ class OperationCollector:
         traces = iter(exchange.traces or ())
         for reply_index, sent in enumerate(commands):
             name = sent.words[0].upper()
-            use = self._key_usage(name, sent, next(traces, None) if name in SCRIPTS else None)
+            use = self._key_usage(name, sent, next(traces, None) if name in SCRIPT_CALLS else None)
             if use is None:
                 if self._record_keyless(session, exchange, sent, reply_index):
                     parts.append([])
@@ -309,14 +303,12 @@ class OperationCollector:
 
     def _key_usage(self, name: bytes, sent: SentCommand, trace: Trace | None) -> KeyUsage | None:
         """Return how a command uses keys, None if it names none."""
-        if name in KEYLESS or name in DATABASE_WIDE_COMMANDS:
-            return None
         args = sent.words
-        key_usage = self._server.key_access_of(args)
+        if is_keyless(name, args, self._server.command_table) or name in DATABASE_WIDE_COMMANDS:
+            return None
+        key_usage = self._key_access_of(args)
         if key_usage is None:
-            return KeyUsage(
-                "other", self._key_numbers(sent.database, _probable_keys(name, args)), True
-            )
+            return self._unmodelled_usage(name, sent)
         writes, key_names = key_usage
         if (
             trace is not None
@@ -324,13 +316,33 @@ class OperationCollector:
         ):
             return use
         if not key_names:
-            if name not in SCRIPTS or name.endswith(b"_RO"):
+            if name not in SCRIPT_CALLS or name.endswith(b"_RO"):
                 return None
             key_names = (ANY,)
-        f = "script" if name in SCRIPTS else "write" if writes else "read"
+        f = "script" if name in SCRIPT_CALLS else "write" if writes else "read"
         writes = writes or (f == "script" and not name.endswith(b"_RO"))
         needs_primary = writes and name not in WRITES_ALLOWED_ON_REPLICAS
         return KeyUsage(f, self._key_numbers(sent.database, key_names), writes, needs_primary)
+
+    def _key_access_of(self, args: Command) -> tuple[bool, Sequence[bytes]] | None:
+        """Query the model about a command, and note a read that the model lacks."""
+        access = self._server.key_access_of(args)
+        if access == (False, ()) and self._server.is_unmodelled_read(args):
+            self.unmodelled_reads.add(self._server.command_table.name_of(args))
+        return access
+
+    def _unmodelled_usage(self, name: bytes, sent: SentCommand) -> KeyUsage | None:
+        """Return the keys that a command which the model lacks can reach; None if it uses none."""
+        facts = self._server.command_table.find(sent.words)
+        if not (facts.may_write or facts.keys):
+            return None
+        keys = [sent.words[at] for at in facts.key_positions(sent.words)]
+        if name == b"MIGRATE":
+            # It only deletes keys among its arguments, which `resolve_unknown_commands` finds.
+            keys = []
+        elif not keys or "incomplete" in facts.flags:
+            keys.append(ANY)
+        return KeyUsage("other", self._key_numbers(sent.database, keys), True)
 
     def _key_usage_from_trace(
         self, database: int, declared: Sequence[bytes], trace: Trace
@@ -353,8 +365,8 @@ class OperationCollector:
                 ):
                     return None
                 selected, f = int(args[1]), "other"
-            elif name not in KEYLESS:
-                use = self._server.key_access_of(args)
+            elif not is_keyless(name, args, self._server.command_table):
+                use = self._key_access_of(args)
                 if use is None or name in DATABASE_WIDE_COMMANDS:
                     return None
                 writes = writes or use[0]
@@ -383,7 +395,7 @@ class OperationCollector:
                 args[1], _in_flight_period(session, exchange), use.trace
             )
             args = (name, b"%b#%d" % (args[1], number), *args[2:])
-        elif name in SCRIPTS and len(args) > 1:
+        elif name in SCRIPT_CALLS and len(args) > 1:
             sha = args[1].decode("latin-1").lower().replace("#", "?")
             if name in EVAL_TO_EVALSHA:
                 name, sha = EVAL_TO_EVALSHA[name].encode(), self.scripts.learn(args[1])
@@ -473,7 +485,7 @@ class OperationCollector:
             if len(swapped) == 2 and len(databases) == 1:
                 # Swapping a database with itself changes nothing.
                 return False
-        use = KeyUsage("write" if name in FLUSHES else "other", (), True, True)
+        use = KeyUsage("write" if name.decode() in FLUSHES else "other", (), True, True)
         # The history gets a copy of this operation for each group of related keys. The number shows
         # which copies belong together.
         numbered = (
@@ -486,7 +498,7 @@ class OperationCollector:
         self.sweeps.append(DatabaseWideOp(operation, databases))
         # Add the flush to `operations` too, so that its connection records whether the application
         # received the reply.
-        if name in FLUSHES:
+        if name.decode() in FLUSHES:
             self.operations.append(operation)
         operation.type, operation.error, _ = _classify_reply(exchange, "command", writes=True)
         operation.reply = "OK"
@@ -629,6 +641,9 @@ class OperationCollector:
         An argument of an unknown command counts as a key if another command used it as a key.
         """
         for operation, args in self._unknown_command_ops:
+            if operation.writes and (slot := _flushed_slot(operation)) is not None:
+                self._restrict_to_slot(operation, slot)
+                continue
             extra_keys = {self.keys.known(*each) for each in args} - {None, *operation.keys}
             all_keys = [*operation.keys, *sorted(key for key in extra_keys if key is not None)]
             database = self.keys.names[all_keys[0]][0] if all_keys else 0
@@ -649,7 +664,8 @@ class OperationCollector:
             if not cross_db_commands <= {FLUSHALL}:
                 operation.f = "other"
             if operation.f == "other" and (
-                cross_db_commands - {None} or not wildcard_keys.isdisjoint(operation.keys)
+                cross_db_commands - {None}
+                or (operation.writes and not wildcard_keys.isdisjoint(operation.keys))
             ):
                 self.sweeps.append(DatabaseWideOp(operation, databases))
             elif None in cross_db_commands:
@@ -662,12 +678,25 @@ class OperationCollector:
                 other_databases = databases - {self.keys.names[operation.keys[0]][0]}
                 self.sweeps.append(DatabaseWideOp(replace(operation, f="other"), other_databases))
 
+    def _restrict_to_slot(self, operation: RecordedOperation, slot: int) -> None:
+        """Replace an operation with a copy for each key of a hash slot, in every database."""
+        operation.keys = ()
+        self.operations += [replace(operation, keys=(key,)) for key in self._keys_by_slot[slot]]
+
+    @cached_property
+    def _keys_by_slot(self) -> defaultdict[int, list[int]]:
+        by_slot, pseudo_keys = defaultdict(list), self.pseudo_key_numbers()
+        for key, (_, name) in enumerate(self.keys.names):
+            if key not in pseudo_keys:
+                by_slot[slot_of(name)].append(key)
+        return by_slot
+
     def _untraced_script_calls(self, operation: RecordedOperation) -> list[Sequence[Any]]:
         """Return an operation's script calls that may have written, unobserved by MONITOR."""
         return [
             command
             for command in commands_in(operation.words)
-            if command[0] in _WRITING_SCRIPT_CALLS
+            if command[0] in WRITING_SCRIPTS
             and len(command) > 1
             and not self.scripts.is_traced(command)
         ]
@@ -722,12 +751,12 @@ def _in_flight_period(session: Session, exchange: Exchange) -> scripts.InFlightP
     return scripts.InFlightPeriod(session.node, exchange.called, returned)
 
 
-def _probable_keys(name: bytes, args: Command) -> Command:
-    """Guess the keys of a command that the model does not know: usually its first argument."""
-    if name == b"FCALL":
-        count = int(args[2]) if len(args) > 2 and args[2].isdigit() else 0
-        return args[3 : 3 + count] or (ANY,)
-    return args[1:2] if name != b"MIGRATE" else ()
+def _flushed_slot(operation: RecordedOperation) -> int | None:
+    """Return the slot of a CLUSTER FLUSHSLOT; None for other operations."""
+    match [str(arg).upper() for arg in operation.words[:3]]:
+        case ["CLUSTER", "FLUSHSLOT", slot] if slot.isdecimal():
+            return int(slot)
+    return None
 
 
 def _transfer_destination(args: Command) -> tuple[int, bytes] | None:

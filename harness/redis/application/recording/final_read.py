@@ -32,6 +32,7 @@ from harness.redis.application.recording.frames import (
     batch_of,
     delivery_frame,
 )
+from harness.redis.command_table import WHOLE_KEY_READS
 from harness.redis.resp import Command, decode, pack, read_reply
 
 Key = tuple[int, bytes]  # database and name
@@ -40,18 +41,12 @@ _NO_SUCH_DATABASE: Final = (b"-ERR SELECT is not allowed in cluster", b"-ERR DB 
 FUNCTIONS: Final = b"(functions)"  # stands for the function libraries in a list of keys
 PIPELINE_SIZE: Final = 200  # The maximum number of commands in one pipeline.
 FIELDS_PER_HPTTL: Final = 1000  # The maximum number of hash fields in one HPTTL command.
-# For each reply to TYPE, the command that reads the whole value. The key is inserted after the
-# command name.
+# For each reply to TYPE that the model supports, the command that reads the whole value. The key is
+# inserted after the command name. VRANGE is preferred for its deterministic order.
 _VALUE_READS: Final[Mapping[bytes, Command]] = {
-    b"+string\r\n": (b"GET",),
-    b"+hash\r\n": (b"HGETALL",),
-    b"+list\r\n": (b"LRANGE", b"0", b"-1"),
-    b"+set\r\n": (b"SMEMBERS",),
-    b"+zset\r\n": (b"ZRANGE", b"0", b"-1", b"WITHSCORES"),
-    b"+stream\r\n": (b"XRANGE", b"-", b"+"),
-    b"+array\r\n": (b"ARSCAN", b"0", b"%d" % (2**64 - 2)),
-    b"+vectorset\r\n": (b"VRANGE", b"-", b"+"),
-}
+    f"+{kind}\r\n".encode(): tuple(map(str.encode, WHOLE_KEY_READS[kind]))
+    for kind in ("string", "hash", "list", "set", "zset", "stream", "array")
+} | {b"+vectorset\r\n": (b"VRANGE", b"-", b"+")}
 # Commands that are skipped, without an error, on servers that do not implement them.
 _OPTIONAL_COMMANDS: Final = frozenset(
     {b"PTTL", b"HPTTL", b"XINFO", b"XPENDING", b"FUNCTION", b"VRANGE"}

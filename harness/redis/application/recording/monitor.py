@@ -32,9 +32,6 @@ CHUNK_BYTES: Final = 1 << 15
 END_NS: Final = 1 << 62  # a time later than any MONITOR timestamp
 # Tolerance for comparing times, because MONITOR truncates its timestamps to microseconds.
 RESOLUTION_NS: Final = 2_000
-SCRIPT_CALLS: Final = frozenset(
-    {b"EVAL", b"EVAL_RO", b"EVALSHA", b"EVALSHA_RO", b"FCALL", b"FCALL_RO"}
-)
 # Matches one line of MONITOR output. The groups are the time, a command that a script executed, the
 # client's port, the arguments (only of a script call or a PING), and the marker GAP or CLOSED. The
 # literal prefix makes the search for the next line fast.

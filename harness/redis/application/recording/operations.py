@@ -28,10 +28,11 @@ from harness.redis.application.recording.activity.connection import (
 )
 from harness.redis.application.recording.activity.tracker import ActivityTracker
 from harness.redis.application.recording.collector import ANY, OperationCollector, RecordedOperation
+from harness.redis.application.recording.command_classes import SCRIPT_CALLS
 from harness.redis.application.recording.final_read import FUNCTIONS
 from harness.redis.application.recording.frames import DELIVERED, HEAD_BYTES, REPLY, REQUEST, Batch
 from harness.redis.application.recording.memory_budget import MAX_BYTES, MemoryBudget
-from harness.redis.application.recording.monitor import SCRIPT_CALLS, Monitor, MonitoredConnection
+from harness.redis.application.recording.monitor import Monitor, MonitoredConnection
 from harness.redis.application.recording.ordering import (
     Operations,
     group_by_keys,
@@ -489,6 +490,7 @@ def _traffic_summary(reader: _RecordingReader, collected: OperationCollector) ->
         written=len(written - collected.pseudo_key_numbers()) + (verified.keys if verified else 0),
         verified=verified,
         unknown={name: len(unknown[name]) for name in sorted(unknown)[:MAX_SUMMARY_ITEMS]},
+        unmodelled_reads=sorted(collected.unmodelled_reads),
         scripts=dict(collected.scripts.texts),
         lost={
             reason[:MAX_REASON_CHARS]: count

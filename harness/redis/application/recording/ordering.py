@@ -97,7 +97,11 @@ def _copy_database_wide_ops(
     for group, numbers in sweep_indices.items():
         sweeps = sweeps_by_database[keys.names[group][0]]
         for sweep in (*(sweeps.succeeded[n] for n in sorted(numbers)), *sweeps.indeterminate):
-            yield replace(sweep, keys=tuple(members[group]))
+            if sweep.keys and keys.first(sweep.keys[0]) == group:
+                # The group already has this operation, so a copy would count it twice.
+                sweep.keys = tuple(members[group])
+            else:
+                yield replace(sweep, keys=tuple(members[group]))
 
 
 class _DatabaseWideOps:

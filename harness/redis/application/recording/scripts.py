@@ -106,9 +106,7 @@ def _sha1_hex(code: bytes) -> str:
 
 # Histories store each EVAL as the equivalent EVALSHA, and the source only once.
 EVAL_TO_EVALSHA: Final = {b"EVAL": "EVALSHA", b"EVAL_RO": "EVALSHA_RO"}
-EVALSHA_COMMANDS: Final = frozenset({b"EVALSHA", b"EVALSHA_RO"})
 FUNCTION_CALLS: Final = frozenset({b"FCALL", b"FCALL_RO"})
-SCRIPTS: Final = EVALSHA_COMMANDS | EVAL_TO_EVALSHA.keys() | FUNCTION_CALLS
 FLUSHALL: Final = "flushall"
 # Commands that can access a database other than the selected database.
 _CROSS_DATABASE_COMMANDS: Final = frozenset({FLUSHALL, "move", "select", "swapdb"})

@@ -5,12 +5,20 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from typing import Any, Protocol
 
+from harness.redis.command_table import CommandTable
+
 
 class Server(Protocol):
     """The model of a server's commands, as the recorder needs it.
 
     In the methods, `words` is a command with its arguments in the form that histories store.
     """
+
+    command_table: CommandTable
+
+    def is_unmodelled_read(self, command: Sequence[bytes]) -> bool:
+        """Return whether the model lacks a command that is flagged as read-only."""
+        ...
 
     def key_access_of(self, command: Sequence[bytes]) -> tuple[bool, Sequence[bytes]] | None:
         """Return (whether a command may write, the keys that it names); None if the server has no

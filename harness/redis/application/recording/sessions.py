@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from harness.redis.application.recording.reply_matching import Exchange
+from harness.redis.command_table import NEVER_QUEUED
 from harness.redis.resp import Command, decode
 
 
@@ -161,7 +162,7 @@ def _is_well_formed(change: Exchange) -> bool:
 
 
 # Commands that are executed at once in a transaction, not queued.
-_NEVER_QUEUED: Final = frozenset({b"EXEC", b"DISCARD", b"MULTI", b"WATCH", b"RESET", b"QUIT"})
+_NEVER_QUEUED: Final = frozenset(map(str.encode, NEVER_QUEUED))
 _STATE_CHANGE_HANDLERS: Final[dict[bytes, Callable[[Session, Command], None]]] = {
     b"MULTI": Session._on_multi,
     b"DISCARD": Session._on_discard,

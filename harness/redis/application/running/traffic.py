@@ -70,7 +70,7 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     after an error or cancellation.
     """
     run.owns_keys = False
-    await send_command_table(run.target, env.nodes)
+    command_table = await send_command_table(run.target, env.nodes)
     start_history_clock(run)
     await run.probes.watch_clocks()
     ahead_ms = await _clock_ahead_ms(run)
@@ -78,6 +78,7 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
         ahead_ms = (time.time_ns() - time.monotonic_ns()) / 1e6
     server = run.workload.options.target.answers_as or run.target.describe().version
     model = model_of_commands(server)
+    model.command_table = command_table
     foreign_activity = await track_foreign_activity(run, env)
     # Other clients' writes are measured while the application cannot be running. The harness does
     # not stop the programs that the user starts, so for those only the time before them qualifies.

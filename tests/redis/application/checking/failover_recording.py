@@ -20,11 +20,10 @@ from harness.spec import Spec
 from harness.workloads.base import WorkloadOptions
 from targets.engine.commands import commands_of
 from targets.engine.execution import Call
-from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.version import REFERENCE
-from tests.redis.application.recording.recording_builder import Tape
+from tests.redis.application.recording.recording_builder import Tape, model_with_json_module
 
 SECOND = 10**9
 OLD, OTHER_OLD, NEW = 1, 2, 3  # two connections to the primary n1, and one to its successor n2
@@ -120,7 +119,7 @@ class Failover:
         for key in self._keys:
             self.send(f"GET {key}", self._reader)
         program = {} if "driver" in options else {"application": "app"}
-        spec, model = Spec(**program, **options), RecordedCommands()
+        spec, model = Spec(**program, **options), model_with_json_module()
         recording = self.tape.recording(
             model, primaries=self.changes, commands=10**7,
             concern=None if fenced else parse_concern(spec.write_concern),

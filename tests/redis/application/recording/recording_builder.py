@@ -5,6 +5,7 @@ from __future__ import annotations
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.frames import Frame
 from harness.redis.application.recording.operations import operations
+from harness.redis.command_table import COMMANDS, CommandFacts, CommandTable, KeySpec
 from harness.redis.resp import pack
 from targets.engine.models.recorded import RecordedCommands
 
@@ -61,7 +62,7 @@ class Tape:
 
     def recording(self, server=None, **options):
         """Convert the frames written so far to a `Recording` with history operations."""
-        server = server or RecordedCommands()
+        server = server or model_with_json_module()
         return operations(self.path, since=lambda time: time, ahead_ms=0, server=server, **options)
 
     def pairs(self):
@@ -78,6 +79,13 @@ class Tape:
             group, (arguments, reply, *_) = p.done.value
             found.append((p.type, p.invoke.f, group, arguments, reply))
         return found
+
+
+def model_with_json_module():
+    """Return the model of a server whose reply to COMMAND lists two JSON commands."""
+    model, write = RecordedCommands(), CommandFacts(frozenset({"write"}), (KeySpec(),))
+    model.command_table = CommandTable(COMMANDS | {"JSON.SET": write, "JSON.MERGE": write})
+    return model
 
 
 def bulk(text):

@@ -34,8 +34,8 @@ from harness.redis.application.recording.activity.subscriptions import (
     Subscriber,
 )
 from harness.redis.application.recording.activity.tracker import MAX_COMMAND_KINDS, ActivityTracker
-from harness.redis.application.recording.collector import KEYLESS
-from harness.redis.application.recording.monitor import END_NS, SCRIPT_CALLS
+from harness.redis.application.recording.command_classes import BLOCKING, KEYLESS, SCRIPT_CALLS
+from harness.redis.application.recording.monitor import END_NS
 from harness.redis.application.recording.reply_matching import Exchange, Trace
 
 SAMPLE_NS: Final = 20_000_000
@@ -43,11 +43,7 @@ SLOW_NS: Final = 500_000_000  # a command that waits this long for its reply cou
 EXCUSED_NS: Final = 1_000_000_000
 SCRIPT_ID_CHARS: Final = 8
 # Commands whose success does not show that the application can work, such as those of a handshake.
-_HOUSEKEEPING: Final = (KEYLESS - PUBLISH_COMMANDS) | {b"DISCARD", b"EXEC", b"MULTI", b"RESET"}
-_BLOCKING: Final = frozenset(
-    b"BLMOVE BLMPOP BLPOP BRPOP BRPOPLPUSH BZMPOP BZPOPMAX BZPOPMIN WAIT WAITAOF XREAD "
-    b"XREADGROUP".split()
-)
+_HOUSEKEEPING: Final = KEYLESS - PUBLISH_COMMANDS
 _NEVER_SKIPPED: Final = QUEUE_COMMANDS | PUBLISH_COMMANDS | SCRIPT_CALLS
 _NULLS: Final = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
 
@@ -173,7 +169,7 @@ class ConnectionActivity:
         tracker.outages.succeeded(source.shard, returned, write=write)
         if write:
             tracker.writes[source.node].add(called, called)
-        if returned - called >= SLOW_NS and exchange.name not in _BLOCKING:
+        if returned - called >= SLOW_NS and exchange.name not in BLOCKING:
             tracker.outages.failed(source.shard, called, returned, NO_REPLY, write=write)
 
     def _transaction(self, exchange: Exchange, reply: bytes) -> None:
@@ -213,14 +209,14 @@ class ConnectionActivity:
             write = code == "READONLY" or (
                 name not in SCRIPT_CALLS and tracker.is_write(name, exchange.words)
             )
-            since = time if name in _BLOCKING else self._attempt.called
+            since = time if name in BLOCKING else self._attempt.called
             tracker.outages.failed(source.shard, since, time, code, write=write)
 
     def _unanswered(self, exchange: Exchange) -> None:
         tracker, source, name = self._tracker, self._source, exchange.name
         called, ended = exchange.called, max(exchange.called, self._ended or exchange.returned)
         self._attempt.returned = ended
-        has_waited = ended - called >= SLOW_NS and name not in _BLOCKING
+        has_waited = ended - called >= SLOW_NS and name not in BLOCKING
         has_failed = self._is_broken or has_waited
         tracker.queues.unanswered(name, exchange.words, self._attempt, broken=has_failed)
         if name.endswith(b"UNSUBSCRIBE"):
@@ -236,14 +232,14 @@ class ConnectionActivity:
                 tracker.outages.failed(source.shard, since, ended, NO_REPLY, write=False)
             return
         write, label = tracker.is_write(name, exchange.words), _label(exchange)
-        tracker.sent(label, ended if name in _BLOCKING else called)
+        tracker.sent(label, ended if name in BLOCKING else called)
         if write and not self._is_unreached and called < ended:
             self._first_unanswered = self._first_unanswered or called
             # A client needs one timeout to learn that a node is gone, so those writes are excused.
             if called - self._first_unanswered >= EXCUSED_NS:
                 tracker.writes[source.node].add(called, called)
         if has_failed:
-            since = ended if name in _BLOCKING else called
+            since = ended if name in BLOCKING else called
             cause = REFUSED if self._is_unreached else NO_REPLY
             write = write and name not in SCRIPT_CALLS
             tracker.outages.failed(source.shard, since, ended, cause, write=write)

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from harness.history.client_activity import MIN_GRACE_NS, NO_REPLY, REFUSED, ErrorStreak
 from harness.redis.application.recording.activity.spans import Clock, TimeSample
+from harness.redis.application.recording.command_classes import SCRIPT_CALLS
 from harness.redis.resp import Command
 
 # Errors by which a server reports that it cannot serve anyone at the moment.
@@ -45,7 +46,7 @@ def error_code(reply: bytes) -> str | None:
 
 def routing_key(words: Command) -> Command:
     """Return the argument that decides where a command is redirected, as a tuple of length <= 1."""
-    return words[3:4] if words[0][:4].upper() in (b"EVAL", b"FCAL") else words[1:2]
+    return words[3:4] if words[0].upper() in SCRIPT_CALLS else words[1:2]
 
 
 class Source(NamedTuple):

@@ -7,11 +7,12 @@ count like commands that were sent directly.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from typing import Final
 
 from harness.history.client_activity import QueueActivity
 from harness.redis.application.recording.activity.spans import Clock
+from harness.redis.command_table import BLOCKING_POPS, COMMANDS, timeout_position
 from harness.redis.resp import Command
 
 MAX_QUEUES: Final = 500  # those with the most attempts are kept
@@ -21,43 +22,25 @@ MAX_NAME_BYTES: Final = 200
 MIN_DUE_NS: Final = 250_000_000
 
 
-def _counted_keys(words: Command, index: int) -> Command:
-    """Return the keys that follow their count, which is at `index`."""
-    count = words[index] if index < len(words) else b""
-    return words[index + 1 : index + 1 + int(count)] if count.isdigit() and len(count) < 9 else ()
-
-
-def _streams(words: Command) -> Command:
-    """Return the keys of XREAD or XREADGROUP."""
-    start = 4 if words[0].upper() == b"XREADGROUP" else 1
-    for index in range(start, len(words)):
-        if words[index].upper() == b"STREAMS":
-            return words[index + 1 : index + 1 + (len(words) - index - 1) // 2]
-    return ()
+def _keys_of(words: Command) -> list[bytes]:
+    return [words[at] for at in COMMANDS.find(words).key_positions(words)]
 
 
 def _timeout_ns(name: bytes, words: Command) -> int:
     """Return the timeout of a blocking command, or 0 if it has none or does not block."""
-    upper = [word.upper() for word in words]
+    if (at := timeout_position(words)) is None:
+        return 0
     try:
-        if name.startswith(b"X"):
-            seconds = float(words[upper.index(b"BLOCK") + 1]) / 1000
-        else:
-            seconds = float(words[1 if name.endswith(b"MPOP") else -1]) * name.startswith(b"B")
+        seconds = float(words[at]) / (1 if name.decode() in BLOCKING_POPS else 1000)
         return max(0, min(int(seconds * 1e9), 1 << 62))
-    except (ValueError, IndexError, OverflowError):
+    except (ValueError, OverflowError):
         return 0
 
 
 _MOVES: Final = (b"BLMOVE", b"BRPOPLPUSH", b"LMOVE", b"RPOPLPUSH")
-# For each consuming command, a function that returns its queues.
-CONSUMERS: Final[Mapping[bytes, Callable[[Command], Command]]] = {
-    **dict.fromkeys((b"LPOP", b"RPOP", b"ZPOPMAX", b"ZPOPMIN", *_MOVES), lambda words: words[1:2]),
-    **dict.fromkeys((b"BLPOP", b"BRPOP", b"BZPOPMAX", b"BZPOPMIN"), lambda words: words[1:-1]),
-    **dict.fromkeys((b"LMPOP", b"ZMPOP"), lambda words: _counted_keys(words, 1)),
-    **dict.fromkeys((b"BLMPOP", b"BZMPOP"), lambda words: _counted_keys(words, 2)),
-    **dict.fromkeys((b"XREAD", b"XREADGROUP"), _streams),
-}
+CONSUMERS: Final = frozenset(
+    b"LMPOP LPOP RPOP XREAD XREADGROUP ZMPOP ZPOPMAX ZPOPMIN".split()
+).union(_MOVES, map(str.encode, BLOCKING_POPS))
 # A scheduler polls a sorted set by score and removes the due members with ZREM, as arq does.
 _POLLS: Final = frozenset({b"ZRANGE", b"ZRANGEBYSCORE"})
 # For each producing command, the index of its queue.
@@ -187,7 +170,7 @@ class QueueTracker:
 
     def unobserved_script(self, words: Command, attempt: CallProgress) -> None:
         """Record a script whose commands are unknown, and which may have added to its keys."""
-        for key in _counted_keys(words, 2) if self._queues else ():
+        for key in _keys_of(words) if self._queues else ():
             for queue in self._queues.get((attempt.database, key), {}).values():
                 queue.add(attempt.returned)
                 queue.guessed = True
@@ -230,10 +213,11 @@ class QueueTracker:
             yield from (queue for queue in groups.values() if queue.connection == connection)
 
     def _consumed(self, name: bytes, words: Command, attempt: CallProgress) -> list[_Queue]:
-        keys_of, database = CONSUMERS.get(name), attempt.database
-        if keys_of is not None:
+        database = attempt.database
+        if name in CONSUMERS:
+            keys = words[1:2] if name in _MOVES else _keys_of(words)
             group = words[2] if name == b"XREADGROUP" and len(words) > 2 else None
-            queues = [self._queue(database, key, group) for key in keys_of(words)]
+            queues = [self._queue(database, key, group) for key in keys]
         elif name in _POLLS and len(words) > 1 and (database, words[1]) in self._queues:
             by_score = name != b"ZRANGE" or b"BYSCORE" in map(bytes.upper, words[4:])
             queues = list(self._queues[database, words[1]].values()) if by_score else []

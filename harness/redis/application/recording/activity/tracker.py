@@ -28,8 +28,7 @@ from harness.redis.application.recording.activity.spans import Clock, Spans
 from harness.redis.application.recording.activity.subscriptions import (
     SubscriptionTracker,
 )
-from harness.redis.application.recording.collector import KEYLESS
-from harness.redis.application.recording.monitor import SCRIPT_CALLS
+from harness.redis.application.recording.command_classes import KEYLESS, SCRIPT_CALLS
 from harness.redis.application.recording.reply_matching import Trace
 from harness.redis.application.recording.server import Server
 from harness.redis.resp import Command
