@@ -21,12 +21,12 @@ from harness.history.script_events import (
     decoded_call,
     may_raise,
 )
-from harness.redis.command_table import SCRIPTS
+from harness.redis.command_table import FLUSHES, SCRIPTS
 from harness.redis.resp import Command
 from targets.engine.history_encoding import argument_bytes, command_bytes
 from targets.engine.lua.static_analysis import analyse_script
 from targets.engine.models.database_transfers import TRANSFERRING, Transfers
-from targets.engine.models.keyspace import FLUSHES, Keyspace, ScriptRun, Times, to_history_args
+from targets.engine.models.keyspace import Keyspace, ScriptRun, Times, to_history_args
 from targets.engine.models.replies import is_error, renormalize_reply
 from targets.engine.models.script_interpretation import (
     OFF_TRACE,

@@ -106,6 +106,7 @@ def _sha1_hex(code: bytes) -> str:
 
 # Histories store each EVAL as the equivalent EVALSHA, and the source only once.
 EVAL_TO_EVALSHA: Final = {b"EVAL": "EVALSHA", b"EVAL_RO": "EVALSHA_RO"}
+EVALSHA_COMMANDS: Final = frozenset(map(str.encode, EVAL_TO_EVALSHA.values()))
 FUNCTION_CALLS: Final = frozenset({b"FCALL", b"FCALL_RO"})
 FLUSHALL: Final = "flushall"
 # Commands that can access a database other than the selected database.

@@ -252,8 +252,8 @@ def test_script_source_is_resolved_from_anywhere_in_the_recording(tape):
     script = ("EVALSHA", sha, "1", "a")
     assert tape.pairs() == [
         ("ok", "script", "a", script, None),
-        # A script of unknown source is recorded twice: for its key, and for the whole database.
-        *[("ok", "other", "a", ("EVALSHA", "f" * 40, "1", "a"), ("a",))] * 2,
+        # A script of unknown source is recorded once in each key group of its database.
+        ("ok", "other", "a", ("EVALSHA", "f" * 40, "1", "a"), ("a",)),
         ("ok", "script", "a", script, None),
         ("ok", "exec", "a", ("EXEC", (), (("EVALSHA_RO", sha, "1", "a"),)), (None,)),
     ]

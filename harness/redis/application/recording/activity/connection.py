@@ -37,6 +37,7 @@ from harness.redis.application.recording.activity.tracker import MAX_COMMAND_KIN
 from harness.redis.application.recording.command_classes import BLOCKING, KEYLESS, SCRIPT_CALLS
 from harness.redis.application.recording.monitor import END_NS
 from harness.redis.application.recording.reply_matching import Exchange, Trace
+from harness.redis.application.recording.scripts import EVALSHA_COMMANDS
 
 SAMPLE_NS: Final = 20_000_000
 SLOW_NS: Final = 500_000_000  # a command that waits this long for its reply counts as failing
@@ -181,7 +182,7 @@ class ConnectionActivity:
             if each.name in _HOUSEKEEPING:
                 continue
             trace = next(traces, None) if each.name in SCRIPT_CALLS else None
-            if each.name.startswith(b"EVALSHA") and b"\r\n-NOSCRIPT " in reply:
+            if each.name in EVALSHA_COMMANDS and b"\r\n-NOSCRIPT " in reply:
                 self._error(each, b"-NOSCRIPT ")
             else:
                 self._executed(each, None if trace is None else [trace])
