@@ -27,7 +27,7 @@ from harness.redis.application.checking.checks import WRITE_LOST
 from harness.redis.checkers.driver import APPLIED_TWICE
 from harness.redis.drivers import BUILT_IN
 from harness.results import plan_run
-from harness.running.resolving import resolved
+from harness.running.resolution.resolving import resolved
 from harness.spec import Spec
 
 PRIMARY = {"victim": "primary"}

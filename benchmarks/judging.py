@@ -18,7 +18,7 @@ from pathlib import Path
 from harness import pipeline
 from harness.registry import names
 from harness.results import Run, plan_run
-from harness.running.resolving import workload_of
+from harness.running.resolution.resolving import workload_of
 from harness.spec import Spec
 from harness.verdicts import VERDICT_NAMES
 

@@ -37,9 +37,9 @@ from harness.redis.bindings.register import _CAS
 from harness.redis.client import RedisConnection
 from harness.redis.client.worker import RedisWorker
 from harness.registry import load
-from harness.running.interpreter import Interpreter
-from harness.running.resolving import make_workload
-from harness.running.worker import WorkerOptions
+from harness.running.execution.interpreter import Interpreter
+from harness.running.execution.worker import WorkerOptions
+from harness.running.resolution.resolving import make_workload
 from harness.spec import Spec
 from harness.topology import Topology
 

@@ -21,12 +21,12 @@ from harness.history.recorded import Recorded
 from harness.judging.judge import judge as judge_recorded
 from harness.report.page import write_report
 from harness.results import Run, history_hash
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.running.events import Listener
+from harness.running.execution.progress import Notify
+from harness.running.execution.runner import Runner
 from harness.running.phases import Phase, RecordingWorkload
-from harness.running.progress import Notify
-from harness.running.resolving import complete_record, recorded_guarantees, workload_of
-from harness.running.runner import Runner
+from harness.running.resolution.resolving import complete_record, recorded_guarantees, workload_of
 from harness.spec import APPLICATION, Spec
 from harness.workloads.base import Workload
 

@@ -30,7 +30,7 @@ from harness.history.recorder import Recorder
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.variables import DATABASE_VARIABLES, variables
 from harness.results import Run
-from harness.running.redaction import Redactor
+from harness.running.execution.redaction import Redactor
 from harness.spec import Spec
 from harness.topology import Shard, Topology
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.running.clients import node_number
+from harness.running.execution.clients import node_number
 from harness.workloads.register import WORKERS_PER_KEY
 from harness.workloads.transactions import WORKERS_PER_GROUP
 

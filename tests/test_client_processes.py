@@ -18,9 +18,9 @@ import pytest
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.files import read_history
 from harness.history.record import PlannedFault
-from harness.running import client_processes
-from harness.running.assembly import assemble
-from harness.running.client_processes import KEY_OFFSET
+from harness.running.building.assembly import assemble
+from harness.running.execution import client_processes
+from harness.running.execution.client_processes import KEY_OFFSET
 from harness.spec import Spec
 from tests.environments.conftest import harness
 from tests.support.exploration import soak

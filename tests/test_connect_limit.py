@@ -9,7 +9,7 @@ import pytest
 
 from harness.client import ConnectFailed
 from harness.history import read_history
-from harness.running.worker import MAX_CONNECTING, ConnectLimit
+from harness.running.execution.worker import MAX_CONNECTING, ConnectLimit
 from tests.conftest import require_server_binary
 from tests.simulation.worlds import world
 from tests.support.runs.real import run_and_check

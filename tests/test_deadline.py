@@ -6,7 +6,7 @@ import asyncio
 import itertools
 from collections.abc import Awaitable, Callable
 
-from harness.running.deadline import Deadline
+from harness.running.execution.deadline import Deadline
 from tests.simulation.worlds import elapsed_seconds, world
 
 Body = Callable[[], Awaitable[None]]

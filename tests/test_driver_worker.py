@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import pytest
 
 from harness import Database, Op, TargetOptions, UsageError
-from harness.running import driver_worker
-from harness.running.driver_worker import DriverProcess, DriverWorker
-from harness.running.worker import WorkerOptions
+from harness.running.execution import driver_worker
+from harness.running.execution.driver_worker import DriverProcess, DriverWorker
+from harness.running.execution.worker import WorkerOptions
 from harness.workloads.register import Register
 from tests.conftest import ROOT
 from tests.support.exploration import random_for

@@ -21,7 +21,7 @@ from harness.cli import run_command
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.record import PlannedFault
 from harness.report.data import document
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.running.events import PhaseBegan
 from harness.topology import slot_of
 from targets.replicated.vanilla import Redis

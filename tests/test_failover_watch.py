@@ -13,7 +13,7 @@ from harness.db import Database, Features
 from harness.history.elections import FailoverStatus
 from harness.nemesis.grudges import blocked_links, one_way, split
 from harness.nemesis.system import System
-from harness.running.failover_watch import Connectivity, FailoverWatch
+from harness.running.execution.failover_watch import Connectivity, FailoverWatch
 
 NODES = ("n1", "n2", "n3")
 

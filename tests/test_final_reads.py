@@ -11,7 +11,7 @@ import pytest
 
 from harness.history import Op
 from harness.history.recorder import Recorder
-from harness.running.driving import FIRST_SUCCESS_TIMEOUT_S, run_final_reads
+from harness.running.execution.driving import FIRST_SUCCESS_TIMEOUT_S, run_final_reads
 from harness.spec import Spec
 from harness.workloads.base import final_reads
 from tests.simulation.worlds import world

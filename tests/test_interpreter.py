@@ -23,7 +23,7 @@ from harness.generators import (
 )
 from harness.history import NEMESIS, History, Op
 from harness.random_streams import stream
-from harness.running.interpreter import GeneratorStuck, Interpreter
+from harness.running.execution.interpreter import GeneratorStuck, Interpreter
 
 
 class ScriptedInvoker:

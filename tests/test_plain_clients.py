@@ -11,7 +11,7 @@ import pytest
 import harness
 from harness import Op
 from harness.generators import Repeat
-from harness.running.resolving import resolve, workload_class
+from harness.running.resolution.resolving import resolve, workload_class
 from harness.workloads.register import Register
 
 DATA: dict[Any, Any] = {}  # shared by all clients, so that every operation is atomic

@@ -21,7 +21,7 @@ from harness.nemesis.process import Kill
 from harness.nemesis.system import System
 from harness.nemesis.victims import resolve
 from harness.results import Run, plan_run
-from harness.running.assembly import RunParts, assemble
+from harness.running.building.assembly import RunParts, assemble
 from harness.spec import Spec
 from tests.support.exploration import seeds
 

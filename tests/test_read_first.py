@@ -3,7 +3,7 @@
 import random
 
 from harness.generators import Context
-from harness.running.read_first import OUTAGE_FAILURES, ReadFirst
+from harness.running.execution.read_first import OUTAGE_FAILURES, ReadFirst
 from harness.workloads.set import SetOps
 
 

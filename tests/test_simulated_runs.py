@@ -29,8 +29,8 @@ from harness.nemesis import catalogue
 from harness.pipeline import execute
 from harness.points import collect_marks
 from harness.results import Run, plan_run
-from harness.running.assembly import assemble
-from harness.running.resolving import resolved
+from harness.running.building.assembly import assemble
+from harness.running.resolution.resolving import resolved
 from harness.simulation.world import World
 from harness.spec import Spec
 from targets.replicated.redis_model.target import RedisModel

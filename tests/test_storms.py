@@ -19,7 +19,7 @@ from harness.history.sentences import describe_fault_action
 from harness.nemesis.compound import PartitionTurn
 from harness.points import collect_marks
 from harness.results import plan_run
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.node.election import MAX_BACKOFF_JITTER_MS

@@ -15,7 +15,7 @@ from harness import Client, Features, Op, TargetOptions, WorkloadOptions
 from harness.client import WrongReply
 from harness.generators import Context
 from harness.registry import load
-from harness.running.worker import Worker, WorkerOptions
+from harness.running.execution.worker import Worker, WorkerOptions
 from harness.topology import Shard, Topology
 from tests.simulation.worlds import world
 

@@ -23,7 +23,7 @@ from harness.cli.list_ import (
 )
 from harness.nemesis import catalogue
 from harness.registry import load, names
-from harness.running.resolving import workload_class
+from harness.running.resolution.resolving import workload_class
 from harness.violations import TYPES, ViolationType
 from harness.workloads.base import WorkloadOptions
 

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from typing import Final, Protocol, runtime_checkable
 
 from harness.environments.protocol import CanStart
-from harness.running.auditing import look_for_crashes
 from harness.running.context import RunContext
+from harness.running.execution.auditing import look_for_crashes
+from harness.running.execution.starting import prepare
 from harness.running.phases import Phase, phases_of
-from harness.running.starting import prepare
 
 POLL_S: Final = 2.0  # a restart resets a server's statistics, so the final poll is not enough
 

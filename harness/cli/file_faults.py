@@ -25,7 +25,7 @@ def read_fault_parameters(file: TomlFile) -> FaultParameters:
     Whether a value suits the target, such as the name of a node, is checked when a run is planned.
     """
     from harness.nemesis import catalogue
-    from harness.running.fault_arguments import parameter_types, parse_arguments
+    from harness.running.building.fault_arguments import parameter_types, parse_arguments
 
     tables = file.content.get(FAULTS, {})
     if not isinstance(tables, dict) or not all(isinstance(t, dict) for t in tables.values()):

@@ -32,7 +32,7 @@ from harness.errors import HarnessError, UsageError
 from harness.printing import echo
 from harness.registry import load, names
 from harness.results import plan_run
-from harness.running.survey import find_unsupported
+from harness.running.execution.survey import find_unsupported
 from harness.spec import ALL, APPLICATION, Spec, parse_concurrency
 
 DEFAULT_BUDGET_S = 600.0

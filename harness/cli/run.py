@@ -514,7 +514,7 @@ def make_spec(seed: int, *, concurrency: str, **given: Any) -> Spec:
 
     `read_login` and `read_faults` must have processed the parameters first. Raises `UsageError`.
     """
-    from harness.running.resolving import resolved
+    from harness.running.resolution.resolving import resolved
 
     spec = resolved(unresolved_spec(seed, **given))
     workers = parse_concurrency(concurrency, spec.node_count)
@@ -572,7 +572,7 @@ def read_application(given: dict[str, Any]) -> None:
     `given` holds the command's parameters. This also sets the default workload and an application's
     default time limit. Raises `UsageError`.
     """
-    from harness.running.resolving import TARGETS
+    from harness.running.resolution.resolving import TARGETS
 
     variables = given["application_variables"]
     given["application_variables"] = parse_options(variables, "--application-variable")
@@ -598,7 +598,7 @@ def read_application(given: dict[str, Any]) -> None:
 
 def _preferred_workload(target: str, description: Description | None) -> str:
     """Return the default workload of a database that has its own, or else ""."""
-    from harness.running.resolving import TARGETS, WORKLOADS
+    from harness.running.resolution.resolving import TARGETS, WORKLOADS
 
     if description is not None:
         return next(iter(description.workloads), "")

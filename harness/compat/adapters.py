@@ -32,8 +32,8 @@ from harness.nemesis import catalogue, selection
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
 from harness.redis.client import replies
-from harness.running import plan
-from harness.running.resolving import complete_record, workload_of
+from harness.running.building import plan
+from harness.running.resolution.resolving import complete_record, workload_of
 from harness.spec import Spec
 
 Kind = Literal["data", "fin", "rst"]  # the kinds of simulated TCP segments

@@ -8,7 +8,7 @@ from typing import Protocol
 from harness.history.operations import Op
 from harness.redis.client import Apply, Form, RedisConnection
 from harness.redis.client.worker import RedisWorker
-from harness.running.worker import ConnectLimit, WorkerOptions
+from harness.running.execution.worker import ConnectLimit, WorkerOptions
 from harness.topology import Topology
 from harness.workloads.base import Workload
 

@@ -13,7 +13,7 @@ import inspect
 from typing import Any
 
 from harness.history.operations import Op
-from harness.running.resolving import with_protocol_binding
+from harness.running.resolution.resolving import with_protocol_binding
 from harness.workloads.base import Workload
 
 

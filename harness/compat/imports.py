@@ -8,6 +8,7 @@ Aliases written into each module would need no hook, but nothing could check tha
 from __future__ import annotations
 
 import importlib
+import os
 import sys
 from importlib.machinery import ModuleSpec
 from types import CodeType, ModuleType
@@ -35,8 +36,8 @@ class _Finder:
                 spec.loader = _ExtendingLoader(spec.loader)  # type: ignore[assignment]
             return spec
         # The user has a real module with the old name, as in a folder of their own called
-        # `targets`.
-        if spec is not None and spec.has_location:
+        # `targets`. An editable installation may still list a file that has since moved.
+        if spec is not None and spec.has_location and os.access(spec.origin or "", os.F_OK):
             return spec
         # Treat every alias as a package, because the old module may have had submodules. The
         # exception is `__main__`, which runpy refuses to run if it is a package.

@@ -59,7 +59,7 @@ class _Wrapper:
 @functools.cache
 def _wrapped(kind: type) -> type:
     """Return a Redis-specific subclass of a workload, for another workload to delegate to."""
-    from harness.running.resolving import with_protocol_binding  # slow to import
+    from harness.running.resolution.resolving import with_protocol_binding  # slow to import
 
     binding: Any = with_protocol_binding(kind, "redis")
 

@@ -199,7 +199,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         suggested_options: The `--option` values for each piece of advice and for `volatile`; None
             in earlier releases.
         follow_ups: The changes to `spec` that advice may suggest, by purpose; see
-            `running.follow_ups`.
+            `running.building.follow_ups`.
     """
 
     format: int = FORMAT

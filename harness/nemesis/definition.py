@@ -10,8 +10,8 @@ A fault goes through four steps, and `process.Pause` is a short example of all o
 3. `inject` applies the fault, and returns an `Injection` with a function that heals it.
 4. That function returns the measured `Effect`, which shows whether the fault did anything.
 
-`running/plan.py` generates the arguments, and `nemesis.Nemesis` injects and heals. A fault that is
-over when `inject` returns, such as `process.Restart`, returns a `CompletedFault` in step 3.
+`running/building/plan.py` generates the arguments, and `nemesis.Nemesis` injects and heals. A fault
+that is over when `inject` returns, such as `process.Restart`, returns a `CompletedFault` in step 3.
 """
 
 from __future__ import annotations

@@ -84,7 +84,7 @@ def _model_of(version: str) -> Any:
 
 
 class Compatibility:
-    """Implements `harness.running.compatibility.ServerCompatibility` for a `RedisDatabase`.
+    """Implements `execution.compatibility.ServerCompatibility` for a `RedisDatabase`.
 
     Args:
         database: The `RedisDatabase`; importing that class here would be circular.

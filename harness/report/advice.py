@@ -1,7 +1,7 @@
 """Suggests next steps after a run, such as commands that reproduce or minimize a failure.
 
 A suggested run is a change to the run's `Spec`, and is omitted unless the changed spec is valid.
-Changes of the faults or the workload were also validated by `running.follow_ups`.
+Changes of the faults or the workload were also validated by `running.building.follow_ups`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,6 @@
-"""Executes one run as a sequence of phases, and reports its events to listeners.
+"""One run, in three steps: `resolution`, `building` and `execution`.
+
+The modules next to these packages are the public interface for custom phases and listeners.
 
 `phases` has the sequence: start, prepare, connect, drive, heal, final reads, compare the nodes,
 audit, and search for crashes. A phase is a function of the shared `RunContext`. A phase that starts

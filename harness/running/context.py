@@ -17,13 +17,13 @@ from harness.history.recorder import Recorder
 from harness.host import Address
 from harness.nemesis.nemesis import ELECTION_WAIT_S, Nemesis
 from harness.results import Run
-from harness.running.assembly import RunParts
-from harness.running.clients import WorkerFactory
+from harness.running.building.assembly import RunParts
+from harness.running.building.follow_ups import follow_ups
 from harness.running.events import Event, EventBroadcaster, Listener, Message, PhaseBegan
-from harness.running.follow_ups import follow_ups
-from harness.running.primaries import PrimaryTracker
-from harness.running.stall_meter import StallMeter
-from harness.running.versions import versions
+from harness.running.execution.clients import WorkerFactory
+from harness.running.execution.primaries import PrimaryTracker
+from harness.running.execution.stall_meter import StallMeter
+from harness.running.execution.versions import versions
 from harness.workloads.values import Values
 
 MAX_BLIND_SPOT_CHARS = 800  # a line of the history has a size limit

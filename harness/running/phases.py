@@ -11,14 +11,14 @@ from harness.history.events import RunEventPayload
 from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
-from harness.running.assembly import RunParts
-from harness.running.auditing import audit, look_for_crashes, probe_nodes
+from harness.running.building.assembly import RunParts
 from harness.running.context import RunContext
-from harness.running.driving import drive, run_final_reads, run_script
-from harness.running.examination.reads import examine_nodes
-from harness.running.examination.writes import examine_writes
+from harness.running.execution.auditing import audit, look_for_crashes, probe_nodes
+from harness.running.execution.driving import drive, run_final_reads, run_script
+from harness.running.execution.examination.reads import examine_nodes
+from harness.running.execution.examination.writes import examine_writes
+from harness.running.execution.starting import connect, prepare, start
 from harness.running.healing import heal
-from harness.running.starting import connect, prepare, start
 from harness.spec import Spec
 from harness.workloads.base import Scripted
 

@@ -27,7 +27,7 @@ from harness.report.page import TEMPLATE, render
 from harness.report.template import render_fragment
 from harness.report.timeline_lanes import Axis
 from harness.results import Run
-from harness.running.resolving import complete_record, workload_of
+from harness.running.resolution.resolving import complete_record, workload_of
 from harness.verdicts import UNKNOWN
 
 # the part of a history that is read to find its last line

@@ -21,11 +21,11 @@ from harness.nemesis.nemesis import ELECTION_WAIT_S, INJECT_RETRY_INTERVAL_S
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary, Skipped
 from harness.printing import echo
 from harness.random_streams import stream
-from harness.running.compatibility import compatibility_of, describe_need
+from harness.running.building.plan import MIN_FAULT_S
 from harness.running.context import RunContext
+from harness.running.execution.compatibility import compatibility_of, describe_need
+from harness.running.execution.record import build_run_record
 from harness.running.phases import RecordingWorkload
-from harness.running.plan import MIN_FAULT_S
-from harness.running.record import build_run_record
 from harness.spec import NONE
 from harness.testing import unrecorded
 from harness.testing.fault_syntax import parse_fault

@@ -35,11 +35,11 @@ from harness.history.record import Plan
 from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.registry import load
 from harness.results import Run, plan_run
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.running.context import RunContext
 from harness.running.healing import await_recovery
 from harness.running.phases import RecordingWorkload, recording_phases
-from harness.running.resolving import TARGETS
+from harness.running.resolution.resolving import TARGETS
 from harness.spec import APPLICATION
 from harness.testing import unrecorded
 from harness.testing.controller import FaultController

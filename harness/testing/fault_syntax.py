@@ -16,7 +16,7 @@ from harness.nemesis import catalogue, grudges, victims
 from harness.nemesis.protocol import Arguments, Fault, NoPrimary
 from harness.nemesis.system import System
 from harness.registry import names
-from harness.running.fault_arguments import (
+from harness.running.building.fault_arguments import (
     UNNUMBERED_VICTIM,
     complete_arguments,
     parameter_types,

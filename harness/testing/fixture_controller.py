@@ -12,9 +12,9 @@ from msgspec import structs
 from harness.environments.protocol import CanStart, ServesApplications
 from harness.errors import EnvironmentFailed, UsageError
 from harness.running.context import RunContext
-from harness.running.endpoint import POLL_S, update_endpoint
+from harness.running.execution.endpoint import POLL_S, update_endpoint
 from harness.running.phases import RecordingWorkload
-from harness.running.resolving import make_workload
+from harness.running.resolution.resolving import make_workload
 from harness.spec import APPLICATION
 from harness.testing.controller import ActiveFault, FaultController, HealedFault, Status
 

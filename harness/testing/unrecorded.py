@@ -13,9 +13,9 @@ from harness.errors import UsageError
 from harness.history.observations import OPERATIONS, BlindSpot
 from harness.inputs.addresses import format_server_addresses
 from harness.running.context import RunContext
-from harness.running.endpoint import poll_primaries, update_endpoint
+from harness.running.execution.endpoint import poll_primaries, update_endpoint
+from harness.running.execution.record import start_history_clock
 from harness.running.healing import heal
-from harness.running.record import start_history_clock
 
 NOT_RECORDED: Final = (
     "no operations were recorded, because the harness records only the Redis protocol"

@@ -19,7 +19,7 @@ from harness.campaigns.hunt.campaign import HuntState
 from harness.campaigns.hunt.generator import DRY_RUN_FOLDER, SpecGenerator
 from harness.cli import hunt, run_command
 from harness.environments.ports import LOOPBACK
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from harness.verdicts import USAGE
 from tests.conftest import require_server_binary

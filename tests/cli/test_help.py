@@ -13,7 +13,7 @@ from harness.cli.commands import COMMANDS, GROUPS, cli, run_command
 from harness.cli.help import UNGROUPED, GroupedHelp
 from harness.cli.list_ import KINDS
 from harness.registry import names
-from harness.running.resolving import resolve
+from harness.running.resolution.resolving import resolve
 from harness.spec import Spec
 from tests.repository.pages import harness_arguments
 from tests.stored.command_lines import resolve_command_line, write_files

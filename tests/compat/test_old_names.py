@@ -19,7 +19,7 @@ from harness.history.record import TargetInfo
 from harness.models.register import CasRegister
 from harness.redis.client import WrongReply
 from harness.registry import names
-from harness.running.resolving import make_workload
+from harness.running.resolution.resolving import make_workload
 from harness.spec import Spec
 
 OLD = "ignore:.* has been renamed to :DeprecationWarning"

@@ -12,7 +12,7 @@ import pytest
 import harness
 from harness import registry
 from harness.compat import targets as protocols
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from targets.memorydb_py.target import MemoryDB
 from targets.replicated.redis_model.target import RedisModel
 

@@ -18,7 +18,7 @@ from harness.compat.clients import DatabaseClient
 from harness.history.operations import Op
 from harness.redis.bindings.register import RedisRegister
 from harness.redis.bindings.set import RedisSet
-from harness.running.resolving import workload_class
+from harness.running.resolution.resolving import workload_class
 from harness.topology import Shard, Topology
 from harness.workloads.register import Register
 from harness.workloads.set import Set

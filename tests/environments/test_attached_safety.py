@@ -16,8 +16,8 @@ from harness.campaigns.hunt.generator import SpecGenerator
 from harness.errors import UsageError
 from harness.registry import names
 from harness.results import Run
-from harness.running.assembly import assemble
-from harness.running.survey import find_unsupported
+from harness.running.building.assembly import assemble
+from harness.running.execution.survey import find_unsupported
 from harness.spec import APPLICATION
 from tests.support.exploration import soak
 from tests.support.external_servers import Servers, addresses, cluster, send_command

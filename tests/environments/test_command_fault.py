@@ -16,7 +16,7 @@ from harness.environments.application_faults import CommandRule, add_rule, remov
 from harness.history.operations import NO_REPLY
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import operations
-from harness.running.resolving import model_of_commands
+from harness.running.resolution.resolving import model_of_commands
 from harness.spec import Spec
 from tests.support.application.live_traffic import record_application, tls_client_options
 

@@ -16,7 +16,7 @@ import pytest
 from harness.cli.run import command as run_options
 from harness.inputs.deployment_options import DECLARED_OPTIONS, Place, environment_of
 from harness.results import Run
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -11,7 +11,7 @@ the clients work until the plan is complete.
 from msgspec.structs import replace
 
 from harness.__main__ import main
-from harness.running import driving
+from harness.running.execution import driving
 
 interpret = driving._run_generators
 

@@ -12,7 +12,7 @@ from harness.history.events import FaultBegan, FaultEnded, LogRead, read
 from harness.history.migrations import upgrade_events, upgrade_run_record
 from harness.history.record import Plan
 from harness.results import Run, write_json
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 
 # For each fault: its details in format 1, and the equivalent current arguments.
 FORMAT_1_FAULTS = {

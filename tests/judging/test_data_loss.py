@@ -12,7 +12,7 @@ from harness.history.record import Results
 from harness.judging.headline import MAX_HEADLINE_CHARS
 from harness.report.scope import lines
 from harness.results import Run
-from harness.running.plan import Plan, PlannedFault
+from harness.running.building.plan import Plan, PlannedFault
 from harness.spec import Spec
 
 pytestmark = pytest.mark.system

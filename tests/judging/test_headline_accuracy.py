@@ -16,7 +16,7 @@ from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
-from harness.running.resolving import make_workload, recorded_guarantees
+from harness.running.resolution.resolving import make_workload, recorded_guarantees
 from tests.checkers.recorded.corruptions import KINDS, KINDS_BY_WORKLOAD, corrupt_history
 from tests.judging.headline_oracle import false_statements
 from tests.support.brute_force import random_history

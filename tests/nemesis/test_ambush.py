@@ -13,7 +13,7 @@ from harness.errors import UsageError
 from harness.history.sentences import describe_fault_action, describe_fault_effect
 from harness.judging.causes import likely_cause
 from harness.results import plan_run
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 
 MS = 10**6

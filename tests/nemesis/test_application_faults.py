@@ -17,7 +17,7 @@ from harness.nemesis.network import HalfOpen
 from harness.nemesis.system import System
 from harness.redis.client import DEFINITE_CODES
 from harness.redis.faults.command import ERRORS, CommandFault
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from harness.testing.database import Database
 from harness.testing.fault_syntax import parse_fault

@@ -16,8 +16,8 @@ from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_action
 from harness.nemesis.reconfiguration import DepartingMember
-from harness.running.assembly import assemble
-from harness.running.worker import routing_of
+from harness.running.building.assembly import assemble
+from harness.running.execution.worker import routing_of
 from harness.spec import Spec
 from tests.nemesis.consensus_model import Group
 from tests.support.exploration import seeds

@@ -26,7 +26,7 @@ from harness.nemesis.nemesis import Nemesis
 from harness.nemesis.protocol import DrawContext, Injected, Layer, Skipped
 from harness.nemesis.schedule import schedule_faults
 from harness.nemesis.system import System
-from harness.running.plan import incompatible, take_compatible_faults
+from harness.running.building.plan import incompatible, take_compatible_faults
 from harness.topology import Shard, Topology
 from tests.extensions.reset import Reset
 from tests.simulation.worlds import world

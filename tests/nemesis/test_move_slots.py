@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.move_slots import SlotMigration, migration_of_recent_key, resolve_migration
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from harness.topology import slot_of
 

@@ -19,7 +19,7 @@ from harness.environments.fault_proxy.applications import ApplicationPorts
 from harness.errors import UsageError
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Skipped
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from harness.testing.database import Database
 from harness.topology import Shard, Topology

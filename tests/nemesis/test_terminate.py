@@ -17,9 +17,9 @@ from harness.environments.protocol import Exit, ProcessSpec
 from harness.environments.ssh import scripts
 from harness.nemesis import catalogue
 from harness.results import Run
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.running.context import RunContext
-from harness.running.record import data_loss_warning
+from harness.running.execution.record import data_loss_warning
 from harness.spec import Spec
 from harness.testing.database import Database
 from tests.support.conditions import wait_until

@@ -26,8 +26,8 @@ from harness.redis.client.support import PING_ECHO, NotSent
 from harness.redis.probes.commands import HARMLESS_ARGUMENTS, CommandProbe
 from harness.redis.requirements import names_in
 from harness.results import Run
-from harness.running.starting import quote_logged_error
-from harness.running.survey import find_unsupported
+from harness.running.execution.starting import quote_logged_error
+from harness.running.execution.survey import find_unsupported
 from harness.topology import Shard, Topology
 from tests.conftest import require_server_binary, skip_unless_available
 from tests.environments import whole_plan

@@ -12,8 +12,8 @@ import redis
 
 from harness.environments.local import LocalEnvironment
 from harness.nemesis import catalogue
-from harness.running.assembly import assemble
-from harness.running.endpoint import leads_to, update_endpoint
+from harness.running.building.assembly import assemble
+from harness.running.execution.endpoint import leads_to, update_endpoint
 from harness.spec import Spec
 from harness.testing.database import Database
 from tests.support.conditions import wait_until

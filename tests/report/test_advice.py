@@ -34,10 +34,10 @@ from harness.judging.judge import judge
 from harness.registry import names
 from harness.report.advice import advice, next_step
 from harness.results import Run
-from harness.running.assembly import RunParts, assemble
+from harness.running.building.assembly import RunParts, assemble
 from harness.running.context import RunContext
-from harness.running.record import build_run_record
-from harness.running.resolving import workload_of
+from harness.running.execution.record import build_run_record
+from harness.running.resolution.resolving import workload_of
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ from harness.history.recorded import Recorded
 from harness.judging.short_names import shorten_names
 from harness.redis.bindings.set import RedisSet
 from harness.report.drawings.commands import CommandLabels
-from harness.running.resolving import complete_record
+from harness.running.resolution.resolving import complete_record
 from harness.spec import Spec
 
 

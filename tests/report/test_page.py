@@ -20,7 +20,7 @@ from harness.models.register import Register
 from harness.report.advice import advice
 from harness.report.data import document
 from harness.report.page import ladder, render
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from tests.support import viewer_types
 from tests.support.runs.samples import RECORD

@@ -28,7 +28,7 @@ import pytest
 from harness.cli import hunt, run
 from harness.cli.commands import cli
 from harness.environments.ports import LOOPBACK, PortReservations
-from harness.running.resolving import resolve
+from harness.running.resolution.resolving import resolve
 from tests.conftest import ROOT, processes_using_folder, require_server_binary
 from tests.repository.pages import (
     MARKS,

@@ -41,7 +41,7 @@ PROGRESS_DISPLAY_FILE = "harness/cli/output/text.py"
 MAY_READ_WALL_CLOCK = {
     "harness/environments/fault_proxy/certificates.py",
     "harness/results/runs.py",
-    "harness/running/record.py",
+    "harness/running/execution/record.py",
     "harness/cli/output/results.py",
     "harness/serve/live.py",
 }

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from harness.history.record import Results, RunRecord
 from harness.history.recorded import Recorded
 from harness.judging.judge import judge as judge_recorded
-from harness.running.resolving import complete_record, workload_of
+from harness.running.resolution.resolving import complete_record, workload_of
 
 
 def judge(recorded: Recorded, record: RunRecord, warnings: Sequence[str] = ()) -> Results:

@@ -23,7 +23,7 @@ import pytest
 from harness.campaigns import workers
 from harness.environments.processes import ProcessManager
 from harness.redis import binaries
-from harness.running.runner import Runner
+from harness.running.execution.runner import Runner
 from harness.simulation.world import World
 
 TESTS = Path(__file__).resolve().parents[1]

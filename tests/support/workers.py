@@ -8,7 +8,7 @@ from typing import Any
 from harness.history import Op
 from harness.redis.client import Apply
 from harness.redis.client.worker import RedisWorker
-from harness.running.worker import WorkerOptions
+from harness.running.execution.worker import WorkerOptions
 from harness.workloads.base import Workload
 
 

@@ -12,7 +12,7 @@ from harness.generators import Context
 from harness.history import NEMESIS
 from harness.judging.headline import with_headlines
 from harness.registry import load
-from harness.running.resolving import make_workload
+from harness.running.resolution.resolving import make_workload
 from harness.workloads.consistency import REGISTER_MODELS
 from harness.workloads.transactions import READ_ALL
 from tests.judging.headline_oracle import false_statements

@@ -10,7 +10,7 @@ from harness.history.files import read_history
 from harness.history.recorded import Recorded
 from harness.pipeline import execute
 from harness.results import plan_run
-from harness.running.resolving import workload_class
+from harness.running.resolution.resolving import workload_class
 from harness.spec import Spec
 from harness.workloads.base import WorkloadOptions
 from tests.support.exploration import soak

@@ -31,8 +31,8 @@ from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
 from harness.random_streams import stream
 from harness.registry import load
-from harness.running.assembly import RunParts, assemble
-from harness.running.plan import incompatible
+from harness.running.building.assembly import RunParts, assemble
+from harness.running.building.plan import incompatible
 from harness.spec import ALL, NONE, Spec
 
 # The possible numbers of fault cycles in a short run. Most bugs appear in the first suitable cycle;

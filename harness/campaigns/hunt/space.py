@@ -20,9 +20,9 @@ from harness.inputs.fault_parameters import parse_nemesis
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.registry import load, names
-from harness.running.assembly import RunParts, assemble
-from harness.running.plan import WIDENING_DIVISOR
-from harness.running.resolving import protocols_of
+from harness.running.building.assembly import RunParts, assemble
+from harness.running.building.plan import WIDENING_DIVISOR
+from harness.running.resolution.resolving import protocols_of
 from harness.spec import ALL, APPLICATION, DEFAULT_WORKLOAD, NONE, Spec
 from harness.workloads.consistency import can_check
 

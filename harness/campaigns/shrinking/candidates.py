@@ -22,7 +22,7 @@ from harness.history.sentences import format_count
 from harness.judging.violations import Violation, violations
 from harness.pipeline import CheckedRun
 from harness.results import Run
-from harness.running.progress import Notify
+from harness.running.execution.progress import Notify
 from harness.spec import Spec
 
 CPU_BUDGET_S = 50.0  # for all runs of one minimization

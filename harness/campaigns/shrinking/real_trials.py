@@ -12,7 +12,7 @@ import msgspec
 from harness.campaigns.shrinking.candidates import Candidate, CandidateRunner, OperationRanking
 from harness.history.sentences import format_count
 from harness.judging.violations import Violation
-from harness.running.progress import Notify
+from harness.running.execution.progress import Notify
 from harness.spec import Spec
 
 # A candidate is accepted if it fails this often before it passes this often. Accepting a single

@@ -45,7 +45,7 @@ from harness.history.record import FORMAT, PlannedFault, Results, RunRecord
 from harness.judging.violations import violations
 from harness.pipeline import CheckedRun
 from harness.results import Run, write_json
-from harness.running.progress import Notify
+from harness.running.execution.progress import Notify
 from harness.spec import ALL, NONE, Spec
 
 PLAN = "plan.json"

@@ -49,7 +49,7 @@ from harness.redis.drivers.phase import run_driver_phase
 from harness.redis.requirements import UsesCommands
 from harness.running.context import RunContext
 from harness.running.phases import PHASES, Phase, recording_phases
-from harness.running.resolving import model_of_commands
+from harness.running.resolution.resolving import model_of_commands
 from harness.spec import Spec
 from harness.workloads.base import WorkloadOptions
 

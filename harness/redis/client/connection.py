@@ -41,7 +41,7 @@ from harness.redis.client.support import (
     missing_on,
 )
 from harness.redis.client.tls import tls_arguments
-from harness.running.deadline import Deadline
+from harness.running.execution.deadline import Deadline
 from harness.topology import Topology
 
 _hiredis_pack_command: Callable[[tuple[Any, ...]], bytes] | None = None

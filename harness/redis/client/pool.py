@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from harness.redis.client.connection import RedisConnection
-from harness.running.worker import ConnectLimit
+from harness.running.execution.worker import ConnectLimit
 from harness.topology import Topology
 
 CONNECT_TIMEOUT_S = 1.0

@@ -26,7 +26,7 @@ from harness.redis.client.write_concern import (
     parse_concern,
     with_write_concern,
 )
-from harness.running.worker import Worker, WorkerOptions, fail_unsent_operation
+from harness.running.execution.worker import Worker, WorkerOptions, fail_unsent_operation
 from harness.workloads.base import Workload
 
 

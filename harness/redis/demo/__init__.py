@@ -22,7 +22,7 @@ from harness.redis.demo.page import write_page
 from harness.redis.demo.terminal import print_run, print_summary
 from harness.redis.demo.transcript import Transcript
 from harness.results import plan_run
-from harness.running.progress import Notify
+from harness.running.execution.progress import Notify
 from harness.verdicts import FAILED, PASSED
 
 __all__ = ["DEMO_RUNS", "PAGE", "DemoRun", "run"]

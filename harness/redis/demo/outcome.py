@@ -13,7 +13,7 @@ from harness.redis.demo.scenarios import LostRead, NoLostRead, StaleReplica
 from harness.redis.demo.script import Script
 from harness.redis.demo.transcript import CLOSED, Command, Transcript
 from harness.results import Run
-from harness.running.progress import Notify
+from harness.running.execution.progress import Notify
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN, VERDICT_NAMES
 

@@ -26,7 +26,7 @@ from harness.redis.differential.session import Session
 from harness.redis.probes.state_reader import StateReader
 from harness.redis.requirements import UsesCommands
 from harness.running.context import RunContext
-from harness.running.driving import drive, run_final_reads
+from harness.running.execution.driving import drive, run_final_reads
 from harness.running.phases import Phase, after
 from harness.spec import Spec
 

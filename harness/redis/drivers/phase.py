@@ -28,7 +28,7 @@ from harness.redis.application.running.variables import variables
 from harness.redis.drivers import command_of
 from harness.redis.drivers.calls import COMMANDS, CallContext
 from harness.redis.drivers.protocol import Driver
-from harness.running.assembly import key_prefix
+from harness.running.building.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.running.healing import await_recovery
 

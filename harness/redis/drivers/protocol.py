@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from harness.redis.drivers.calls import is_cached, key_of
-from harness.running.driver_protocol import DriverPipes, DriverReply
+from harness.running.execution.driver_protocol import DriverPipes, DriverReply
 
 
 class _Request(msgspec.Struct, omit_defaults=True):

@@ -29,7 +29,7 @@ class CommandLabels:
         if record is None or record.spec.is_recorded or record.spec.client_program:
             return None
         # The import is slow, and pages about history files do not need it.
-        from harness.running.resolving import workload_of
+        from harness.running.resolution.resolving import workload_of
 
         with contextlib.suppress(UsageError):
             workload = workload_of(record)

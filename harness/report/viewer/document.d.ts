@@ -85,7 +85,7 @@ declare namespace data {
    *     suggested_options: The `--option` values for each piece of advice and for `volatile`; None
    *         in earlier releases.
    *     follow_ups: The changes to `spec` that advice may suggest, by purpose; see
-   *         `running.follow_ups`.
+   *         `running.building.follow_ups`.
    */
   interface RunRecord {
     format: number;

@@ -15,7 +15,7 @@ from harness.errors import UsageError
 from harness.hunting import hunt_config_of
 from harness.nemesis import catalogue
 from harness.registry import names
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import APPLICATION, Spec
 
 SAMPLE_SIZE = 400

@@ -16,7 +16,7 @@ import pytest
 from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.linearizability import checker
 from harness.history.recorded import Recorded
-from harness.running.resolving import make_workload, recorded_guarantees
+from harness.running.resolution.resolving import make_workload, recorded_guarantees
 from tests.checkers.recorded.corruptions import (
     KINDS,
     KINDS_BY_WORKLOAD,

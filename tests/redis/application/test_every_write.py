@@ -29,7 +29,7 @@ from harness.redis.application.running.traffic import recorded
 from harness.results import Run
 from harness.running.context import RunContext
 from harness.running.phases import recording_phases
-from harness.running.resolving import workload_of
+from harness.running.resolution.resolving import workload_of
 from harness.spec import Spec
 from harness.testing.controller import FaultController
 from tests.conftest import require_server_binary

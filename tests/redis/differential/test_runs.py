@@ -15,7 +15,7 @@ from harness.redis.differential.connection import Pipeline
 from harness.redis.differential.rounds import RoundPlan
 from harness.redis.probes.state_reader import StateReader
 from harness.results import plan_run
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from tests.conftest import require_server_binary
 from tests.support.environments.custom_targets import describe

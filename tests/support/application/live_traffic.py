@@ -14,7 +14,7 @@ from harness.environments.protocol import ServesApplications
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.frames import Frame
 from harness.redis.faults.proxy_commands import send_command_table
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 
 Application = Callable[[ServesApplications], Awaitable[None]]

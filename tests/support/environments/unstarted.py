@@ -11,7 +11,7 @@ from harness.environments.protocol import EnvironmentOptions
 from harness.history.record import Plan
 from harness.nemesis.system import System
 from harness.registry import load
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.spec import Spec
 
 

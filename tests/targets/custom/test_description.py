@@ -11,7 +11,7 @@ from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.matrix import Matrix
 from harness.history.crash_reports import find_crashes
 from harness.inputs.description_file import _READERS
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from tests.conftest import ROOT
 from tests.support.environments.custom_targets import database_of, describe
 from tests.support.exploration import amount, random_for

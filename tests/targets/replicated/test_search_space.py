@@ -12,7 +12,7 @@ from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.hunt.space import SearchSpace
 from harness.hunting import hunt_config_of
 from harness.redis.binaries import version_of
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from tests.support.external_servers import Servers, send_command
 
 TARGETS = ("redis", "sentinel", "cluster")

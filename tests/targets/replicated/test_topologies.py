@@ -20,7 +20,7 @@ from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
 from harness.nemesis.nemesis import Nemesis
 from harness.results import Run
-from harness.running import driving
+from harness.running.execution import driving
 from harness.spec import Spec
 from harness.topology import slot_of
 from targets.replicated.sentinel import Sentinel

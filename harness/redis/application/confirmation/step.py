@@ -26,11 +26,11 @@ from harness.redis.application.confirmation.server import FreshServer
 from harness.redis.application.running.final_read import open_authenticated_socket
 from harness.redis.application.running.variables import credentials_of
 from harness.results import Run
-from harness.running.assembly import assemble
+from harness.running.building.assembly import assemble
 from harness.running.context import RunContext
-from harness.running.resolving import model_of_commands
-from harness.running.runner import Runner
-from harness.running.starting import start
+from harness.running.execution.runner import Runner
+from harness.running.execution.starting import start
+from harness.running.resolution.resolving import model_of_commands
 from harness.spec import Spec
 
 # The time limit for resending the recorded operations to the fault-free server.

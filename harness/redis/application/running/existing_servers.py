@@ -23,7 +23,7 @@ from harness.redis.client.connection import configured_for
 from harness.redis.probes.bypass import BypassProbe
 from harness.redis.probes.existing_keys import ExistingKeys, collect_existing_keys
 from harness.redis.redirections import REDIRECTIONS
-from harness.running.assembly import TRAFFIC
+from harness.running.building.assembly import TRAFFIC
 from harness.running.context import RunContext
 
 REPLY_TIMEOUT_S: Final = 2.0  # The timeout for a server's reply to the harness's own commands.

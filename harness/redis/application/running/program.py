@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from harness.redis.application.running.variables import users_environment
-from harness.running.user_program import FLAG, Guard, UserProgram
-from harness.running.user_program import find_executable as find_executable
+from harness.running.execution.user_program import FLAG, Guard, UserProgram
+from harness.running.execution.user_program import find_executable as find_executable
 
 
 class Program(UserProgram):

@@ -41,12 +41,12 @@ from harness.redis.application.running.final_read import read_final_state
 from harness.redis.application.running.monitor_observer import MonitorObserver, observe_nodes
 from harness.redis.client import RedisConnection, replies
 from harness.redis.faults.proxy_commands import send_command_table
-from harness.running.assembly import TRAFFIC
+from harness.running.building.assembly import TRAFFIC
 from harness.running.context import RunContext
-from harness.running.endpoint import poll_primaries
+from harness.running.execution.endpoint import poll_primaries
+from harness.running.execution.record import start_history_clock
 from harness.running.healing import heal
-from harness.running.record import start_history_clock
-from harness.running.resolving import model_of_commands
+from harness.running.resolution.resolving import model_of_commands
 from harness.spec import Spec
 
 # The number of TIME commands for measuring the clock offset. The fastest reply has the smallest

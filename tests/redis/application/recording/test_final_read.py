@@ -28,7 +28,7 @@ from harness.redis.application.recording.frames import CLOSED, DELIVERED, OPENED
 from harness.redis.application.running import final_read, traffic
 from harness.redis.application.workload import Application
 from harness.redis.resp import decode, pack, read_reply, unpack
-from harness.running.assembly import TRAFFIC
+from harness.running.building.assembly import TRAFFIC
 from harness.spec import Spec
 from harness.topology import SLOTS, Shard, Topology, slot_of
 from harness.workloads.base import WorkloadOptions

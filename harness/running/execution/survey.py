@@ -14,11 +14,11 @@ from harness.environments.protocol import CanStart
 from harness.errors import UsageError
 from harness.host import run_real
 from harness.results import Run
-from harness.running.assembly import RunParts, assemble
-from harness.running.compatibility import compatibility_of, describe_need
+from harness.running.building.assembly import RunParts, assemble
 from harness.running.context import RunContext
-from harness.running.resolving import make_workload, registered_faults
-from harness.running.starting import start_servers
+from harness.running.execution.compatibility import compatibility_of, describe_need
+from harness.running.execution.starting import start_servers
+from harness.running.resolution.resolving import make_workload, registered_faults
 from harness.spec import NONE, Spec
 from harness.workloads.base import PreparesOnServer, RestrictsTargets
 

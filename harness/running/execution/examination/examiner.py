@@ -14,8 +14,8 @@ from harness.history.observations import RECOVERY, BlindSpot, Service, ServiceEx
 from harness.history.operations import Op, is_client_error
 from harness.history.recorded import Recorded
 from harness.running.context import RunContext
-from harness.running.interpreter import crashed_completion
-from harness.running.worker import Worker
+from harness.running.execution.interpreter import crashed_completion
+from harness.running.execution.worker import Worker
 from harness.workloads.base import is_list
 
 # The final reads can outlast the recovery deadline. A failure must still persist for this long.

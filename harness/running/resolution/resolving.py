@@ -32,8 +32,8 @@ from harness.inputs.unknown_names import UnknownName
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
 from harness.registry import compat, load, names
-from harness.running.simulator_config import with_random_simulator_config
-from harness.running.worker import Worker
+from harness.running.execution.worker import Worker
+from harness.running.resolution.simulator_config import with_random_simulator_config
 from harness.spec import ALL, APPLICATION, FLAGS, NONE, Spec
 from harness.workloads.base import Workload, WorkloadOptions
 from harness.workloads.consistency import require_checkable

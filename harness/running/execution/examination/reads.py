@@ -21,7 +21,7 @@ from harness.history.observations import FOLLOWER_READS, REPLICAS, BlindSpot
 from harness.history.operations import Op
 from harness.history.sentences import join_with_and
 from harness.running.context import RunContext
-from harness.running.examination.examiner import (
+from harness.running.execution.examination.examiner import (
     Examiner,
     all_nodes_serve,
     can_examine,

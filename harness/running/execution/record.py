@@ -8,9 +8,9 @@ import msgspec
 
 from harness.history.record import DiscoveredServers, Promise, ResolvedSpec, RunRecord
 from harness.inputs.suggestions import options_of
-from harness.running.assembly import key_prefix
-from harness.running.compatibility import compatibility_of
+from harness.running.building.assembly import key_prefix
 from harness.running.context import RunContext
+from harness.running.execution.compatibility import compatibility_of
 from harness.workloads.base import Scripted
 
 

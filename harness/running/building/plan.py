@@ -33,9 +33,9 @@ from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowT
 from harness.nemesis.selection import in_order, select_available_faults
 from harness.nemesis.system import System
 from harness.random_streams import stream
-from harness.running.fault_arguments import complete_arguments as complete_arguments
-from harness.running.fault_arguments import plan_arguments
-from harness.running.storm import generate_storm_plan
+from harness.running.building.fault_arguments import complete_arguments as complete_arguments
+from harness.running.building.fault_arguments import plan_arguments
+from harness.running.building.storm import generate_storm_plan
 from harness.spec import ALL, Spec
 
 MAX_ATTEMPTS = 100  # limits the attempts to generate a plan with a fault that can affect the target

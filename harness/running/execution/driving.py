@@ -29,14 +29,14 @@ from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.nemesis.schedule import schedule_faults
 from harness.random_streams import stream
-from harness.running import read_first
-from harness.running.client_processes import run_client_processes
 from harness.running.context import RunContext
-from harness.running.interpreter import Interpreter
-from harness.running.overtime import Overtime, OvertimeClients
-from harness.running.planned_operations import replay_operations
-from harness.running.probing_nemesis import ProbingNemesis
-from harness.running.record import start_history_clock
+from harness.running.execution import read_first
+from harness.running.execution.client_processes import run_client_processes
+from harness.running.execution.interpreter import Interpreter
+from harness.running.execution.overtime import Overtime, OvertimeClients
+from harness.running.execution.planned_operations import replay_operations
+from harness.running.execution.probing_nemesis import ProbingNemesis
+from harness.running.execution.record import start_history_clock
 from harness.workloads.base import ScriptContext, Scripted, retry_until_ok
 
 HEAL_GRACE_NS = 10**9  # extra time to heal the faults that last until the time limit

@@ -26,7 +26,7 @@ from harness.history.operations import Op, OpType, wrong_reply
 from harness.host import Address
 from harness.inputs import user_errors as users_code
 from harness.points import sometimes
-from harness.running.deadline import Deadline
+from harness.running.execution.deadline import Deadline
 from harness.spec import Spec
 from harness.topology import Shard, Topology, slot_of
 from harness.workloads.base import LINEARIZABLE_MODELS, Workload

@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
-from harness.running.redaction import Redactor
+from harness.running.execution.redaction import Redactor
 
 DRIVER_EXITED: Final = "the driver program exited"
 MAX_SHOWN_CHARS: Final = 80  # how much of an invalid line an error message quotes

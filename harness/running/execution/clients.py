@@ -12,8 +12,14 @@ from collections.abc import Callable, Sequence
 
 from harness.history.operations import Op
 from harness.random_streams import stream
-from harness.running.assembly import RunParts
-from harness.running.worker import MAX_CONNECTING, ConnectLimit, Worker, WorkerOptions, routing_of
+from harness.running.building.assembly import RunParts
+from harness.running.execution.worker import (
+    MAX_CONNECTING,
+    ConnectLimit,
+    Worker,
+    WorkerOptions,
+    routing_of,
+)
 from harness.workloads.register import WORKERS_PER_KEY
 
 TIMEOUTS_S = (0.25, 0.4, 0.7, 1.0, 1.5, 2.5, 5.0)

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.history.remedies import LOSS_LIMIT, Purpose
-from harness.running.assembly import RunParts, validate_variant
+from harness.running.building.assembly import RunParts, validate_variant
 from harness.spec import ALL, NONE, Spec
 from harness.workloads.base import Scripted
 

@@ -21,7 +21,7 @@ from typing import Final
 
 from harness.errors import UsageError
 from harness.inputs.credentials import SENTINEL_PASSWORD_VARIABLE
-from harness.running.redaction import Redactor
+from harness.running.execution.redaction import Redactor
 
 FLAG: Final = "--application"
 # The time that a program gets to exit after its stdin is closed, before SIGTERM.

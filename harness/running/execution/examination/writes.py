@@ -16,12 +16,12 @@ from msgspec.structs import replace
 from harness.checkers.health.recovery import last_fault_end, may_have_written
 from harness.history.operations import Op
 from harness.running.context import RunContext
-from harness.running.examination.examiner import (
+from harness.running.execution.examination.examiner import (
     Examiner,
     all_nodes_serve,
     can_examine,
 )
-from harness.running.examination.stuck_operations import retry_stuck_operations
+from harness.running.execution.examination.stuck_operations import retry_stuck_operations
 from harness.topology import SLOTS, Shard
 
 MAX_KEYS_TRIED: Final = 4 * SLOTS  # in the search for a key that a given shard serves

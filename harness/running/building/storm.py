@@ -24,7 +24,7 @@ from typing import Any, Final
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.protocol import Arguments, DrawContext, Fault, Layer, SlowToInject
 from harness.nemesis.system import System
-from harness.running.fault_arguments import plan_arguments
+from harness.running.building.fault_arguments import plan_arguments
 from harness.spec import Spec
 
 # The possible waits before the next fault starts or ends, in thousandths of the fault interval.

@@ -32,17 +32,22 @@ from harness.inputs.addresses import format_server_addresses
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
-from harness.running.driver_worker import DriverProcess, DriverWorker
-from harness.running.plan import check_operations, complete_plan, generate_plan, read_whole_plan
-from harness.running.resolving import (
+from harness.running.building.plan import (
+    check_operations,
+    complete_plan,
+    generate_plan,
+    read_whole_plan,
+)
+from harness.running.execution.driver_worker import DriverProcess, DriverWorker
+from harness.running.execution.user_program import find_executable
+from harness.running.execution.worker import Worker, WorkerOptions, routing_of
+from harness.running.resolution.resolving import (
     Resolved,
     make_workload,
     named_faults,
     registered_faults,
     resolve,
 )
-from harness.running.user_program import find_executable
-from harness.running.worker import Worker, WorkerOptions, routing_of
 from harness.spec import ALL, APPLICATION, NONE, Spec
 from harness.workloads.base import RestrictsTargets, Workload
 

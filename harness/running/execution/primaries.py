@@ -11,7 +11,7 @@ from harness.db import Database, Probes
 from harness.environments.protocol import Environment
 from harness.history.events import EventPayload, LagSeen, NodeRole, RolesSeen
 from harness.history.events import Primaries as PrimariesSeen
-from harness.running.failover_watch import FailoverWatch
+from harness.running.execution.failover_watch import FailoverWatch
 
 # Events are split into chunks, because a line of the history has a size limit.
 CHANGES_PER_LINE, LAGS_PER_LINE = 20, 100

@@ -27,9 +27,9 @@ from harness.nemesis.protocol import Arguments, DrawContext, Fault
 from harness.nemesis.schedule import schedule_faults
 from harness.nemesis.selection import in_order
 from harness.random_streams import stream
+from harness.running.building.fault_arguments import plan_arguments
+from harness.running.building.plan import incompatible
 from harness.running.context import RunContext
-from harness.running.fault_arguments import plan_arguments
-from harness.running.plan import incompatible
 
 MIN_STEP_S: Final = 0.5  # the shortest fault, and the shortest fault-free period before it
 

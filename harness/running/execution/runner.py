@@ -8,15 +8,15 @@ from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import Doubt
 from harness.history.record import RunRecord
 from harness.results import Run
-from harness.running.assembly import RunParts
-from harness.running.auditing import has_crashed, look_for_crashes
+from harness.running.building.assembly import RunParts
 from harness.running.context import RunContext
 from harness.running.events import Listener
-from harness.running.invariants import StopOnBrokenInvariant
+from harness.running.execution.auditing import has_crashed, look_for_crashes
+from harness.running.execution.invariants import StopOnBrokenInvariant
+from harness.running.execution.progress import Notify, Progress
+from harness.running.execution.record import build_run_record
+from harness.running.execution.starting import begin_recording
 from harness.running.phases import Phase, phases_of
-from harness.running.progress import Notify, Progress
-from harness.running.record import build_run_record
-from harness.running.starting import begin_recording
 
 
 class Runner:

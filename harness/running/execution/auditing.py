@@ -8,8 +8,8 @@ from harness.errors import EnvironmentFailed
 from harness.history.events import Alarm, BugHit, Crashed, Ended, ProcessEnded
 from harness.history.observations import LOGS, BlindSpot
 from harness.running.context import RunContext
-from harness.running.crashes import exits_and_crashes
-from harness.running.invariants import broken_invariants
+from harness.running.execution.crashes import exits_and_crashes
+from harness.running.execution.invariants import broken_invariants
 
 
 async def probe_nodes(run: RunContext) -> None:

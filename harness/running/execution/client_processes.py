@@ -34,11 +34,11 @@ from harness.history.files import HistoryWriter
 from harness.history.operations import Op
 from harness.host import run_real
 from harness.random_streams import stream
-from harness.running.assembly import workload_for
-from harness.running.clients import WorkerFactory
-from harness.running.compatibility import compatibility_of
+from harness.running.building.assembly import workload_for
 from harness.running.context import RunContext
-from harness.running.interpreter import Interpreter
+from harness.running.execution.clients import WorkerFactory
+from harness.running.execution.compatibility import compatibility_of
+from harness.running.execution.interpreter import Interpreter
 from harness.topology import Shard, Topology
 
 # Process n adds n times this offset to its key numbers, so that processes do not share keys.

@@ -24,9 +24,9 @@ from harness.environments.protocol import Environment, ServesApplications
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.operations import DRIVER_FAILED, DRIVER_TIMED_OUT, Op
 from harness.host import Address
-from harness.running.driver_protocol import DRIVER_EXITED, DriverPipes, DriverReply
-from harness.running.user_program import UserProgram
-from harness.running.worker import BACKOFF_S, Worker, WorkerOptions
+from harness.running.execution.driver_protocol import DRIVER_EXITED, DriverPipes, DriverReply
+from harness.running.execution.user_program import UserProgram
+from harness.running.execution.worker import BACKOFF_S, Worker, WorkerOptions
 from harness.workloads.base import Workload
 
 FLAG: Final = "--driver"

@@ -17,7 +17,7 @@ from harness.checkers.coverage import error_pattern
 from harness.checkers.health.hangs import TIMEOUT
 from harness.history.operations import Op, Pair, is_client_error
 from harness.running.context import RunContext
-from harness.running.examination.examiner import Examiner, all_nodes_serve
+from harness.running.execution.examination.examiner import Examiner, all_nodes_serve
 
 MIN_FAILURES: Final = 5  # a rarer error may be ordinary, although no success followed it
 # Without concurrent operations, these kinds have no reason to fail, so none of their errors is

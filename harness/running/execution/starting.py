@@ -13,11 +13,11 @@ from harness.errors import EnvironmentFailed, HistoryError, Unreachable, UsageEr
 from harness.history.events import encode_invocation as invocation_of
 from harness.history.operations import NEMESIS, Op
 from harness.history.sentences import format_count
-from harness.running.assembly import key_prefix
-from harness.running.compatibility import check_compatibility_options, fit_to_servers
+from harness.running.building.assembly import key_prefix
 from harness.running.context import RunContext
-from harness.running.failover_watch import FailoverWatch
-from harness.running.record import build_run_record, data_loss_warning, watches_failovers
+from harness.running.execution.compatibility import check_compatibility_options, fit_to_servers
+from harness.running.execution.failover_watch import FailoverWatch
+from harness.running.execution.record import build_run_record, data_loss_warning, watches_failovers
 from harness.workloads.base import PreparesOnServer
 
 PREPARE_TIMEOUT_S = 10.0
