@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from harness import pipeline
 from harness.history.application_events import Replayed, TrafficSeen
@@ -205,7 +204,7 @@ def test_administrative_commands_and_migrate_are_never_sent(server: FreshServer)
     others = "SHUTDOWN", "NEW k", "MOVE k 1", "COPY k l DB 1", "FUNCTION FLUSH", "FCALL f#9 1 k"
     for text in ("migrate h 1 k 0 1", "CONFIG SET dir k", "REPLICAOF h 1", *others):
         alone = app_operation(0, "write", text, "OK")
-        inside = replace(alone, f="exec", value=(("EXEC", (), (("GET", "k"), alone.value[0])),))
+        inside = app_operation(0, "exec", ("EXEC", (), (("GET", "k"), alone.value.args)), None)
         assert not server.can_send(alone)
         assert not server.can_send(inside)
     assert server.send(app_operation(0, "script", "EVALSHA config 0", None)) == 0
