@@ -1888,6 +1888,7 @@ NAMES: Final = {
     "targets.memorydb_py.audit.differences:BEFORE": "targets.memorydb_py.audit.differences:CONTEXT_CHARS",
     "targets.memorydb_py.audit.differences:Differences": "targets.memorydb_py.audit.differences:KeyDiffer",
     "targets.memorydb_py.audit.differences:Held": "targets.memorydb_py.audit.differences:KeyContents",
+    "targets.memorydb_py.audit.differences:READS": "targets.memorydb_py.audit.differences:READ_COMMAND_BY_TYPE",
     "targets.memorydb_py.audit.differences:SHOWN": "targets.memorydb_py.audit.differences:MAX_EXCERPT_CHARS",
     "targets.memorydb_py.audit.differences:UNORDERED": "targets.memorydb_py.audit.differences:UNORDERED_TYPES",
     "targets.memorydb_py.audit.differences:contrasted": "targets.memorydb_py.audit.differences:excerpts_at_difference",

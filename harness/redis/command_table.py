@@ -161,12 +161,6 @@ def timeout_position(args: Sequence[object]) -> int | None:
     return at % size if abs(at) < size else None
 
 
-def whole_key_read(type: str, key: bytes) -> tuple[bytes, ...]:
-    """Return the command that reads the whole value of a key whose type is in WHOLE_KEY_READS."""
-    name, *options = map(str.encode, WHOLE_KEY_READS[type])
-    return name, key, *options
-
-
 def _upper(argument: object) -> str:
     return (argument.decode("latin-1") if isinstance(argument, bytes) else str(argument)).upper()
 

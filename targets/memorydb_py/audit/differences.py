@@ -21,7 +21,7 @@ from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.history.events import DifferentKey
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
-from harness.redis.command_table import WHOLE_KEY_READS, whole_key_read
+from harness.redis.command_table import WHOLE_KEY_READS
 from harness.redis.resp import Command, Error, number_text
 from targets.control import ControlPath
 from targets.engine.protocol import NEVER_MS, Context, Outcome
@@ -32,6 +32,9 @@ from targets.memorydb_py.topology import TopologyMonitor
 MAX_EXCERPT_CHARS = 80  # maximum length of a key or value in a report
 CONTEXT_CHARS = 20  # characters of context before the first difference
 
+READ_COMMAND_BY_TYPE = {
+    kind.encode(): tuple(map(str.encode, read)) for kind, read in WHOLE_KEY_READS.items()
+}
 # Replies for these types are sorted for display.
 UNORDERED_TYPES = (b"set", b"hash")
 
@@ -110,8 +113,8 @@ class KeyDiffer:
         if key not in engine.keys:
             return "nothing"
         kind = _execute_read(engine, (b"TYPE", key))
-        read_as = next((each for each in WHOLE_KEY_READS if each.encode() == kind), "string")
-        value = _execute_read(engine, whole_key_read(read_as, key))
+        name, *arguments = READ_COMMAND_BY_TYPE.get(kind, (b"GET",))
+        value = _execute_read(engine, (name, key, *arguments))
         if isinstance(value, Error):  # a custom engine may lack the read command
             return f"digest {self._key_digest(effect)}"
         expires_at_ms = _execute_read(engine, (b"PEXPIRETIME", key))
