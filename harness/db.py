@@ -40,6 +40,7 @@ from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.description import Description
 from harness.inputs.user_errors import describe_exception, locate_user_error
+from harness.registry import Group
 from harness.topology import Shard, Topology
 
 START_TIMEOUT_S: Final = 20.0
@@ -805,3 +806,6 @@ class HasLog(Operations):
     @abstractmethod
     async def readmitted(self, process: str) -> bool:
         """Return whether a log replica that was wiped is a voting member again."""
+
+
+TARGETS = Group[type[Database]]("harness.targets")

@@ -10,7 +10,7 @@ from typing import Any
 
 import msgspec
 
-from harness.db import features_of
+from harness.db import TARGETS, features_of
 from harness.inputs.description import Description
 from harness.registry import load
 from harness.spec import Spec
@@ -210,7 +210,7 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
 
 def bugs_of(target: str) -> Mapping[str, str]:
     """Return the descriptions of a target's deliberate bugs, by name. Raises `UsageError`."""
-    return features_of(load("harness.targets", target)).bugs
+    return features_of(load(TARGETS, target)).bugs
 
 
 def hunt_config_of(
@@ -231,13 +231,15 @@ def hunt_config_of(
     Raises:
         UsageError: The target cannot be loaded.
     """
-    kind = load("harness.targets", target)
+    kind = load(TARGETS, target)
     if program is not None:
         kind = features_of(kind).by_command or kind
     found: Hunting = getattr(kind, "hunting", Hunting())
     # A subclass that declares its own `hunting` overrides an inherited `hunting_for`.
     owner = next((base for base in kind.__mro__ if "hunting" in vars(base)), kind)
-    if description is not None and hasattr(kind, "hunting_for"):
+    if not hasattr(kind, "hunting_for"):
+        return found
+    if description is not None:
         found = kind.hunting_for(description)
     elif server and "hunting_for" in vars(owner):
         found = kind.hunting_for(server)

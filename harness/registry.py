@@ -13,11 +13,9 @@ from __future__ import annotations
 import contextlib
 import functools
 import importlib
-import importlib.util
-import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Generic, TypeVar, overload
 
 from harness.errors import UsageError
 from harness.inputs.entry_points import EntryPoint, find_entry_points
@@ -40,12 +38,26 @@ _MISSING_ATTRIBUTE_HINTS = {
 }
 
 
+T_co = TypeVar("T_co", covariant=True)
+
+
+class Group(str, Generic[T_co]):
+    """The name of an entry point group, with the interface that `load` returns for it."""
+
+    __slots__ = ()
+
+
+@overload
+def load(group: Group[T_co], name: str, others: Iterable[str] = ()) -> T_co: ...
+@overload
+def load(group: str, name: str, others: Iterable[str] = ()) -> Any: ...
 def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
     """Return the class that is registered in an entry point group, or named as `module:Class`.
 
     Raises `UsageError`. For an unknown name, the error suggests registered names and `others`.
     """
-    found = _entry_points_by_name(group)
+    # `functools.cache` would keep separate entries for a `Group` and its name.
+    found = _entry_points_by_name(str(group))
     name = name if name in found else compat().current_name(group, name)
     kind = group.rpartition(".")[2].removesuffix("s")
     if name in found:
@@ -108,7 +120,7 @@ def did_you_mean(name: str, known: Iterable[str]) -> str:
 
 def names(group: str) -> list[str]:
     """Return the names that are registered in an entry point group, sorted."""
-    return sorted(_entry_points_by_name(group))
+    return sorted(_entry_points_by_name(str(group)))
 
 
 @functools.cache
@@ -119,6 +131,7 @@ def plugins() -> list[Any]:
     `Database` object, for example to report a stored run. They provide:
 
         LIBRARIES: The client libraries whose versions a run records.
+        DEFAULT_PORTS: Optional. By target, the port to assume for an address without one.
         log_time(line): The time of a line in the servers' log format; None for another format.
         installed(): The servers on this machine, as rows for `harness doctor`.
     """
@@ -132,30 +145,6 @@ def plugins() -> list[Any]:
 def usable_names(group: str) -> list[str]:
     """Return a group's names, except built-in classes that need a missing library or plug-in."""
     return [name for name in names(group) if not _lacks_library(_entry_points_by_name(group)[name])]
-
-
-def module_docstrings(group: str) -> dict[str, str | None]:
-    """Return the docstring of each usable class's module, by name. Raises `UsageError`.
-
-    Built-in modules are read instead of imported, which is much faster. Those of a plug-in count as
-    usable if the plug-in's worker is, because they need the same client library.
-    """
-    unusable = {*names("harness.workers")} - {*usable_names("harness.workers")}
-    found = {}
-    for name, entry in sorted(_entry_points_by_name(group).items()):
-        if not entry.module.startswith("harness."):
-            found[name] = sys.modules[load(group, name).__module__].__doc__
-        elif entry.module.split(".")[1] not in unusable:
-            found[name] = _read_docstring(entry.module)
-    return found
-
-
-def _read_docstring(module: str) -> str:
-    """Return the docstring that a built-in module's source begins with."""
-    spec = importlib.util.find_spec(module)
-    assert spec is not None
-    assert spec.origin is not None
-    return Path(spec.origin).read_text(encoding="utf-8").split('"""')[1]
 
 
 def _lacks_library(entry_point: EntryPoint) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import dataclasses
 import math
 import re
 import shlex
@@ -19,6 +20,7 @@ from harness.inputs.deployment_options import named_node_count, node_naming_opti
 from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis, parameter_text, parse_nemesis
 from harness.inputs.quantities import parse_duration_s, split_list
+from harness.registry import plugins
 
 DEFAULT_NODE_COUNT = 3
 DEFAULT_TARGET = "redis"
@@ -27,7 +29,6 @@ ALL, NONE = "all", "none"  # Special values of --nemesis.
 DEFAULT_WORKLOAD, APPLICATION = "register", "application"
 APPLICATION_TIME_LIMIT_S = 600.0
 DEFAULT_DRIVER_WORKLOAD = "counter"
-SENTINEL_PORT = 26379
 VALUE_SIZE_MAX = 10**7
 KEYS_MAX = 10**6
 MAX_CLIENT_PROCESSES = 64
@@ -465,6 +466,14 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         """The display name of the faults: the nemesis, or `plan` if a file lists them."""
         return self.nemesis if self.plan is None else "plan"
 
+    def options_for(self, part: type, *, derived: tuple[str, ...]) -> dict[str, Any]:
+        """Return the fields that the dataclass of a part's options declares under the same name.
+
+        The caller computes the fields in `derived` itself.
+        """
+        names = [each.name for each in dataclasses.fields(part) if each.name not in derived]
+        return {name: getattr(self, name) for name in names if name in self.__struct_fields__}
+
     def changed(self, **changes: Any) -> Spec | None:
         """Return a copy with other values; None if it is invalid or has the same command."""
         if self.world is not None:
@@ -561,7 +570,8 @@ def default_workload(application: str | None, driver: str | None) -> str:
 
 def default_server_port(target: str) -> int:
     """Return the port to assume for addresses without one."""
-    return SENTINEL_PORT if target == "sentinel" else PORT
+    declared = (getattr(plugin, "DEFAULT_PORTS", {}) for plugin in plugins())
+    return next((ports[target] for ports in declared if target in ports), PORT)
 
 
 def system_name(target: str, program: str | None, database: Description | None = None) -> str:

@@ -17,8 +17,9 @@ import click
 
 from harness.cli.parameters import Command
 from harness.cli.server_options import deployment_options
+from harness.db import TARGETS
 from harness.environments.guard import clean_leftovers
-from harness.environments.protocol import CanInspectHosts
+from harness.environments.protocol import ENVIRONMENTS, CanInspectHosts
 from harness.environments.shell import require_programs
 from harness.errors import UsageError
 from harness.inputs.deployment_options import Place, environment_of
@@ -61,7 +62,7 @@ def _check_targets() -> Iterator[Finding]:
     for name in usable_names("harness.targets"):
         try:
             # Targets written for earlier releases need not inherit from `Database`.
-            installed = getattr(load("harness.targets", name), "installed", tuple)
+            installed = getattr(load(TARGETS, name), "installed", tuple)
             yield from (Finding(*found) for found in installed())
         except Exception as e:  # a broken third-party target must not hide the other findings
             yield Finding(f"--target {name}", False, str(e))
@@ -199,7 +200,7 @@ def command(cleans: bool, **params: Any) -> int:
             echo(line)
         return 0
     place = Place(**params)
-    environment_class = load("harness.environments", environment_of(None, place, None))
+    environment_class = load(ENVIRONMENTS, environment_of(None, place, None))
     findings = examine_machine()
     if isinstance(environment_class, CanInspectHosts):
         findings = (Finding(*found) for found in asyncio.run(environment_class.look_at(place)))

@@ -28,6 +28,7 @@ from harness.cli.parameters import SCHEDULER_OPTION, RenamedOption, Time
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import read_application, read_faults, read_login, unresolved_spec
+from harness.environments.protocol import ENVIRONMENTS
 from harness.errors import HarnessError, UsageError
 from harness.printing import echo
 from harness.registry import load, names
@@ -193,7 +194,7 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
     if params["environment"] is None and spec.environment == "local" and can_simulate(spec):
         changes["environment"] = SIMULATED
     spec = msgspec.structs.replace(spec, **changes)
-    simulated: bool = load("harness.environments", spec.environment).simulated
+    simulated: bool = load(ENVIRONMENTS, spec.environment).simulated
     fixed = _fixed_fields(spec)
     if chooses_workload and not spec.is_recorded:  # a target's own default must not limit the hunt
         fixed = [name for name in fixed if name != "workload"]

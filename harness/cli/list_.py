@@ -18,8 +18,8 @@ from harness.cli.completion import name_completer
 from harness.cli.help import Row, format_two_columns
 from harness.cli.output.fault_details import describe_fault
 from harness.cli.parameters import Command
-from harness.db import Database, TargetOptions
-from harness.environments.protocol import CanStart, Environment, EnvironmentOptions
+from harness.db import TARGETS, Database, TargetOptions
+from harness.environments.protocol import ENVIRONMENTS, CanStart, Environment, EnvironmentOptions
 from harness.errors import HarnessError, UsageError
 from harness.history.files import gc_disabled
 from harness.hunting import bugs_of
@@ -28,7 +28,7 @@ from harness.nemesis import catalogue
 from harness.nemesis.availability import needs_application
 from harness.nemesis.protocol import Fault
 from harness.printing import Styled, echo
-from harness.registry import load, module_docstrings, usable_names
+from harness.registry import load, usable_names
 
 # Five nodes are enough for every fault. The addresses are placeholders and are never contacted.
 EXAMPLE_NODE_COUNT = 5
@@ -131,8 +131,8 @@ def sections(kind: str, located: Deployments | None) -> Iterator[tuple[str, list
             rows.append((name, plugin_summary(kind, name) + (options and f" ({options})")))
         yield "environments (--env)", rows
     elif kind == "workloads":
-        docstrings = module_docstrings("harness.workloads")
-        yield "workloads (--workload)", [(n, first_sentence(doc)) for n, doc in docstrings.items()]
+        rows = [(name, plugin_summary(kind, name)) for name in usable_names("harness.workloads")]
+        yield "workloads (--workload)", rows
     elif kind == "models":
         yield from _model_sections()
     else:
@@ -182,7 +182,7 @@ def plugin_summary(group: str, name: str) -> str:
 def environment_option_help(environment: str) -> dict[str, str]:
     """Return the help text of each option of a registered environment, by flag."""
     declared = {o.flag: o.help for o in DECLARED_OPTIONS if environment in o.environments}
-    own: Mapping[str, str] = getattr(load("harness.environments", environment), "options", {})
+    own: Mapping[str, str] = getattr(load(ENVIRONMENTS, environment), "options", {})
     return declared | {f"--env-option {name}": text for name, text in own.items()}
 
 
@@ -212,7 +212,7 @@ def find_deployments() -> Deployments:
 
 def _unstarted_target(name: str, env: Environment) -> Database:
     """Construct a target without starting it, with three shards if the target supports shards."""
-    plugin_class = load("harness.targets", name)
+    plugin_class = load(TARGETS, name)
     if "shards" in getattr(plugin_class, "settings", ()) and isinstance(env, CanStart):
         instance: Database = plugin_class(env, TargetOptions(options={"shards": "3"}))
     else:
@@ -225,7 +225,7 @@ def _unopened_environment(name: str, folder: Path) -> Environment:
 
     Raises `UsageError` if the environment needs more than these placeholders.
     """
-    plugin_class = load("harness.environments", name)
+    plugin_class = load(ENVIRONMENTS, name)
     first_error: UsageError | None = None
     for addresses in (None, PLACEHOLDER_ADDRESSES):
         options = EnvironmentOptions(

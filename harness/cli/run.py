@@ -55,15 +55,13 @@ from harness.inputs.deployment_options import Place
 from harness.inputs.deployment_options import (
     environment_of as environment_of,  # kept for old imports
 )
-from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
 from harness.inputs.files import read_toml
-from harness.registry import load, names
+from harness.registry import load
 from harness.results import Run, plan_run
 from harness.spec import (
     APPLICATION,
     APPLICATION_TIME_LIMIT_S,
-    DEFAULT_WORKLOAD,
     Spec,
     default_server_port,
     default_workload,
@@ -572,7 +570,8 @@ def read_application(given: dict[str, Any]) -> None:
     `given` holds the command's parameters. This also sets the default workload and an application's
     default time limit. Raises `UsageError`.
     """
-    from harness.running.resolution.resolving import TARGETS
+    from harness.db import TARGETS
+    from harness.running.resolution.resolving import preferred_workload
 
     variables = given["application_variables"]
     given["application_variables"] = parse_options(variables, "--application-variable")
@@ -583,7 +582,7 @@ def read_application(given: dict[str, Any]) -> None:
     if given["driver"] is not None and not load(TARGETS, target).protocol:
         given |= {"driver": None, "client_program": given["driver"]}
     if not (given["workload"] or given["application"] or given["driver"]):
-        given["workload"] = _preferred_workload(target, description)
+        given["workload"] = preferred_workload(target, description)
     given["workload"] = given["workload"] or default_workload(given["application"], given["driver"])
     if given["application"] is None:
         if given["workload"] == APPLICATION:
@@ -594,18 +593,6 @@ def read_application(given: dict[str, Any]) -> None:
         given["time_limit_s"] = APPLICATION_TIME_LIMIT_S
     elif given["repeat_s"] is not None:
         raise UsageError("--for already sets the length of the run: remove --time-limit")
-
-
-def _preferred_workload(target: str, description: Description | None) -> str:
-    """Return the default workload of a database that has its own, or else ""."""
-    from harness.running.resolution.resolving import TARGETS, WORKLOADS
-
-    if description is not None:
-        return next(iter(description.workloads), "")
-    kind = load(TARGETS, target)
-    if kind.protocol or DEFAULT_WORKLOAD in kind.clients:
-        return ""
-    return next((name for name in kind.clients if name in names(WORKLOADS)), "")
 
 
 def read_faults(given: dict[str, Any]) -> None:

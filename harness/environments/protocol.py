@@ -23,6 +23,7 @@ from harness.history.record import EnvironmentInfo
 from harness.host import Address, Host
 from harness.inputs.credentials import Credentials
 from harness.inputs.deployment_options import Place, options_set_in
+from harness.registry import Group
 from harness.spec import SimulatorConfig
 
 # A grudge maps a process to the processes whose packets it drops.
@@ -873,3 +874,14 @@ class CanReplay(Environment, Protocol):
     def trace_digest(self) -> tuple[str, int]:
         """Return the hash of the trace and its number of lines."""
         ...
+
+
+class EnvironmentClass(Protocol):
+    """The class of an environment."""
+
+    simulated: bool
+
+    def __call__(self, options: EnvironmentOptions, /) -> Environment: ...
+
+
+ENVIRONMENTS = Group[EnvironmentClass]("harness.environments")

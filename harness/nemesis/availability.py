@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import inspect
 from collections.abc import Callable
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from harness.db import Database, HasLog, features_of
 from harness.environments.protocol import (
@@ -40,10 +39,10 @@ def unavailable_reason(
         capability: The protocol that the target must implement, and the error text if it does not.
         nodes: The minimum number of nodes.
     """
-    if environment is not None and not _implements(env, environment[0]):
+    if environment is not None and not isinstance(env, environment[0]):
         kind, what = environment
         alternatives = _hint_for_capability("harness.environments", kind)
-        custom_hint = "" if env.simulated or _implements(env, CanStart) else CUSTOM_FAULT_HINT
+        custom_hint = "" if env.simulated or isinstance(env, CanStart) else CUSTOM_FAULT_HINT
         return f"the {env.name} environment {what}{alternatives}{custom_hint}"
     if capability is not None and not isinstance(target, capability[0]):
         kind, what = capability
@@ -53,31 +52,6 @@ def unavailable_reason(
     if len(env.nodes) < nodes:
         return f"it needs at least {nodes} nodes; increase --nodes"
     return None
-
-
-def _implements(env: Environment, kind: type | tuple[type, ...]) -> bool:
-    """Return whether an environment implements a protocol, or one of several.
-
-    `harness list` calls this thousands of times, and in Python 3.11 each `isinstance` collects the
-    protocol's members again. As with `isinstance`, a method that is set to None is missing.
-    """
-    if isinstance(kind, tuple):
-        return any(_implements(env, each) for each in kind)
-    if Protocol not in kind.__bases__:
-        return isinstance(env, kind)
-    return all(
-        getattr(env, name, None) is not None
-        if callable(getattr(kind, name, None))
-        else hasattr(env, name)
-        for name in _members(kind)
-    )
-
-
-@functools.cache
-def _members(protocol: type) -> frozenset[str]:
-    """Return the public methods and attributes of a protocol, including inherited ones."""
-    declared = ({*vars(each), *inspect.get_annotations(each)} for each in protocol.__mro__)
-    return frozenset(name for names in declared for name in names if not name.startswith("_"))
 
 
 def _hint_for_capability(group: str, kind: type | tuple[type, ...]) -> str:

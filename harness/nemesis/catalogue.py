@@ -8,10 +8,10 @@ from harness.errors import UsageError
 from harness.nemesis.protocol import Fault
 from harness.nemesis.selection import in_order
 from harness.nemesis.user_command import UserCommand
-from harness.registry import load, names, usable_names
+from harness.registry import Group, load, names, usable_names
 from harness.spec import ALL, NONE
 
-GROUP = "harness.faults"
+GROUP = Group[type[Fault]]("harness.faults")
 NO_COMMANDS: Mapping[str, str] = {}
 
 # Actions of the fault `command`, which users may take for faults of their own.
@@ -37,7 +37,7 @@ def fault(name: str, commands: Mapping[str, str] = NO_COMMANDS) -> Fault:
         )
     kind = load(GROUP, name)
     try:
-        instance: Fault = kind()
+        instance = kind()
     except TypeError as e:
         raise UsageError(f"cannot create the fault {name!r}: {e}") from e
     if instance.name != name:

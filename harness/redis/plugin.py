@@ -14,6 +14,7 @@ from harness.errors import UsageError
 from harness.redis.binaries import WHEELS, find_server, stand_in_notice, version_of, wheel_binaries
 
 LIBRARIES: Final = ("redis", "hiredis")
+DEFAULT_PORTS: Final = {"sentinel": 26379}
 
 _MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun",
                   "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")  # fmt: skip

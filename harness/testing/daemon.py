@@ -29,6 +29,7 @@ import msgspec
 import uvicorn
 
 from harness import errors, pipeline
+from harness.db import TARGETS
 from harness.environments.protocol import ServesApplications
 from harness.errors import EnvironmentFailed, HarnessError, Unreachable, UsageError
 from harness.history.record import Plan
@@ -39,7 +40,6 @@ from harness.running.building.assembly import assemble
 from harness.running.context import RunContext
 from harness.running.healing import await_recovery
 from harness.running.phases import RecordingWorkload, recording_phases
-from harness.running.resolution.resolving import TARGETS
 from harness.spec import APPLICATION
 from harness.testing import unrecorded
 from harness.testing.controller import FaultController

@@ -61,7 +61,7 @@ class FixtureController(FaultController):
     def _variables(self) -> dict[str, str]:
         """Return the variables of an application; none if the target cannot serve applications."""
         run = self._run
-        if run.target.protocol != "redis" or not isinstance(run.env, ServesApplications):
+        if not run.target.protocol or not isinstance(run.env, ServesApplications):
             return super()._variables()
         spec = structs.replace(run.spec, workload=APPLICATION)
         workload = make_workload(spec, run.env.nodes, run.target.describe())

@@ -14,7 +14,7 @@ from harness.history.record import FORMAT
 from harness.judging.baseline import read_baseline
 from harness.results import Run
 from harness.results.listing import entries
-from harness.running.plan import read_plan
+from harness.running.building.plan import read_plan
 
 
 def write_run_record(path: Path, **data: object) -> Run:

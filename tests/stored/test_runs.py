@@ -25,9 +25,9 @@ from harness.history.record import Plan, Results
 from harness.history.recorded import Recorded
 from harness.results import Run
 from harness.results.listing import entries
-from harness.running.assembly import assemble
-from harness.running.plan import read_plan
-from harness.running.runner import Runner
+from harness.running.building.assembly import assemble
+from harness.running.building.plan import read_plan
+from harness.running.execution.runner import Runner
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN
 from tests.stored import LARGE_SAMPLES, NO_LARGE_SAMPLES

@@ -24,6 +24,7 @@ from harness.campaigns.hunt.guidance import Corpus
 from harness.campaigns.hunt.space import DRY_RUN_FOLDER as DRY_RUN_FOLDER
 from harness.campaigns.hunt.space import SIMULATED as SIMULATED
 from harness.campaigns.hunt.space import Fields, SearchSpace, scenario_setup
+from harness.db import TARGETS
 from harness.errors import UsageError
 from harness.hunting import HuntScenario
 from harness.inputs.fault_parameters import parse_nemesis
@@ -326,7 +327,7 @@ def can_simulate(spec: Spec) -> bool:
     # The user's programs need real servers.
     if spec.is_recorded or spec.fault_commands or spec.client_program:
         return False
-    if not hasattr(load("harness.targets", spec.target), "hunting"):
+    if not hasattr(load(TARGETS, spec.target), "hunting"):
         return False
     probe = Spec(
         target=spec.target, environment=SIMULATED, nodes=spec.nodes, binary=spec.binary,

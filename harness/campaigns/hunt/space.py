@@ -22,7 +22,7 @@ from harness.nemesis.protocol import Fault
 from harness.registry import load, names
 from harness.running.building.assembly import RunParts, assemble
 from harness.running.building.plan import WIDENING_DIVISOR
-from harness.running.resolution.resolving import protocols_of
+from harness.running.resolution.resolving import WORKLOADS, protocols_of
 from harness.spec import ALL, APPLICATION, DEFAULT_WORKLOAD, NONE, Spec
 from harness.workloads.consistency import can_check
 
@@ -204,7 +204,7 @@ class SearchSpace:
         supported = list(protocols_of(target, [*self.hunting.workloads, *registered]))
         if model := self.fixed.get("consistency") or (description and description.consistency):
             # The first workload serves to discover the faults, so it must accept the model.
-            supported.sort(key=lambda name: not can_check(load("harness.workloads", name), model))
+            supported.sort(key=lambda name: not can_check(load(WORKLOADS, name), model))
         if not supported:
             raise UsageError(
                 f"target {target} has no client for any registered workload: pass --workload, or "

@@ -101,8 +101,8 @@ class AnsweredByReplica:
 
 
 def _queries_roles(recorded: Recorded) -> bool:
-    """Return whether the clients queried the role of each replying node, as Redis' clients do."""
+    """Return whether the clients queried each replying node's role, as protocol plug-ins do."""
     record = recorded.record
     if record is None or record.asked is None:
         return True
-    return record.asked.protocol == "redis" and "ROLE" not in record.target.missing
+    return bool(record.asked.protocol) and "ROLE" not in record.target.missing

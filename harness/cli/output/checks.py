@@ -5,6 +5,7 @@ The `verdict` module imports the checkers of runs, so it is imported only where 
 
 from __future__ import annotations
 
+import csv
 import io
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -257,8 +258,6 @@ def print_json(row: Row) -> None:
 
 def print_csv(row: Row | None) -> None:
     """Print a row as CSV, or the header if `row` is None."""
-    import csv
-
     cells: Sequence[object] = COLUMNS
     if row is not None:
         cells = (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from harness.cli.output import screen
 from harness.cli.output.screen import Line, closing_block, copyable_line, paragraph
@@ -27,13 +27,12 @@ from harness.judging.application_result import (
 from harness.judging.headline import accepted_losses
 from harness.manual import with_installed_pages
 from harness.printing import Styled, command_line, display_path, echo
+from harness.report.advice import Advice, next_step
+from harness.report.scope import lines as scope_lines
 from harness.results import Run
 from harness.spec import APPLICATION
 from harness.verdicts import VERDICT_NAMES
 from harness.violations.titles import title
-
-if TYPE_CHECKING:
-    from harness.report.advice import Advice
 
 # Lost writes are listed for each term (a period with one primary), for at most this many terms.
 MAX_TERMS: Final = 5
@@ -158,8 +157,6 @@ def _print_for_terminal(
 
 def suggested_step(results: Results, record: RunRecord) -> Advice | None:
     """Return the step to print with the verdict, such as a test of what was not exercised."""
-    from harness.report.advice import next_step  # imported late: `harness check` does not need it
-
     return next_step(record, results)
 
 
@@ -371,9 +368,7 @@ def _random_choices(record: RunRecord) -> list[str]:
 
 
 def _coverage_lines(results: Results) -> list[str]:
-    from harness.report.scope import lines  # imported late: `harness check` does not need it
-
-    return [] if results.tested is None else lines(results.tested, results)
+    return [] if results.tested is None else scope_lines(results.tested, results)
 
 
 def _lost_write_lines(results: Results) -> list[str]:

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from harness.client import WriteConcern
-from harness.db import Database, TargetOptions, features_of
+from harness.db import Database, TargetOptions
 from harness.environments.external import parse_nodes
 from harness.environments.preload.disk_clock_faults import Preloading
 from harness.environments.protocol import (
@@ -26,7 +26,6 @@ from harness.environments.protocol import (
 )
 from harness.errors import HarnessError, UsageError
 from harness.history.record import Plan
-from harness.history.sentences import format_count
 from harness.host import Address
 from harness.inputs.addresses import format_server_addresses
 from harness.inputs.unknown_names import UnknownName
@@ -41,15 +40,17 @@ from harness.running.building.plan import (
 from harness.running.execution.driver_worker import DriverProcess, DriverWorker
 from harness.running.execution.user_program import find_executable
 from harness.running.execution.worker import Worker, WorkerOptions, routing_of
+from harness.running.resolution import rules
 from harness.running.resolution.resolving import (
     Resolved,
+    WorkloadFactory,
     make_workload,
     named_faults,
     registered_faults,
     resolve,
 )
 from harness.spec import ALL, APPLICATION, NONE, Spec
-from harness.workloads.base import RestrictsTargets, Workload
+from harness.workloads.base import Workload
 
 TRAFFIC = "traffic.bin"  # the recorded traffic of applications, in the run's folder
 VALIDATED_INTERVALS = 100  # bounds the plan that is generated only to validate a spec
@@ -89,9 +90,7 @@ def assemble(
     plan: Plan | None = None,
     trace: Path | None = None,
 ) -> RunParts:
-    """Create a run's environment, target, workload and fault plan, but start nothing.
-
-    Raises `UsageError`.
+    """Resolve a spec and build its parts, but start nothing. Raises `UsageError`.
 
     Args:
         folder: The run's results folder.
@@ -101,11 +100,18 @@ def assemble(
     where = "the plan"
     if plan is None and spec.plan is not None:
         plan, where = read_whole_plan(Path(spec.plan)), f"--plan {spec.plan}"
-    fixed_faults = None if plan is None else plan.faults
     try:
-        resolved = resolve(spec, password, fixed_faults)
+        resolved = resolve(spec, password, None if plan is None else plan.faults)
     except UnknownName as e:
         raise _narrowed_to_target(e, spec, folder, password) from None
+    return build(resolved, folder, plan, where, trace)
+
+
+def build(
+    resolved: Resolved, folder: Path, plan: Plan | None, where: str, trace: Path | None
+) -> RunParts:
+    """Create the parts of a run. Raises `UsageError`, in which `where` names the plan."""
+    spec, fixed_faults = resolved.spec, None if plan is None else plan.faults
     env = _create_environment(
         resolved, folder, faults=fixed_faults is not None or spec.nemesis != NONE, trace=trace
     )
@@ -125,7 +131,7 @@ def assemble(
         resolved, env, target, folder, moving=moves_slots, fault_free=not fixed_faults
     )
     if resolved.concern is not None and isinstance(env, CanStart):
-        _check_replicas(spec, resolved.concern, target)
+        rules.check_replicas(spec, resolved.concern, target)
     any_node = routing_of(spec, target) == "any"
     system = System(env, target, beyond_tolerance=spec.beyond_tolerance, any_node=any_node)
     if fixed_faults is None:
@@ -135,11 +141,12 @@ def assemble(
     if plan is not None and plan.operations is not None:
         check_operations(plan.operations, spec, where)
         full_plan = msgspec.structs.replace(full_plan, operations=plan.operations)
-    _check_addresses_are_fixed(spec, [resolved.faults[kind] for kind in full_plan.kinds])
-    _intercept_system_calls(env, [resolved.faults[kind] for kind in full_plan.kinds])
+    faults = [resolved.faults[kind] for kind in full_plan.kinds]
+    rules.check_faults(spec, faults)
+    _intercept_system_calls(env, faults)
     return RunParts(
         spec=spec, env=env, target=target, workload=workload, system=system, plan=full_plan,
-        faults=[resolved.faults[kind] for kind in full_plan.kinds], concern=resolved.concern,
+        faults=faults, concern=resolved.concern,
         prefix=key_prefix(env, folder), protocol=resolved.protocol,
         worker=_worker_type(resolved, env, folder),
     )  # fmt: skip
@@ -201,10 +208,6 @@ def _worker_type(resolved: Resolved, env: Environment, folder: Path) -> WorkerTy
     new_process = _driver_factory(resolved, env, folder)
     if resolved.spec.client_program is None or new_process is None:
         return resolved.worker
-    if env.simulated:
-        raise UsageError("--driver cannot connect to simulated servers: remove --env simulated")
-    if resolved.spec.client_processes is not None:
-        raise UsageError("--driver already has a process per client: remove --client-processes")
     find_executable(resolved.spec.client_program, "--driver")
     return partial(DriverWorker, new_process)
 
@@ -221,27 +224,18 @@ def _driver_factory(
 def _create_database(resolved: Resolved, env: Environment, folder: Path) -> Database:
     """Create the database of a run. Raises `UsageError` for options that it does not support."""
     spec = resolved.spec
-    target: Database = resolved.target(
+    target = resolved.target(
         env,
         TargetOptions(
-            binary=spec.binary,
-            program=spec.program,
-            options=spec.options,
+            **spec.options_for(TargetOptions, derived=("timeout_s",)),
             credentials=resolved.credentials,
             timeout_s=spec.timeout_s or 1.0,
-            bug=spec.bug,
             given=_given_addresses(spec),
-            without=spec.without,
-            answers_as=spec.answers_as,
             description=spec.database,
             new_driver=_driver_factory(resolved, env, folder),
         ),
     )
-    if spec.clients is not None and target.features.client_discovery:
-        raise UsageError(
-            f"--clients cannot be used with target {spec.target}, whose clients discover the "
-            "primary by querying the servers"
-        )
+    rules.check_target(spec, target)
     return target
 
 
@@ -267,9 +261,7 @@ def _checked_workload(
     """Create a workload. Raises `UsageError` unless it suits the target and the options."""
     spec, kind = resolved.spec, resolved.workload
     workload = _create_workload(spec, env, target, folder, kind, resolved.protocol, **traits)
-    if isinstance(workload, RestrictsTargets):
-        workload.require_target(target)
-    _check_client_processes(spec, env, workload)
+    rules.check_workload(spec, workload, target)
     return workload
 
 
@@ -278,7 +270,7 @@ def _create_workload(
     env: Environment,
     target: Database,
     folder: Path,
-    kind: Any,
+    kind: WorkloadFactory,
     protocol: str,
     *,
     moving: bool,
@@ -290,32 +282,6 @@ def _create_workload(
         replicas_of=partial(_replica_count, target), kind=kind, moving=moving, protocol=protocol,
         leaderless=routing_of(spec, target) == "any", fault_free=fault_free,
     )  # fmt: skip
-
-
-def _check_client_processes(spec: Spec, env: Environment, workload: Workload) -> None:
-    """Raise `UsageError` if --client-processes cannot be used for this run."""
-    if spec.client_processes is None:
-        return
-    if env.simulated:
-        raise UsageError(
-            "--client-processes cannot be used in a simulation, which runs in a single process"
-        )
-    if not workload.independent_keys:
-        raise UsageError(
-            f"--client-processes cannot be used with workload {spec.workload}, whose clients "
-            "share state; use --workload register, set, counter, bank, lock, list-append or "
-            "rw-register"
-        )
-
-
-def _check_addresses_are_fixed(spec: Spec, faults: Sequence[Fault]) -> None:
-    """Raise `UsageError` if a fault changes an address that forked client processes have copied."""
-    for fault in faults:
-        if spec.client_processes is not None and fault.traits.moves_addresses:
-            raise UsageError(
-                f"--client-processes cannot be used with the fault {fault.name}, because the "
-                "client processes would keep the old addresses; omit the option"
-            )
 
 
 def _given_addresses(spec: Spec) -> Sequence[Address]:
@@ -334,54 +300,22 @@ def _create_environment(
         addresses = format_server_addresses(
             resolved.target.nodes_behind(_given_addresses(spec), resolved.credentials)
         )
-    env: Environment = resolved.environment(
+    env = resolved.environment(
         EnvironmentOptions(
+            **spec.options_for(EnvironmentOptions, derived=("nodes", "addresses")),
             nodes=spec.node_count,
             run_dir=folder,
-            seed=spec.seed,
             addresses=addresses,
-            first_port=spec.first_port,
-            place=spec.place,
             faults=faults,
-            world=spec.world,
             trace=trace,
             credentials=resolved.credentials,
             own=spec.env_options,
         )
     )
-    if spec.nodes is not None and len(env.nodes) != spec.nodes:
-        raise UsageError(
-            f"--nodes {spec.nodes} does not match the "
-            f"{format_count(len(env.nodes), 'node')} of --env "
-            f"{env.name}; remove --nodes"
-        )
+    rules.check_environment(spec, env, resolved.target)
     if trace is not None and not isinstance(env, CanReplay):
         raise UsageError("--trace requires --env simulated")
-    if isinstance(env, CanStart):
-        _reject_login_options(spec, creates_user=features_of(resolved.target).creates_user)
     return env
-
-
-def _reject_login_options(spec: Spec, *, creates_user: bool) -> None:
-    """Raise `UsageError` for login options, which apply only to servers that already run."""
-    user = None if creates_user else spec.username
-    login_flags = {
-        "--user": user,
-        "--sentinel-user": spec.sentinel_user,
-        "--tls-ca": spec.tls_ca,
-        "--tls-cert": spec.tls_cert,
-    }
-    for flag, value in login_flags.items():
-        if value:
-            raise UsageError(
-                f"{flag} applies only to servers that are already running; pass their addresses "
-                f"with --nodes host:port,…, or remove {flag}"
-            )
-    if spec.tls and not spec.is_recorded:
-        raise UsageError(
-            "--tls requires either running servers (--nodes host:port,…) or your own client "
-            "program for Redis (--application or --driver)"
-        )
 
 
 def _admit_applications(env: Environment, spec: Spec, folder: Path) -> None:
@@ -396,16 +330,6 @@ def _admit_applications(env: Environment, spec: Spec, folder: Path) -> None:
             "connect to its servers"
         )
     env.admit(folder / TRAFFIC, tls=spec.tls)
-
-
-def _check_replicas(spec: Spec, concern: WriteConcern, target: Database) -> None:
-    """Raise `UsageError` if the write concern requires more replicas than a shard has."""
-    replicas = min((len(shard.nodes) - 1 for shard in target.topology().shards), default=None)
-    if replicas is not None and concern.replicas > replicas:
-        raise UsageError(
-            f"--write-concern {spec.write_concern} requires more replicas than are available: a "
-            f"primary has only {replicas}"
-        )
 
 
 def _replica_count(target: Database, keys: Sequence[str]) -> int:

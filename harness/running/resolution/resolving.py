@@ -13,14 +13,14 @@ import os
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from harness.client import WriteConcern
-from harness.db import Database, features_of
+from harness.db import TARGETS, Database, features_of
 from harness.environments.nodes import node_names
+from harness.environments.protocol import ENVIRONMENTS, EnvironmentClass
 from harness.errors import UsageError
 from harness.history.record import PlannedFault, ResolvedSpec, RunRecord, TargetInfo
 from harness.inputs.credentials import (
@@ -28,20 +28,24 @@ from harness.inputs.credentials import (
     Credentials,
 )
 from harness.inputs.deployment_options import node_naming_option
-from harness.inputs.unknown_names import UnknownName
+from harness.inputs.description import Description
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
-from harness.registry import compat, load, names
+from harness.registry import Group, compat, load, names
 from harness.running.execution.worker import Worker
+from harness.running.resolution import rules
 from harness.running.resolution.simulator_config import with_random_simulator_config
-from harness.spec import ALL, APPLICATION, FLAGS, NONE, Spec
+from harness.spec import ALL, APPLICATION, DEFAULT_WORKLOAD, NONE, Spec
 from harness.workloads.base import Workload, WorkloadOptions
 from harness.workloads.consistency import require_checkable
 from harness.workloads.unrecorded import Unrecorded
 from harness.workloads.values import Values
 
-TARGETS, ENVIRONMENTS, WORKLOADS = "harness.targets", "harness.environments", "harness.workloads"
-MODELS, BINDINGS, WORKERS = "harness.models", "harness.bindings", "harness.workers"
+WORKLOADS = Group[type[Workload]]("harness.workloads")
+BINDINGS = Group[type[Workload]]("harness.bindings")
+WORKERS = Group[type[Worker]]("harness.workers")
+MODELS = "harness.models"
+WorkloadFactory = Callable[[WorkloadOptions], Workload]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,9 +64,9 @@ class Resolved:
 
     spec: Spec
     credentials: Credentials
-    environment: Any
-    target: Any
-    workload: Any
+    environment: EnvironmentClass
+    target: type[Database]
+    workload: WorkloadFactory
     protocol: str
     worker: type[Worker]
     faults: Mapping[str, Fault]
@@ -82,7 +86,7 @@ def resolved(spec: Spec) -> Spec:
     return _with_defaults(spec, load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment))
 
 
-def _with_defaults(spec: Spec, target: Any, environment: Any) -> Spec:
+def _with_defaults(spec: Spec, target: type[Database], environment: EnvironmentClass) -> Spec:
     default_nodes = features_of(target).usual_nodes
     if (
         default_nodes
@@ -98,7 +102,7 @@ def _with_defaults(spec: Spec, target: Any, environment: Any) -> Spec:
 def resolve(
     spec: Spec, password: str | None = None, plan: Sequence[PlannedFault] | None = None
 ) -> Resolved:
-    """Look up the classes and faults that a spec names.
+    """Look up the classes and faults that a spec names, and validate it without side effects.
 
     Raises `UsageError` for unknown names and unsupported options.
 
@@ -111,14 +115,15 @@ def resolve(
     protocol = _choose_protocol(spec, target)
     workload = _workload_factory(spec, protocol)
     spec = _with_defaults(spec, target, environment)
-    _check_env_options(spec, getattr(environment, "options", {}))
+    rules.check_environment_class(spec, environment)
     if plan is None:
         faults = named_faults(spec)
     else:
         kinds = dict.fromkeys(each.fault for each in plan)
         faults = [catalogue.fault(kind, spec.fault_commands) for kind in kinds]
+    rules.check_clients(spec, environment)
     if spec.is_recorded:
-        load(WORKLOADS, APPLICATION).check_program(spec)
+        load("harness.workloads", APPLICATION).check_program(spec)
     return Resolved(
         spec=spec,
         credentials=replace(
@@ -134,6 +139,16 @@ def resolve(
     )
 
 
+def preferred_workload(target: str, description: Description | None) -> str:
+    """Return the default workload of a database that has its own, or else ""."""
+    if description is not None:
+        return next(iter(description.workloads), "")
+    kind = load(TARGETS, target)
+    if kind.protocol or DEFAULT_WORKLOAD in kind.clients:
+        return ""
+    return next((name for name in kind.clients if name in names(WORKLOADS)), "")
+
+
 def named_faults(spec: Spec) -> list[Fault]:
     """Return the faults that --nemesis names. Raises `UsageError`."""
     return catalogue.parse_nemesis_option(spec.nemesis, spec.fault_commands)
@@ -141,36 +156,18 @@ def named_faults(spec: Spec) -> list[Fault]:
 
 def _credentials(spec: Spec, password: str | None) -> Credentials:
     """Return the login credentials. Raises `UsageError` for unusable TLS files."""
-    result = Credentials(
+    rules.check_tls_files(spec)
+    return Credentials(
         username=spec.username, password=password, tls=spec.tls, tls_ca=spec.tls_ca,
         tls_cert=spec.tls_cert, sentinel_username=spec.sentinel_user,
         sentinel_password=os.environ.get(SENTINEL_PASSWORD_VARIABLE) or None,
     )  # fmt: skip
-    needs = {"tls_ca": "PEM certificates", "tls_cert": "a PEM certificate and its private key"}
-    for name, what in needs.items():
-        file = getattr(spec, name)
-        if file is None:
-            continue
-        if not Path(file).is_file():
-            raise UsageError(f"--{FLAGS[name]} {file}: file not found")
-        try:
-            Credentials(**{name: file}).context()
-        except OSError as e:
-            raise UsageError(f"--{FLAGS[name]} {file}: the file must contain {what}") from e
-    return result
 
 
-def _target_class(spec: Spec, kind: Any) -> Any:
+def _target_class(spec: Spec, kind: type[Database]) -> type[Database]:
     """Validate --bug and --command, and return the target's class. Raises `UsageError`."""
     features = features_of(kind)
-    bugs = features.bugs
-    if spec.bug is not None and not bugs:
-        raise UsageError(
-            f"--bug: target {spec.target} has no deliberate bugs; `harness list` shows the "
-            "available bugs"
-        )
-    if spec.bug is not None and spec.bug not in bugs:
-        raise UnknownName("bug", spec.bug, bugs, spec.target)
+    rules.check_bug(spec, features.bugs)
     if spec.program is None:
         return kind
     if features.by_command is None:
@@ -236,12 +233,12 @@ def _choose_protocol(spec: Spec, target: type[Database]) -> str:
     raise UsageError(f"{problem}: {'; or '.join(advice)}" if advice else problem)
 
 
-def workload_class(name: str, protocol: str) -> Any:
+def workload_class(name: str, protocol: str) -> type[Workload]:
     """Return the class of a workload for a protocol. Raises `UsageError`."""
     return with_protocol_binding(load(WORKLOADS, name), protocol)
 
 
-def with_protocol_binding(kind: Any, protocol: str) -> Any:
+def with_protocol_binding(kind: type[Workload], protocol: str) -> type[Workload]:
     """Return the workload's subclass that sends a protocol's commands, or else `kind` itself.
 
     If `kind` is a user's subclass of a database-neutral workload, the result combines it with the
@@ -254,7 +251,7 @@ def with_protocol_binding(kind: Any, protocol: str) -> Any:
                 return binding
             if not issubclass(kind, binding):
                 compat().adapt_base(base, binding)
-                members = {"__module__": kind.__module__}
+                members: dict[str, object] = {"__module__": kind.__module__}
                 # `forms` lists the operations that are not sent as one command. The user's subclass
                 # may have extended its parent's list, which lacks the entries of the
                 # protocol-specific subclass. Merge both.
@@ -264,10 +261,10 @@ def with_protocol_binding(kind: Any, protocol: str) -> Any:
     return kind
 
 
-def _workload_factory(spec: Spec, protocol: str) -> Any:
+def _workload_factory(spec: Spec, protocol: str) -> WorkloadFactory:
     """Return the factory of a spec's workload. Raises `UsageError`."""
     if spec.driver is not None:
-        return partial(load(WORKLOADS, APPLICATION).by_driver, spec.workload)
+        return partial(load("harness.workloads", APPLICATION).by_driver, spec.workload)
     if spec.workload == APPLICATION and not protocol:
         return Unrecorded
     return workload_class(spec.workload, protocol)
@@ -279,27 +276,13 @@ def _worker_class(protocol: str) -> type[Worker]:
 
 def _parse_write_concern(spec: Spec, protocol: str) -> WriteConcern | None:
     concern = _worker_class(protocol).parse_concern(spec.write_concern)
-    if concern and spec.timeout_s is not None and spec.timeout_s < concern.least_timeout_s:
-        raise UsageError(
-            f"--write-concern requires a --timeout of at least {concern.least_timeout_s:g} s, "
-            "because the server can take that long to confirm a write"
-        )
+    rules.check_timeout(spec, concern)
     return concern
 
 
 def model_of_commands(server: str) -> Any:
     """Return the model that predicts a server's replies, given its name and version."""
     return load(MODELS, "application").of(server)
-
-
-def _check_env_options(spec: Spec, declared: Mapping[str, str]) -> None:
-    """Raise `UsageError` for options that the environment does not declare."""
-    for name in spec.env_options.keys() - declared.keys():
-        available = ", ".join(declared) or "none"
-        raise UsageError(
-            f"--env-option {name}: unknown option for --env {spec.environment} "
-            f"(available: {available})"
-        )
 
 
 # --- recorded runs
@@ -355,7 +338,7 @@ def make_workload(
     promises: Collection[str] | None = None,
     owned: bool = False,
     replicas_of: Callable[[Sequence[str]], int] | None = None,
-    kind: Any = None,
+    kind: WorkloadFactory | None = None,
     moving: bool = False,
     protocol: str | None = None,
     leaderless: bool = False,
@@ -376,19 +359,16 @@ def make_workload(
     if protocol is None:
         protocol = _choose_protocol(spec, load(TARGETS, spec.target))
     options = WorkloadOptions(
+        **spec.options_for(WorkloadOptions, derived=("nodes", "consistency", "target")),
         nodes=tuple(nodes),
-        concurrency=spec.concurrency,
         prefix=prefix,
         promises=frozenset(promises),
-        timeout_s=spec.timeout_s,
         reads_percent=spec.world.reads_percent if spec.world else None,
         server=info.version,
         clock_error_ms=info.clock_error_ms,
         owned=owned,
-        max_loss_s=spec.max_loss_s,
         concern=_worker_class(protocol).parse_concern(spec.write_concern),
         values=Values(spec.seed, spec.value_size),
-        keys=spec.keys,
         replicas_of=replicas_of,
         moving=moving,
         fault_free=fault_free and spec.faults == NONE,
@@ -396,6 +376,6 @@ def make_workload(
         consistency=spec.consistency or info.consistency,
         target=info,
     )
-    result: Workload = (kind or _workload_factory(spec, protocol))(options)
+    result = (kind or _workload_factory(spec, protocol))(options)
     require_checkable(result, spec.workload, options)
     return result

@@ -1,0 +1,149 @@
+"""The rules on which options suit which parts. Each raises `UsageError` and has no side effects.
+
+`resolve` applies the rules that need only classes. `build` applies the others as it creates each
+part, because existing servers determine their nodes and features. `Spec` validates whatever depends
+on no part.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from pathlib import Path
+
+from harness.client import WriteConcern
+from harness.db import Database, features_of
+from harness.environments.protocol import CanStart, Environment, EnvironmentClass
+from harness.errors import UsageError
+from harness.history.sentences import format_count
+from harness.inputs.credentials import Credentials
+from harness.inputs.unknown_names import UnknownName
+from harness.nemesis.protocol import Fault
+from harness.spec import FLAGS, Spec
+from harness.workloads.base import RestrictsTargets, Workload
+
+
+def check_environment_class(spec: Spec, environment: EnvironmentClass) -> None:
+    declared = getattr(environment, "options", {})
+    for name in spec.env_options.keys() - declared.keys():
+        available = ", ".join(declared) or "none"
+        raise UsageError(
+            f"--env-option {name}: unknown option for --env {spec.environment} "
+            f"(available: {available})"
+        )
+
+
+def check_clients(spec: Spec, environment: EnvironmentClass) -> None:
+    if spec.client_processes is not None and environment.simulated:
+        raise UsageError(
+            "--client-processes cannot be used in a simulation, which runs in a single process"
+        )
+    if not spec.client_program:
+        return
+    if environment.simulated:
+        raise UsageError("--driver cannot connect to simulated servers: remove --env simulated")
+    if spec.client_processes is not None:
+        raise UsageError("--driver already has a process per client: remove --client-processes")
+
+
+def check_bug(spec: Spec, bugs: Collection[str]) -> None:
+    if spec.bug is not None and not bugs:
+        raise UsageError(
+            f"--bug: target {spec.target} has no deliberate bugs; `harness list` shows the "
+            "available bugs"
+        )
+    if spec.bug is not None and spec.bug not in bugs:
+        raise UnknownName("bug", spec.bug, bugs, spec.target)
+
+
+def check_timeout(spec: Spec, concern: WriteConcern | None) -> None:
+    if concern and spec.timeout_s is not None and spec.timeout_s < concern.least_timeout_s:
+        raise UsageError(
+            f"--write-concern requires a --timeout of at least {concern.least_timeout_s:g} s, "
+            "because the server can take that long to confirm a write"
+        )
+
+
+def check_tls_files(spec: Spec) -> None:
+    needs = {"tls_ca": "PEM certificates", "tls_cert": "a PEM certificate and its private key"}
+    for name, what in needs.items():
+        file = getattr(spec, name)
+        if file is None:
+            continue
+        if not Path(file).is_file():
+            raise UsageError(f"--{FLAGS[name]} {file}: file not found")
+        try:
+            Credentials(**{name: file}).context()
+        except OSError as e:
+            raise UsageError(f"--{FLAGS[name]} {file}: the file must contain {what}") from e
+
+
+def check_workload(spec: Spec, workload: Workload, target: Database) -> None:
+    if isinstance(workload, RestrictsTargets):
+        workload.require_target(target)
+    if spec.client_processes is not None and not workload.independent_keys:
+        raise UsageError(
+            f"--client-processes cannot be used with workload {spec.workload}, whose clients "
+            "share state; use --workload register, set, counter, bank, lock, list-append or "
+            "rw-register"
+        )
+
+
+def check_target(spec: Spec, target: Database) -> None:
+    if spec.clients is not None and target.features.client_discovery:
+        raise UsageError(
+            f"--clients cannot be used with target {spec.target}, whose clients discover the "
+            "primary by querying the servers"
+        )
+
+
+def check_environment(spec: Spec, env: Environment, target: type[Database]) -> None:
+    if spec.nodes is not None and len(env.nodes) != spec.nodes:
+        raise UsageError(
+            f"--nodes {spec.nodes} does not match the "
+            f"{format_count(len(env.nodes), 'node')} of --env "
+            f"{env.name}; remove --nodes"
+        )
+    if isinstance(env, CanStart):
+        _reject_login_options(spec, creates_user=features_of(target).creates_user)
+
+
+def _reject_login_options(spec: Spec, *, creates_user: bool) -> None:
+    """Raise `UsageError` for login options, which apply only to servers that already run."""
+    user = None if creates_user else spec.username
+    login_flags = {
+        "--user": user,
+        "--sentinel-user": spec.sentinel_user,
+        "--tls-ca": spec.tls_ca,
+        "--tls-cert": spec.tls_cert,
+    }
+    for flag, value in login_flags.items():
+        if value:
+            raise UsageError(
+                f"{flag} applies only to servers that are already running; pass their addresses "
+                f"with --nodes host:port,…, or remove {flag}"
+            )
+    if spec.tls and not spec.is_recorded:
+        raise UsageError(
+            "--tls requires either running servers (--nodes host:port,…) or your own client "
+            "program for Redis (--application or --driver)"
+        )
+
+
+def check_replicas(spec: Spec, concern: WriteConcern, target: Database) -> None:
+    """Raise `UsageError` if the write concern requires more replicas than a shard has."""
+    replicas = min((len(shard.nodes) - 1 for shard in target.topology().shards), default=None)
+    if replicas is not None and concern.replicas > replicas:
+        raise UsageError(
+            f"--write-concern {spec.write_concern} requires more replicas than are available: a "
+            f"primary has only {replicas}"
+        )
+
+
+def check_faults(spec: Spec, faults: Sequence[Fault]) -> None:
+    """Raise `UsageError` if a fault changes an address that forked client processes have copied."""
+    for fault in faults:
+        if spec.client_processes is not None and fault.traits.moves_addresses:
+            raise UsageError(
+                f"--client-processes cannot be used with the fault {fault.name}, because the "
+                "client processes would keep the old addresses; omit the option"
+            )
