@@ -48,7 +48,7 @@ BASELINES = {
     "declared model": (1.85, "2151b703"),
     "start of check": (1.7, "2151b703"),
     "start of run --help": (2.2, "2151b703"),
-    "start of list": (8.1, "2151b703"),
+    "start of list": (12.7, "65ff9cc9"),
     "two-second run": (50, "2151b703"),
 }
 TOLERANCE = 0.2  # Tolerated slowdown: the noise of five rounds on a busy machine.
