@@ -22,6 +22,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import remedies
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
+from harness.history.keyed_values import key_of
 from harness.history.observations import (
     FAULT_EFFECTS,
     LOGS,
@@ -325,8 +326,8 @@ def _keys_without_final_read(recorded: Recorded, final: int) -> set[Hashable]:
         for p in recorded.pairs
         if p.invoke.index >= final and p.invoke.f == "read" and p.invoke.node is None
     ]
-    answered = {p.invoke.value[0] for p in reads if p.type == "ok" and recorded.on_primary(p)}
-    return {p.invoke.value[0] for p in reads} - answered
+    answered = {key_of(p.invoke) for p in reads if p.type == "ok" and recorded.on_primary(p)}
+    return {key_of(p.invoke) for p in reads} - answered
 
 
 def count_operations(pairs: Iterable[Pair]) -> dict[str, dict[str, int]]:

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 from harness.checkers.accesses import accesses
 from harness.checkers.durability.promotions import Promotions
 from harness.history.faults import may_stop_processes
+from harness.history.keyed_values import elements_of, key_of, payload_of
 from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.record import Results
@@ -195,7 +196,7 @@ def _write_of(value: Any, read: Pair, recorded: Recorded) -> Pair | None:
         pair
         for pair in reversed(recorded.pairs)
         if pair.invoke.index <= read.invoke.index and pair.type != "fail"
-        if _is_keyed(pair) and _is_keyed(read) and pair.value[0] == read.value[0]
+        if _is_keyed(pair) and _is_keyed(read) and key_of(pair) == key_of(read)
         if _writes(pair, value)
     )
     return next(writes, None)
@@ -239,7 +240,7 @@ def loss_window(
             break
         if pair.done is None or pair.type != "ok" or pair.invoke.time <= since:
             continue
-        if not _is_keyed(pair) or pair.value[0] != first.value[0]:
+        if not _is_keyed(pair) or key_of(pair) != key_of(first):
             continue
         present = presence(pair)
         if present and exposing is not None and _is_final_read_elsewhere(pair, exposing, recorded):
@@ -292,11 +293,11 @@ def element_presence(value: Any, first: Pair) -> Presence:
     later = set()
 
     def presence(pair: Pair) -> bool | None:
-        result = pair.value[1]
+        result = payload_of(pair)
         if pair.invoke.f == "push" and pair.invoke.index > pushed:
-            later.add(pair.invoke.value[1])
+            later.add(payload_of(pair.invoke))
         if pair.invoke.f == "read":
-            return value in result
+            return value in elements_of(pair)
         return False if pair.invoke.f == "pop" and (result is None or result in later) else None
 
     return presence
@@ -306,7 +307,7 @@ def sum_presence(minimum: int | None) -> Presence:
     """Return a function that tests whether a reply shows a counter to be at least `minimum`."""
 
     def presence(pair: Pair) -> bool | None:
-        value = pair.value[1]
+        value = payload_of(pair)
         value = value[1] if isinstance(value, list) and len(value) == 2 else value
         return value >= minimum if isinstance(value, int) and minimum is not None else None
 

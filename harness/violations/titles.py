@@ -48,7 +48,7 @@ TITLES: Final[Mapping[str, str]] = {
     # Checks of applications and drivers
     "application": "Exit code of the application",
     "callers": "Time that callers waited for a reply",
-    "driver": "Driver calls take effect at most once",
+    "driver": "Library calls take effect at most once",
     "fresh-cache": "Client-side caches return no stale values",
     "interrupted": "Interruptions of connections",
     "judged-keys": "Enough writes could be checked",
@@ -114,7 +114,7 @@ TOPICS: Final[Mapping[str, str]] = {
     "true-time": "Expiry under clock faults",
     "ttl": "Expiry of keys",
     "unlike-the-model": "Replies compared with the command model",
-    "driver": "Repeated effects of driver calls",
+    "driver": "Repeated effects of library calls",
     "fresh-cache": "Staleness of client-side caches",
     "judged-keys": "Share of keys that could be checked",
     "kept-writes": "Retention of acknowledged writes",

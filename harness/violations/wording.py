@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any, Final
 
+from harness.history.keyed_values import payload_of
 from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.sentences import format_count, format_duration_ms, format_value, join_with_and
@@ -94,8 +95,8 @@ _OPERATION_ATTRIBUTES: Final[Mapping[str, Callable[[Pair], Any]]] = {
     "start": lambda pair: seconds(pair.invoke.time),
     "end": ended,
     "f": lambda pair: pair.invoke.f,
-    "input": lambda pair: pair.invoke.value[1],
-    "output": lambda pair: pair.value[1],
+    "input": lambda pair: payload_of(pair.invoke),
+    "output": lambda pair: payload_of(pair),
 }
 
 

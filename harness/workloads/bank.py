@@ -23,6 +23,7 @@ from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
+from harness.history.keyed_values import key_of, listed_transfers, transfer_of
 from harness.history.operations import Op
 from harness.workloads.base import in_worker_groups
 from harness.workloads.keyed import KeyedWorkload, Results
@@ -131,7 +132,7 @@ class Bank(KeyedWorkload):
 
     def keys_of(self, op: Op) -> list[str]:
         """Return the keys of the bank's accounts, and of the list of transfer numbers."""
-        prefix = f"{self.options.prefix}{{b{op.value[0]}}}"
+        prefix = f"{self.options.prefix}{{b{key_of(op)}}}"
         return [f"{prefix}{each}" for each in (*range(ACCOUNTS), "done")]
 
     def wrote(self, op: Op) -> bool:
@@ -142,14 +143,14 @@ class Bank(KeyedWorkload):
 
         Balances cannot identify a transfer, because they are not unique.
         """
-        transfer = op.value[1]
+        transfer = transfer_of(op)
         if op.f == "read" or transfer["amount"] == 0:
             return []
         return self._append_effects(op, [transfer[NUMBER_FIELD]])
 
     def shown(self, op: Op) -> list[Effect]:
         """Return the writes that a read reveals: the appends of the transfer numbers in it."""
-        return self._append_effects(op, op.value[1][TRANSFERS_FIELD]) if op.f == "read" else []
+        return self._append_effects(op, listed_transfers(op)) if op.f == "read" else []
 
     def _append_effects(self, op: Op, numbers: list[int]) -> list[Effect]:
         name = self.keys_of(op)[-1]

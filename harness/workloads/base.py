@@ -27,6 +27,7 @@ from harness.generators import (
     UntilOk,
     phases,
 )
+from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.record import TargetInfo
 from harness.history.recorded import Recorded
@@ -190,7 +191,7 @@ class Workload:
 
     def state_in(self, read: Op, /) -> Any:
         """Return the part of a completed final read that is equal on nodes with the same data."""
-        return read.value[1] if self.any_key and is_list(read.value, 2) else read.value
+        return payload_of(read) if self.any_key and is_list(read.value, 2) else read.value
 
     def follow_up(self, write: Op, /) -> Op | None:
         """Return a conditional write that must succeed directly after a write to an unused key.
@@ -212,8 +213,8 @@ class Workload:
 
     def malformed(self, op: Op, value: Any, /) -> str | None:
         """Return the expected format if a client completed `op` with a value of another format."""
-        if self.independent_keys and not (is_list(value, 2) and value[0] == op.value[0]):
-            return f"[{op.value[0]}, ...]"
+        if self.independent_keys and not (is_list(value, 2) and value[0] == key_of(op)):
+            return f"[{key_of(op)}, ...]"
         return None
 
     def asked_now(self, f: str, value: Any, /) -> Any:
@@ -315,7 +316,9 @@ def results_by_variant(
     for p in recorded.pairs:
         if p.invoke.f == f and p.invoke.how is not None:
             name = variant_of(p.invoke.how)
-            counts[name] = counts.get(name, 0) + (p.type == "ok" and p.value[1] not in (None, []))
+            counts[name] = counts.get(name, 0) + (
+                p.type == "ok" and payload_of(p) not in (None, [])
+            )
     return dict(sorted(counts.items()))
 
 

@@ -11,6 +11,7 @@ from harness.checkers.datatypes.counter import CounterAccounting
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.models.counter import Counter as CounterModel
 from harness.workloads.keyed import KeyedWorkload, Results
@@ -72,7 +73,7 @@ class Counter(KeyedWorkload):
         }
 
     def keys_of(self, op: Op) -> list[str]:
-        return [f"{self.options.prefix}c{op.value[0]}"]
+        return [f"{self.options.prefix}c{key_of(op)}"]
 
     def on_send(self, op: Op) -> None:
         if op.f == "add":

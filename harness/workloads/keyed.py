@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from harness.checkers.durability.ledger import Effect
 from harness.generators import Generator
+from harness.history.keyed_values import elements_of, key_of
 from harness.history.operations import Op
 from harness.workloads.base import Workload, WorkloadOptions, final_reads, is_list
 
@@ -36,15 +37,15 @@ class KeyedWorkload(Workload):
     protected: frozenset[str] = frozenset()
 
     def on_send(self, op: Op) -> None:
-        self.used.setdefault(op.value[0])
+        self.used.setdefault(key_of(op))
 
     def final(self) -> Generator | None:
         return final_reads(sorted(self.used))
 
     def malformed(self, op: Op, value: Any) -> str | None:
         kind, description = self.results.get(op.f, (Any, "..."))
-        expected = f"[{op.value[0]}, {description}]"
-        if not is_list(value, 2) or value[0] != op.value[0]:
+        expected = f"[{key_of(op)}, {description}]"
+        if not is_list(value, 2) or value[0] != key_of(op):
             return expected
         try:
             msgspec.convert(value[1], kind)
@@ -93,7 +94,9 @@ class ListWorkload(KeyedWorkload):
 
     def shown(self, op: Op) -> list[Effect]:
         name = self.keys_of(op)[0]
-        return [self._cached_effect(name, each) for each in op.value[1]] if op.f == "read" else []
+        return (
+            [self._cached_effect(name, each) for each in elements_of(op)] if op.f == "read" else []
+        )
 
     def without(self, op: Op, effects: Set[Effect]) -> Op:
         """Return a completed list read without the elements that the writes `effects` appended."""
@@ -105,7 +108,7 @@ class ListWorkload(KeyedWorkload):
         return self.append_action, name, str(element)
 
 
-def element_of(op: Op) -> Any:
+def element_of(op: Op) -> int:
     """Return the element that a write inserts, from its invocation or its completion."""
-    value = op.value[1]
+    value: int | list[int] = op.value[1]
     return value[0] if isinstance(value, list) else value

@@ -18,6 +18,7 @@ from harness.checkers.datatypes.lock import FencingTokens, LinearizableLeases, M
 from harness.checkers.verdict import Checker
 from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
+from harness.history.keyed_values import acquisition_of, key_of, removal_of
 from harness.history.operations import Op
 from harness.workloads.keyed import KeyedWorkload, Results
 
@@ -117,10 +118,10 @@ class Lock(KeyedWorkload):
 
     def keys_of(self, op: Op) -> list[str]:
         """Return the keys of the lock and of its fencing token."""
-        name = f"{self.options.prefix}{{k{op.value[0]}}}"
+        name = f"{self.options.prefix}{{k{key_of(op)}}}"
         return [name, f"{name}token"]
 
     def wrote(self, op: Op) -> bool:
         if op.f == "acquire":
-            return op.value[1][1] is not None
-        return op.f == "release" and op.value[1][1]
+            return acquisition_of(op).token is not None
+        return op.f == "release" and removal_of(op).removed

@@ -16,6 +16,7 @@ from harness.checkers.durability.ledger import Effect
 from harness.checkers.linearizability import Budget, Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, On, Once, Step, invocation, phases
+from harness.history.keyed_values import elements_of, key_of, optional_number_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.models.list_queue import ListQueue
@@ -110,21 +111,21 @@ class Queue(KeyedWorkload):
         return f"{self.options.prefix}{{q{key}}}"
 
     def keys_of(self, op: Op) -> list[str]:
-        return [self._queue_key(op.value[0])]
+        return [self._queue_key(key_of(op))]
 
     def wrote(self, op: Op) -> bool:
-        return op.f == "push" or (op.f == "pop" and op.value[1] is not None)
+        return op.f == "push" or (op.f == "pop" and optional_number_of(op) is not None)
 
     def effects(self, op: Op) -> list[Effect]:
         return self._push_effects(op, [element_of(op)]) if op.f == "push" else []
 
     def shown(self, op: Op) -> list[Effect]:
-        value = op.value[1]
+        value = optional_number_of(op)
         popped = [value] if op.f == "pop" and value is not None else []
-        return self._push_effects(op, value if op.f == "read" else popped)
+        return self._push_effects(op, elements_of(op) if op.f == "read" else popped)
 
     def _push_effects(self, op: Op, elements: list[int]) -> list[Effect]:
-        name = self._queue_key(op.value[0])
+        name = self._queue_key(key_of(op))
         return [(self.append_action, name, str(element)) for element in elements]
 
 

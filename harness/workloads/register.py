@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.models.register import CasRegister
 from harness.workloads.base import (
@@ -92,8 +93,8 @@ class RegisterOps(msgspec.Struct, frozen=True):
         # A writer's reply from a different node indicates a failover.
         if op.node != self.node and not is_read_only(ctx.worker) and not self.leaderless:
             return replace(self, node=op.node, is_due=self.node is not None).update(ctx, op)
-        if op.value[0] != self.key:
-            return replace(self, fresh=op.value[0]) if op.f == "write" else self
+        if key_of(op) != self.key:
+            return replace(self, fresh=key_of(op)) if op.f == "write" else self
         value = op.value[1]
         # A compare-and-set completes as [expected, new] or [expected, new, found]. The key holds
         # `new` unless another value was found.
@@ -144,10 +145,10 @@ class Register(Workload):
         return replace(write, f="cas", value=[key, [value, value + 1]])
 
     def keys_of(self, op: Op) -> list[str]:
-        return [f"{self.options.prefix}r{op.value[0]}"]
+        return [f"{self.options.prefix}r{key_of(op)}"]
 
     def on_send(self, op: Op) -> None:
-        self.used.setdefault(op.value[0])
+        self.used.setdefault(key_of(op))
 
     def malformed(self, op: Op, value: Any) -> str | None:
         key, argument = op.value

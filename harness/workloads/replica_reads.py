@@ -23,6 +23,7 @@ from harness.checkers.replication.replica_reads import (
 from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.verdict import Checker
 from harness.generators import NANOS, PENDING, Context, Generator, Later, Step, invocation, phases
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.models.list_append import ListAppend
 from harness.workloads.base import (
@@ -171,7 +172,7 @@ class ReplicaReads(ListWorkload):
         }
 
     def keys_of(self, op: Op) -> list[str]:
-        return [f"{self.options.prefix}{{l{op.value[0]}}}"]
+        return [f"{self.options.prefix}{{l{key_of(op)}}}"]
 
     def on_send(self, op: Op) -> None:
         if op.f == "append":

@@ -14,6 +14,7 @@ from harness.checkers.replication.replica_reads import NodeReadValues
 from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.models.list_append import ListAppend
 from harness.workloads.keyed import ListWorkload
@@ -78,7 +79,7 @@ class AppendsAndReads(msgspec.Struct, frozen=True):
     def update(self, ctx: Context, op: Op, /) -> Generator:
         if not op.everywhere:
             return self
-        return replace(self, written={**self.written, ctx.worker: (op.value[0], op.node)})
+        return replace(self, written={**self.written, ctx.worker: (key_of(op), op.node)})
 
 
 class Sessions(ListWorkload):
@@ -117,4 +118,4 @@ class Sessions(ListWorkload):
         }
 
     def keys_of(self, op: Op) -> list[str]:
-        return [f"{self.options.prefix}s{op.value[0]}"]
+        return [f"{self.options.prefix}s{key_of(op)}"]

@@ -23,6 +23,7 @@ from harness.generators import (
     Step,
     invocation,
 )
+from harness.history.keyed_values import elements_of, key_of
 from harness.history.operations import Op
 from harness.models.set import GrowSet
 from harness.workloads.keyed import KeyedWorkload, Results, element_of
@@ -98,10 +99,10 @@ class Set(KeyedWorkload):
         return {"set": SetAccounting(), "linearizable": Linearizable(GrowSet()), **loss}
 
     def state_in(self, read: Op) -> list[int]:
-        return sorted(read.value[1])
+        return sorted(elements_of(read))
 
     def keys_of(self, op: Op) -> list[str]:
-        return [f"{self.options.prefix}s{op.value[0]}"]
+        return [f"{self.options.prefix}s{key_of(op)}"]
 
     def on_send(self, op: Op) -> None:
         if op.f == "add":
@@ -111,7 +112,7 @@ class Set(KeyedWorkload):
         return self._add_effects(op, [element_of(op)]) if op.f == "add" else []
 
     def shown(self, op: Op) -> list[Effect]:
-        return self._add_effects(op, op.value[1]) if op.f == "read" else []
+        return self._add_effects(op, elements_of(op)) if op.f == "read" else []
 
     def _add_effects(self, op: Op, elements: list[int]) -> list[Effect]:
         (name,) = self.keys_of(op)

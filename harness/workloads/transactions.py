@@ -19,6 +19,7 @@ from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.models.transactions import Transactions
 from harness.workloads.base import Workload, final_reads, in_worker_groups, is_list, is_number
@@ -143,7 +144,7 @@ class TransactionWorkload(Workload):
         return [self._key_name(group, k) for _, k, _ in steps]
 
     def on_send(self, op: Op) -> None:
-        self.used.setdefault(op.value[0])
+        self.used.setdefault(key_of(op))
 
     def effects(self, op: Op) -> list[Effect]:
         group, steps = op.value

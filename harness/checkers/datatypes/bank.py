@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -14,13 +14,14 @@ from harness.checkers.isolation.levels import forbidden_anomalies
 from harness.checkers.linearizability.checker import check_columns, unknown_unless_write_observed
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import columns_of
+from harness.history.keyed_values import balances_of, key_of, listed_transfers, transfer_of
 from harness.history.operations import NEMESIS, History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.models.bank import Bank
 from harness.violations import TYPES
 
-NUMBER_FIELD = "number"  # field of a transfer: its unique number within its bank
+NUMBER_FIELD: Final = "number"  # field of a transfer: its unique number within its bank
 TRANSFERS_FIELD = "transfers"  # field of a read: the numbers of the applied transfers
 
 
@@ -62,7 +63,7 @@ class LedgerIsolation:
         self._level = level
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        pairs = [_as_list_append(p, p.invoke.value[0]) for p in recorded.primary_pairs]
+        pairs = [_as_list_append(p, key_of(p.invoke)) for p in recorded.primary_pairs]
         verdict = Levels(pairs).verdict(self._level)
         if verdict.valid is not True:
             return verdict
@@ -105,13 +106,13 @@ class SnapshotBalances:
 
 def ledger_steps(pair: Pair) -> list[tuple[str, Hashable, Any]]:
     """Return an operation's micro-operations on the list of transfers, whose key is the bank."""
-    return list(_as_list_append(pair, pair.invoke.value[0]).value)
+    return list(_as_list_append(pair, key_of(pair.invoke)).value)
 
 
 def _transfer_lists(recorded: Recorded, findings: Findings) -> Iterator[_TransferList]:
     by_bank: dict[Hashable, list[Pair]] = {}
     for p in recorded.primary_pairs:
-        by_bank.setdefault(p.invoke.value[0], []).append(p)
+        by_bank.setdefault(key_of(p.invoke), []).append(p)
     return (_TransferList(bank, pairs, findings) for bank, pairs in by_bank.items())
 
 
@@ -129,16 +130,14 @@ class _TransferList:
         self._reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"
                        and TRANSFERS_FIELD in p.value[1]]  # fmt: skip
         self._by_number = {
-            p.invoke.value[1][NUMBER_FIELD]: p for p in pairs if p.invoke.f != "read"
+            transfer_of(p.invoke)[NUMBER_FIELD]: p for p in pairs if p.invoke.f != "read"
         }
-        self._longest = max(
-            self._reads, key=lambda p: len(p.value[1][TRANSFERS_FIELD]), default=None
-        )
+        self._longest = max(self._reads, key=lambda p: len(listed_transfers(p)), default=None)
 
     def check(self, initial: Mapping[int, int] | None) -> None:
         if self._longest is None:
             return
-        numbers = self._longest.value[1][TRANSFERS_FIELD]
+        numbers = listed_transfers(self._longest)
         if any(number not in self._by_number for number in numbers):
             return
         isolation = Levels([_as_list_append(p) for p in self._pairs]).check_level(
@@ -160,10 +159,10 @@ class _TransferList:
         determine the order of the transfers."""
         if self._longest is None:
             return False
-        numbers = self._longest.value[1][TRANSFERS_FIELD]
+        numbers = listed_transfers(self._longest)
         completed = {n: p for n, p in self._by_number.items() if p.type == "ok"}
-        moved = {n for n, p in completed.items() if p.value[1]["amount"]}
-        lists = (p.value[1][TRANSFERS_FIELD] for p in self._reads)
+        moved = {n for n, p in completed.items() if transfer_of(p)["amount"]}
+        lists = (listed_transfers(p) for p in self._reads)
         if not moved <= {*numbers} <= self._by_number.keys() or any(
             each != numbers[: len(each)] for each in lists
         ):
@@ -171,7 +170,7 @@ class _TransferList:
         transfers = [self._by_number[number] for number in numbers]
         states = self._check_balances(transfers, initial)
         for p, after in zip(transfers, states[1:], strict=True):
-            if after[str(p.invoke.value[1]["from"])] < 0:
+            if after[str(transfer_of(p.invoke)["from"])] < 0:
                 self._report_decision(p, refused=False)
         for number, p in completed.items():
             if number not in moved and not any(_explains_refusal(each, p) for each in states):
@@ -204,17 +203,17 @@ class _TransferList:
         balances = {str(account): balance for account, balance in initial.items()}
         balances_after = [dict(balances)]
         for p in transfers:
-            request = p.invoke.value[1]
+            request = transfer_of(p.invoke)
             accounts = str(request["from"]), str(request["to"])
             balances[accounts[0]] -= request["amount"]
             balances[accounts[1]] += request["amount"]
             balances_after.append(dict(balances))
-            returned = p.value[1].get("balances") if p.type == "ok" else None
+            returned = transfer_of(p).get("balances") if p.type == "ok" else None
             if returned is not None:
                 self._compare_balances(p, dict(zip(accounts, returned, strict=True)), balances)
         for read in self._reads:
-            seen = {name: n for name, n in read.value[1].items() if name != TRANSFERS_FIELD}
-            self._compare_balances(read, seen, balances_after[len(read.value[1][TRANSFERS_FIELD])])
+            seen = balances_of(read)
+            self._compare_balances(read, seen, balances_after[len(listed_transfers(read))])
         return balances_after
 
     def _compare_balances(
@@ -237,9 +236,9 @@ def _returned_balances(pair: Pair) -> dict[str, int]:
     """Return the balances in the reply to a read or a transfer, by account."""
     if pair.type != "ok":
         return {}
-    request, reply = pair.invoke.value[1], pair.value[1]
+    request, reply = transfer_of(pair.invoke), transfer_of(pair)
     if pair.invoke.f == "read":
-        return {name: n for name, n in reply.items() if name != TRANSFERS_FIELD}
+        return balances_of(pair)
     accounts = str(request["from"]), str(request["to"])
     return dict(zip(accounts, reply.get("balances") or (), strict=False))
 
@@ -253,9 +252,9 @@ def _possible_balances(account: int, initial: int, transfers: Sequence[Pair]) ->
     steps: dict[int, list[int]] = {}
     offsets = {0}
     for p in transfers:
-        request = p.invoke.value[1]
+        request = transfer_of(p.invoke)
         change = request["amount"] * ((request["to"] == account) - (request["from"] == account))
-        if not change or (p.type == "ok" and not p.value[1]["amount"]):
+        if not change or (p.type == "ok" and not transfer_of(p)["amount"]):
             continue
         if (after := _returned_balances(p).get(str(account))) is None:
             offsets |= {each + change for each in offsets}
@@ -272,9 +271,9 @@ def _possible_balances(account: int, initial: int, transfers: Sequence[Pair]) ->
 
 def _explains_refusal(balances: Mapping[str, int], transfer: Pair) -> bool:
     """Return whether a transfer that moved nothing can have seen these balances."""
-    request = transfer.invoke.value[1]
-    seen = [balances[str(request[side])] for side in ("from", "to")]
-    return seen[0] < request["amount"] and list(transfer.value[1].get("balances", seen)) == seen
+    request = transfer_of(transfer.invoke)
+    seen = [balances[str(request["from"])], balances[str(request["to"])]]
+    return seen[0] < request["amount"] and list(transfer_of(transfer).get("balances", seen)) == seen
 
 
 def _as_list_append(pair: Pair, key: Hashable = TRANSFERS_FIELD) -> Pair:
@@ -294,8 +293,8 @@ def _as_list_append(pair: Pair, key: Hashable = TRANSFERS_FIELD) -> Pair:
 
 def _describe_operation(pair: Pair) -> str:
     if pair.invoke.f != "read":
-        return f"transfer {pair.invoke.value[1][NUMBER_FIELD]}"
-    return f"read {format_count(len(pair.value[1][TRANSFERS_FIELD]), 'transfer')}"
+        return f"transfer {transfer_of(pair.invoke)[NUMBER_FIELD]}"
+    return f"read {format_count(len(listed_transfers(pair)), 'transfer')}"
 
 
 def _as_set_op(op: Op) -> Op:

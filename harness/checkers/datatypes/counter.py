@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from harness.checkers.findings import Findings, at_node, process_of, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -113,7 +114,7 @@ class CounterAccounting:
         findings = Findings(recorded)
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.primary_pairs:
-            by_key.setdefault(p.invoke.value[0], []).append(p)
+            by_key.setdefault(key_of(p.invoke), []).append(p)
         sums: dict[Hashable, tuple[int, int]] = {}
         acknowledged = seen = 0
         for key, pairs in by_key.items():
@@ -171,7 +172,7 @@ class CounterAccounting:
 
 
 def _add_amount(add: Pair) -> int:
-    return int(add.invoke.value[1])
+    return int(number_of(add.invoke))
 
 
 def _total_amount(adds: list[Pair]) -> int:

@@ -18,6 +18,7 @@ from harness.checkers.linearizability.checker import check_columns, unknown_unle
 from harness.checkers.verdict import Checker, Verdict
 from harness.history.columns import columns_of
 from harness.history.events import ClocksSeen
+from harness.history.keyed_values import key_of
 from harness.history.operations import NEMESIS, History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.models.base import Model
@@ -243,7 +244,7 @@ class _ExpiryIndexer:
         It is concurrent with operations recorded at exactly its earliest or latest time.
         """
         self._offset += 2  # a step of 2 leaves room for both a call and its return
-        index, op_value = p.invoke.index, [p.invoke.value[0], value]
+        index, op_value = p.invoke.index, [key_of(p.invoke), value]
         begins = bisect_left(self._times, deadline.earliest)
         before = self._indices[begins] if begins < len(self._times) else self._indices[-1] + 1
         call = max(INDEX_SCALE * before - self._offset, INDEX_SCALE * index + self._offset)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from harness.checkers.datatypes.expiry import ClockErrors, check_expiring, deadline_of
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.keyed_values import acquisition_of, key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -81,7 +82,7 @@ class FencingTokens:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         final = recorded.final_values
-        reads = {p.invoke.value[0]: p for p in recorded.primary_pairs
+        reads: dict[Hashable, Pair] = {key_of(p.invoke): p for p in recorded.primary_pairs
                  if p.invoke.f == "read" and p.type == "ok"}  # fmt: skip
         findings = Findings(recorded)
         grants = grants_of(recorded)
@@ -227,7 +228,7 @@ class LinearizableLeases:
     def check(self, recorded: Recorded, /) -> Verdict:
         def lease_ttls(p: Pair) -> Iterator[tuple[Any, int]]:
             if p.invoke.f == "acquire":
-                owner, token = p.value[1]
+                owner, token = acquisition_of(p)
                 if token is not None or p.type == "info":
                     yield [owner, token], self._lease_ms
 

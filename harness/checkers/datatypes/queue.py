@@ -24,6 +24,7 @@ from harness.checkers.findings import (
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
+from harness.history.keyed_values import key_of, number_of, payload_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -88,7 +89,7 @@ class QueueAccounting:
         findings = Findings(recorded)
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.primary_pairs:
-            by_key.setdefault(p.invoke.value[0], []).append(p)
+            by_key.setdefault(key_of(p.invoke), []).append(p)
         queues = [_QueueHistory(key, pairs, findings) for key, pairs in by_key.items()]
         excused = 0
         for queue in queues:
@@ -165,7 +166,7 @@ class _QueueHistory:
         self._reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"]
         self._findings = findings
         self.elements: dict[Any, _Element] = {
-            p.invoke.value[1]: _Element(p.invoke.value[1], p, [], []) for p in self.pushes
+            number_of(p.invoke): _Element(number_of(p.invoke), p, [], []) for p in self.pushes
         }
         for p in pairs:
             if p.invoke.f == "pop" and p.type == "ok" and _completed_value(p) is not None:
@@ -308,7 +309,7 @@ class _QueueHistory:
         left_ret = sorted(p.done.index for e in self.elements.values()
                           for p in e.pops[:1] if p.done is not None)  # fmt: skip
         for p in self.pushes:
-            value = None if p.done is None or p.type != "ok" else p.done.value[1]
+            value = None if p.done is None or p.type != "ok" else payload_of(p.done)
             if not isinstance(value, list) or p.done is None:
                 continue
             length = value[1]

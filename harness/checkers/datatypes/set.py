@@ -12,6 +12,7 @@ from harness.checkers.findings import (
     Findings,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.keyed_values import elements_of, key_of, number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -69,7 +70,7 @@ class SetAccounting:
     def check(self, recorded: Recorded, /) -> Verdict:
         final = recorded.final_values
         findings = Findings(recorded, self._ignored_kinds)
-        adds: dict[Hashable, dict[Any, Pair]] = {}
+        adds: dict[Hashable, dict[int, Pair]] = {}
         reads: dict[Hashable, list[Pair]] = {}
         lookups: list[Pair] = []
         acknowledged = attempts = 0
@@ -85,7 +86,7 @@ class SetAccounting:
                         ALREADY_MEMBER, rows, key=key, value=element, wrong=p, label=self._noun
                     )
             elif p.invoke.f == "read" and p.type == "ok":
-                reads.setdefault(p.invoke.value[0], []).append(p)
+                reads.setdefault(key_of(p.invoke), []).append(p)
             elif p.invoke.f == "contains" and p.done is not None and p.type == "ok":
                 lookups.append(p)
         for p in lookups:
@@ -152,7 +153,7 @@ class SetAccounting:
 
 def _check_contains(
     p: Pair,
-    adds: dict[Hashable, dict[Any, Pair]],
+    adds: dict[Hashable, dict[int, Pair]],
     final: dict[Hashable, Any] | None,
     findings: Findings,
     noun: str,
@@ -178,7 +179,7 @@ class _SetHistory:
     def __init__(
         self,
         key: Hashable,
-        adds: dict[Any, Pair],
+        adds: dict[int, Pair],
         reads: list[Pair],
         findings: Findings,
         noun: str,
@@ -188,13 +189,13 @@ class _SetHistory:
         self._reads = reads
         self._findings = findings
         self._noun = noun
-        self._reported: set[Any] = set()
+        self._reported: set[int] = set()
 
     def check_members(self) -> None:
         """Report elements that a read must not contain."""
         for read in self._reads:
             assert read.done is not None
-            members = read.done.value[1]
+            members = elements_of(read.done)
             unique = set(members)
             if len(unique) != len(members):
                 for element, times in Counter(members).items():
@@ -212,7 +213,7 @@ class _SetHistory:
                     self._report_unexpected_element(FAILED_ADD_VISIBLE, element, read)
 
     def _report_unexpected_element(
-        self, type: ViolationType, element: Any, read: Pair, **fields: Any
+        self, type: ViolationType, element: int, read: Pair, **fields: Any
     ) -> None:
         self._reported.add(element)
         rows = [*self._add_rows(element), (read, self._describe_read(read, "with", element))]
@@ -221,7 +222,7 @@ class _SetHistory:
             label=self._noun, **fields,
         )  # fmt: skip
 
-    def check_absences(self, final: list[Any] | None) -> None:
+    def check_absences(self, final: list[int] | None) -> None:
         """Report the elements that are missing from a read, each once."""
         final_members = None if final is None else set(final)
         for read, missing, seen_by in self._incomplete_reads():
@@ -259,7 +260,7 @@ class _SetHistory:
                     is_last=read is self._reads[-1],
                 )
 
-    def _incomplete_reads(self) -> Iterator[tuple[Pair, list[Any], dict[Any, Pair]]]:
+    def _incomplete_reads(self) -> Iterator[tuple[Pair, list[int], dict[int, Pair]]]:
         """Yield (read, missing elements, last read of each element) for incomplete reads.
 
         Elements that were already reported are left out.
@@ -273,17 +274,17 @@ class _SetHistory:
         for read in self._reads:
             assert read.done is not None
             events += [(read.invoke.index, 1, read), (read.done.index, 2, read)]
-        required: set[Any] = set()
-        required_at_call: dict[int, set[Any]] = {}
-        seen_by: dict[Any, Pair] = {}
+        required: set[int] = set()
+        required_at_call: dict[int, set[int]] = {}
+        seen_by: dict[int, Pair] = {}
         for _, event_kind, p in sorted(events, key=lambda event: event[0]):
             assert p.done is not None
             if event_kind == 0:
-                required.add(p.invoke.value[1])
+                required.add(number_of(p.invoke))
             elif event_kind == 1:
                 required_at_call[p.invoke.index] = set(required)
             else:
-                members = set(p.done.value[1])
+                members = set(elements_of(p.done))
                 missing = required_at_call.pop(p.invoke.index) - members - self._reported
                 if missing:
                     yield p, sorted(missing), seen_by
@@ -293,20 +294,19 @@ class _SetHistory:
                 for element in members:
                     seen_by[element] = p
 
-    def _last_read_with(self, element: Any, before: Pair) -> Pair | None:
+    def _last_read_with(self, element: int, before: Pair) -> Pair | None:
         """Return the last read that returned an element before another read was invoked."""
         earlier = (read for read in reversed(self._reads) if _precedes(read, before))
-        return next((read for read in earlier if element in read.value[1]), None)
+        return next((read for read in earlier if element in elements_of(read)), None)
 
-    def _add_rows(self, element: Any) -> list[tuple[Pair, str]]:
+    def _add_rows(self, element: int) -> list[tuple[Pair, str]]:
         add = self._adds.get(element)
         return [] if add is None else [(add, f"{self._noun or 'add '}{element}")]
 
-    def _describe_read(self, read: Pair, how: str, element: Any) -> str:
+    def _describe_read(self, read: Pair, how: str, element: int) -> str:
         assert read.done is not None
-        return (
-            f"read {format_count(len(read.done.value[1]), 'element')} {how} {self._noun}{element}"
-        )
+        count = format_count(len(elements_of(read.done)), "element")
+        return f"read {count} {how} {self._noun}{element}"
 
 
 def _precedes(a: Pair, b: Pair) -> bool:

@@ -12,6 +12,7 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
 from harness.history.events import Primaries
+from harness.history.keyed_values import elements_of, key_of, number_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
@@ -66,7 +67,7 @@ class WaitDurability:
     def check(self, recorded: Recorded, /) -> Verdict:
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.pairs:
-            by_key.setdefault(p.invoke.value[0], []).append(p)
+            by_key.setdefault(key_of(p.invoke), []).append(p)
         findings = Findings(recorded)
         migrations = (
             began.index
@@ -178,7 +179,7 @@ def _check_reads_of_key(
 
     Returns how many of these reads were compared, and how many were exempt.
     """
-    by_value = {w.pair.invoke.value[1]: w.pair for w in ledger.acknowledged if w.op.f == "write"}
+    by_value = {number_of(w.pair.invoke): w.pair for w in ledger.acknowledged if w.op.f == "write"}
     replicated = sorted(
         (w.pair for w in ledger.acknowledged if w.op.everywhere), key=_completion_index
     )
@@ -202,7 +203,7 @@ def _check_reads_of_key(
         value = read.value[1]
         if isinstance(value, list):
             known = [p for p in appended if not exempt.between(p, read)]
-            lost = next((p for p in known if p.invoke.value[1] not in value), None)
+            lost = next((p for p in known if number_of(p.invoke) not in value), None)
             if lost is not None:
                 saw = f"{format_count(len(value), 'value')} without it"
                 _report_missed_write(findings, read, saw, None, lost, last_seen)
@@ -219,7 +220,9 @@ def _last_read_by_value(reads: list[Pair]) -> dict[Hashable, int]:
     return {
         freeze(value): read.invoke.index
         for read in reads
-        for value in (read.value[1] if isinstance(read.value[1], list) else [read.value[1]])
+        for value in (
+            elements_of(read) if isinstance(payload_of(read), list) else [number_of(read)]
+        )
     }
 
 

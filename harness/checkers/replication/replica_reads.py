@@ -23,6 +23,7 @@ from harness.checkers.findings import Findings
 from harness.checkers.health.performance import quantiles
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Settled
+from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Read, Recorded
 from harness.history.sentences import format_count
@@ -156,7 +157,7 @@ class NodeReadValues:
         appends: dict[tuple[Hashable, Any], Pair] = {}
         for p in recorded.pairs:
             if p.invoke.f == "append":
-                appends[p.invoke.value[0], p.invoke.value[1]] = p
+                appends[key_of(p.invoke), number_of(p.invoke)] = p
         findings = Findings(recorded)
         # By key: the values whose append is already verified.
         verified_by_key: dict[Hashable, set[Any]] = {}
@@ -259,7 +260,7 @@ class LostReads:
                     if v not in final_of_key:
                         lost.setdefault((r.key, v), r)
         acknowledged = {
-            (p.invoke.value[0], p.invoke.value[1])
+            (key_of(p.invoke), number_of(p.invoke))
             for p in recorded.pairs
             if p.invoke.f == "append" and p.type == "ok"
         }
@@ -338,8 +339,8 @@ class Converged:
         final_reads = [p for p in recorded.pairs if p.invoke.index >= start and p.invoke.node]
         last = _last_read_by_node_and_key(r for r in recorded.node_reads if r.call >= start)
         # In a cluster, a read addressed to one node may be served by another node that has the key.
-        replied = {(p.invoke.node, p.invoke.value[0]): p.type == "ok" for p in final_reads}
-        keys = sorted({p.invoke.value[0] for p in final_reads}, key=repr)
+        replied = {(p.invoke.node, key_of(p.invoke)): p.type == "ok" for p in final_reads}
+        keys = sorted({key_of(p.invoke) for p in final_reads}, key=repr)
         reads = {k: [r for (_, key), r in last.items() if key == k] for k in keys}
         lists = {k: {r.value for r in key_reads} for k, key_reads in reads.items()}
         differing = [k for k in keys if len(lists[k]) > 1]

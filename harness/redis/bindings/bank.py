@@ -12,6 +12,7 @@ from harness.checkers.datatypes.bank import NUMBER_FIELD, TRANSFERS_FIELD
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
 from harness.history.exchanges import Exchange
+from harness.history.keyed_values import key_of, transfer_of
 from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
@@ -81,7 +82,9 @@ class RedisBank(Bank, UsesCommands):
         source, target = (f"{key}/{value[side]}" for side in ("from", "to"))
         number, balances = value[NUMBER_FIELD], value.get("balances", ["…", "…"])
         if pair.invoke.f == "transfer-script":
-            command = f"EVAL transfer {source} {target} {pair.invoke.value[1]['amount']} #{number}"
+            command = (
+                f"EVAL transfer {source} {target} {transfer_of(pair.invoke)['amount']} #{number}"
+            )
             return [Exchange(command, [value["amount"], *balances])]
         if not value["amount"]:
             return [Exchange(f"MGET {source} {target}", balances)]
@@ -91,7 +94,7 @@ class RedisBank(Bank, UsesCommands):
         ]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        bank, transfer = op.value
+        bank, transfer = key_of(op), transfer_of(op)
         *names, list_key = self.keys_of(op)
         if op.f == "read":
             gets = [("GET", name) for name in names]
@@ -122,7 +125,7 @@ async def _transfer_with_watch(
     connection: RedisConnection, op: Op, pair: tuple[str, str], list_key: str, number: int | bytes
 ) -> Op:
     """Transfer between two accounts, with WATCH. `number` is the transfer's id, as stored."""
-    bank, transfer = op.value
+    bank, transfer = key_of(op), transfer_of(op)
     amount = transfer["amount"]
     replies.ok("WATCH", await connection.call("WATCH", *pair))
     reply, role = await with_role(connection, "MGET", *pair)

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.generators import Context, Generator, Step, invocation
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.redis.client import RedisConnection, WrongReply, replies, with_roles
 from harness.workloads.base import WorkloadOptions
@@ -64,7 +65,7 @@ class WithBatchOps(msgspec.Struct, frozen=True):
         return step and (step[0], WithBatchOps(step[1], self.batches, self.begun))
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
-        if op.value[0] >= FIRST_BATCH:
+        if key_of(op) >= FIRST_BATCH:
             return self
         inner = self.inner.update(ctx, op)
         return self if inner is self.inner else WithBatchOps(inner, self.batches, self.begun)
@@ -110,7 +111,7 @@ class ColdKeys:
         return "SET", self.names(batch)[-1], str(self._values_of_batch(batch)[-1])
 
     async def apply(self, connection: RedisConnection, op: Op) -> Op:
-        batch = op.value[0]
+        batch = key_of(op)
         names, numbers = self.names(batch), self._values_of_batch(batch)
         if op.f == "read":
             found, role = await with_roles(connection, *[("GET", name) for name in names])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from harness.checkers.verdict import Checker
 from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.keyed_values import optional_number_of
 from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
@@ -25,7 +26,7 @@ class RedisCounter(Counter, UsesCommands):
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":
-            return [Exchange(f"GET {key}", pair.value[1] or "0 or nil")]
+            return [Exchange(f"GET {key}", optional_number_of(pair) or "0 or nil")]
         amount, total = argument_and_result(pair)
         return [Exchange(f"INCRBY {key} {amount}", total)]
 

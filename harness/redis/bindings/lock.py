@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
 from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.keyed_values import acquisition_of, optional_number_of
 from harness.history.operations import Op, Pair
 from harness.points import sometimes
 from harness.redis.bindings import log_claims
@@ -45,7 +46,7 @@ class RedisLock(Lock, UsesCommands):
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":
-            return [Exchange(f"GET {key}:token", pair.value[1] or None)]
+            return [Exchange(f"GET {key}:token", optional_number_of(pair) or None)]
         argument, result = argument_and_result(pair)
         if pair.invoke.f == "release":
             return [Exchange(f"EVAL release {key} {argument}", result)]
@@ -74,7 +75,7 @@ class RedisLock(Lock, UsesCommands):
         """Return the SET that an acquire executed, if the lock was or may have been granted."""
         if op.f != "acquire" or (op.type == "ok" and not self.wrote(op)):
             return []
-        return [("SET", self.keys_of(op)[0], str(op.value[1][0]))]
+        return [("SET", self.keys_of(op)[0], str(acquisition_of(op).owner))]
 
     def beside(self, op: Op) -> list[Effect]:
         """Return the INCR of the fencing token, which must be in the same log entry as the

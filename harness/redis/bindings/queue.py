@@ -22,6 +22,7 @@ from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
 from harness.generators import Generator, phases
 from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims
@@ -172,7 +173,7 @@ class RedisQueue(Queue, UsesCommands):
 
     def keys_of(self, op: Op) -> list[str]:
         """Return the queue, and the list that BLMOVE moves elements to."""
-        name = self._queue_key(op.value[0])
+        name = self._queue_key(key_of(op))
         return [name, f"{name}taken"]
 
     def other_keys(self) -> Iterable[str]:
@@ -189,7 +190,7 @@ class RedisQueue(Queue, UsesCommands):
                 ]
             return [describe_write(how, f"RPUSH {key} {element}", length)]
         commands = {"pop": f"{how or self._pops[0]} {key}", "read": f"LRANGE {key} 0 -1"}
-        return [Exchange(commands[f], pair.value[1])] if f in commands else []
+        return [Exchange(commands[f], payload_of(pair))] if f in commands else []
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         key, value = op.value
@@ -329,7 +330,7 @@ class RedisQueue(Queue, UsesCommands):
     def effects(self, op: Op) -> list[Effect]:
         """Return the write commands that an operation leaves in the transaction log."""
         if op.f == "push" and op.how in VIA_TEMPORARY_LIST:
-            name = self._queue_key(op.value[0])
+            name = self._queue_key(key_of(op))
             return [(op.how or "", self._temporary_list(name, element_of(op)), name)]
         return super().effects(op)
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
 from harness.history.exchanges import Exchange
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
 from harness.redis.bindings import cold_keys, log_claims
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
@@ -85,7 +86,7 @@ class RedisRegister(Register, UsesCommands):
         return [] if seen is None else [("SET", f"{self.options.prefix}r{key}", str(seen))]
 
     def keys_of(self, op: Op) -> list[str]:
-        key = op.value[0]
+        key = key_of(op)
         return (
             self._cold_keys.names(key)
             if key >= cold_keys.FIRST_BATCH

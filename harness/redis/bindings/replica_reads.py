@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
 from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.keyed_values import elements_of
 from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
@@ -52,7 +53,7 @@ class RedisReplicaReads(ReplicaReads, UsesCommands):
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":
-            return [Exchange(f"LRANGE {key} 0 -1", pair.value[1])]
+            return [Exchange(f"LRANGE {key} 0 -1", elements_of(pair))]
         element, length = argument_and_result(pair)
         return [Exchange(f"RPUSH {key} {element}", length)]
 

@@ -13,6 +13,7 @@ import redis.exceptions as rx
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.verdict import Checker
 from harness.history.exchanges import UNRECORDED, Exchange, argument_and_result
+from harness.history.keyed_values import elements_of
 from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.bindings.write_variants import (
@@ -65,7 +66,7 @@ class RedisSessions(Sessions, UsesCommands):
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":
-            return [Exchange(f"LRANGE {key} 0 -1", pair.value[1])]
+            return [Exchange(f"LRANGE {key} 0 -1", elements_of(pair))]
         element, length = argument_and_result(pair)
         write = describe_write(pair.invoke.how, f"RPUSH {key} {element}", length or UNRECORDED)
         if pair.invoke.how == WOKEN:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
 from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.keyed_values import elements_of, key_of
 from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
@@ -34,14 +35,14 @@ class RedisSet(Set, UsesCommands):
         return self.supported(super().generator())
 
     def substitute(self, op: Op) -> Op:
-        return op if self.can_send(op.f) else replace(op, f="read", value=[op.value[0], None])
+        return op if self.can_send(op.f) else replace(op, f="read", value=[key_of(op), None])
 
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         if pair.invoke.f == "read":
-            return [Exchange(f"SMEMBERS {key}", pair.value[1])]
+            return [Exchange(f"SMEMBERS {key}", elements_of(pair))]
         element, result = argument_and_result(pair)
         command = "SADD" if pair.invoke.f == "add" else f"SMOVE {key}"
         return [Exchange(f"{command} {key} {element}", result)]

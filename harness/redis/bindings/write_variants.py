@@ -9,6 +9,7 @@ from typing import Any, Final
 import redis.exceptions as rx
 
 from harness.history.exchanges import Exchange
+from harness.history.keyed_values import optional_number_of
 from harness.history.operations import Pair
 from harness.redis.bindings.transaction_scripts import ScriptRunner
 from harness.redis.client import (
@@ -59,8 +60,8 @@ def describe_write(how: str | None, command: str, reply: Any) -> Exchange:
 def describe_set_and_wait(pair: Pair, key: str) -> list[Exchange]:
     """Return a GET, or a SET and its WAIT. The history has WAIT's count only if it fell short."""
     if pair.invoke.f == "read":
-        return [Exchange(f"GET {key}", pair.value[1])]
-    write = describe_write(pair.invoke.how, f"SET {key} {pair.value[1]}", "OK")
+        return [Exchange(f"GET {key}", optional_number_of(pair))]
+    write = describe_write(pair.invoke.how, f"SET {key} {optional_number_of(pair)}", "OK")
     if pair.type == "ok":
         return [
             write,

@@ -20,6 +20,7 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.faults import Tag, has_tag
+from harness.history.keyed_values import elements_of, key_of, number_of, optional_number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -67,7 +68,7 @@ def blocked_samples(recorded: Recorded) -> list[BlockedSample]:
             p.done.index,
             p.done.node,
             frozenset(
-                pop for pop in p.value[1] if completion_index.get(pop, OPEN) > p.invoke.index
+                pop for pop in elements_of(p) if completion_index.get(pop, OPEN) > p.invoke.index
             ),
         )
         for p in recorded.primary_pairs
@@ -158,7 +159,7 @@ class BlockedClientOrder:
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.primary_pairs:
             if p.invoke.f in ("push", "pop", "read", "next") and p.type == "ok":
-                by_key.setdefault(p.invoke.value[0], []).append(p)
+                by_key.setdefault(key_of(p.invoke), []).append(p)
         compared = waited = nexts = 0
         for key, pairs in by_key.items():
             queue = _QueueHistory(key, pairs, findings, clocks, self._timeout_ms)
@@ -201,13 +202,15 @@ class _QueueHistory:
         )
         self._pops = [p for p in pairs if p.invoke.f == "pop"]
         self._nexts = [p for p in pairs if p.invoke.f == "next"]
-        self._pushes = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "push"}
+        self._pushes: dict[int | None, Pair] = {
+            number_of(p.invoke): p for p in pairs if p.invoke.f == "push"
+        }
         # For each element, the history index until which it was certainly queued.
-        self._queued_until: dict[Any, int] = {}
+        self._queued_until: dict[int | None, int] = {}
         for p in pairs:
             if p.invoke.f == "read":
-                self._queued_until |= dict.fromkeys(p.value[1], p.invoke.index)
-        self._queued_until |= {p.value[1]: p.invoke.index for p in reversed(self._pops)}
+                self._queued_until |= dict.fromkeys(elements_of(p), p.invoke.index)
+        self._queued_until |= {optional_number_of(p): p.invoke.index for p in reversed(self._pops)}
 
     # --- order of service
 
@@ -222,13 +225,13 @@ class _QueueHistory:
             compared.add(pair)
             if earlier.invoke.index not in passed_over and self._has_overtaken(later, earlier):
                 passed_over.add(earlier.invoke.index)
-                got = earlier.value[1]
+                got = optional_number_of(earlier)
                 what = "nothing" if got is None else str(got)
                 self._findings.report(
                     WAITER_OVERTAKEN,
-                    [(earlier, f"pop {what}"), (later, f"pop {later.value[1]}"),
+                    [(earlier, f"pop {what}"), (later, f"pop {number_of(later)}"),
                      *self._push_report_rows(later), *self._push_report_rows(earlier)],
-                    key=self._key, value=later.value[1], first=earlier, wrong=later,
+                    key=self._key, value=number_of(later), first=earlier, wrong=later,
                 )  # fmt: skip
         return len(compared)
 
@@ -250,7 +253,7 @@ class _QueueHistory:
             later_pops = [
                 p
                 for p in pops
-                if p.value[1] is not None
+                if optional_number_of(p) is not None
                 and p.invoke.index < last_completion
                 and p.invoke.index not in sample.blocked
                 # The pop was invoked after this poll of the blocked clients, or first listed in a
@@ -264,11 +267,11 @@ class _QueueHistory:
         """Return whether a pop certainly took its element while an earlier one waited."""
         assert later.done is not None
         assert earlier.done is not None
-        element = earlier.value[1]
+        element = optional_number_of(earlier)
         if element is None:
             until = min(self._earliest_timeout(earlier), earlier.done.time)
             return later.done.time < until
-        earlier_push, later_push = self._pushes.get(element), self._pushes.get(later.value[1])
+        earlier_push, later_push = self._pushes.get(element), self._pushes.get(number_of(later))
         if earlier_push is None:
             return False
         # The earlier pop's element was pushed only after the later pop had returned.
@@ -293,7 +296,7 @@ class _QueueHistory:
         """
         pushes = sorted((p.done.index, element, p) for element, p in self._pushes.items()
                         if p.done is not None)  # fmt: skip
-        empty = [p for p in self._pops if p.value[1] is None]
+        empty = [p for p in self._pops if optional_number_of(p) is None]
         for pop in empty:
             assert pop.done is not None
             earliest_timeout = self._earliest_timeout(pop)
@@ -327,12 +330,12 @@ class _QueueHistory:
                         key=lambda p: p.done.index if p.done else OPEN)  # fmt: skip
         for read in self._nexts:
             assert read.done is not None
-            seen = [self._pushes[v] for v in read.value[1] if v in self._pushes]
+            seen = [self._pushes[v] for v in elements_of(read) if v in self._pushes]
             for push in seen:
                 assert push.done is not None
                 is_comparable = fenced or push.done.node == read.done.node
                 if is_comparable and push.done.index < read.invoke.index:
-                    self._report(NEXT_ELEMENT_OLD, read, f"read {read.value[1]}", push)
+                    self._report(NEXT_ELEMENT_OLD, read, f"read {elements_of(read)}", push)
             blocked_since = min((sample.ret for sample in samples if sample.node == read.done.node
                          and read.invoke.index in sample.blocked), default=OPEN)  # fmt: skip
             waited_until = min(self._earliest_timeout(read), read.done.time)
@@ -350,15 +353,15 @@ class _QueueHistory:
             if first_push is None or first_push.done is None:
                 continue
             compared += 1
-            if not read.value[1] or (seen and seen[0].invoke.index > first_push.done.index):
-                self._report(NEXT_ELEMENT_MISSED, read, f"read {read.value[1]}", first_push)
+            if not elements_of(read) or (seen and seen[0].invoke.index > first_push.done.index):
+                self._report(NEXT_ELEMENT_MISSED, read, f"read {elements_of(read)}", first_push)
         return compared
 
     def _report(self, type: ViolationType, waiter: Pair, description: str, push: Pair) -> None:
-        element = push.invoke.value[1]
+        element = number_of(push.invoke)
         rows = [(push, f"push {element}"), (waiter, description)]
         self._findings.report(type, rows, key=self._key, value=element, first=push, wrong=waiter)
 
     def _push_report_rows(self, pop: Pair) -> list[tuple[Pair, str]]:
-        push = self._pushes.get(pop.value[1])
-        return [] if push is None else [(push, f"push {pop.value[1]}")]
+        push = self._pushes.get(optional_number_of(pop))
+        return [] if push is None else [(push, f"push {optional_number_of(pop)}")]

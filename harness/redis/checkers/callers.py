@@ -145,7 +145,7 @@ class CallerOutages:
                 f"{commonest[:MAX_ERROR_CHARS]}{'…' if commonest[MAX_ERROR_CHARS:] else ''}"
             )
         why = "; ".join(parts) or (
-            f"none of the driver's {format_count(callers, 'caller')} had a call that "
+            f"none of the library's {format_count(callers, 'caller')} had a call that "
             "failed or took "
             f"{SLOW_CALL_NS / 1e9:g} s or longer"
         )

@@ -84,7 +84,7 @@ class _TrafficIndex:
                 self._writes.setdefault(args[0], []).append(pair)
 
     def read_that_cached(self, call: DriverCall) -> Pair | None:
-        """Return the last GET sent to the server that fetched the value that a driver call
+        """Return the last GET sent to the server that fetched the value that a library call
         returned."""
         reads = self._reads.get((call.command[1], str(call.value)), [])
         at = bisect_right(reads, call.returned or NEVER, key=_invocation_time)
@@ -186,13 +186,13 @@ class FreshCache:
                 "too little caching to check for stale values: the run had "
                 f"{format_count(counts['cached'], 'cache hit')} and "
                 f"{format_count(overwritten, 'cached value')} that a write replaced, and a verdict "
-                f"needs {MIN_SAMPLES} of each; enable client-side caching in the driver"
+                f"needs {MIN_SAMPLES} of each; enable client-side caching in the library"
             )
             why = (
                 why
                 if complete
                 else (
-                    "some of the driver's traffic was not recorded, so its cache could not be "
+                    "some of the library's traffic was not recorded, so its cache could not be "
                     "checked"
                 )
             )

@@ -10,8 +10,10 @@ from harness.checkers.datatypes.expiry import ClockErrors, check_expiring
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
+from harness.history.keyed_values import generated_command_of, key_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.recorded_commands import command_of
 from harness.history.sentences import format_count
 from harness.models.base import Model
 from harness.redis.checkers.reply_causes import with_causes
@@ -106,7 +108,7 @@ class LinearizableCommands:
             for key in model.keys_of(args):
                 yield [key, times[0] + ttl_ms - model.slack_ms], ttl_ms
 
-        checked = [p for p in recorded.primary_pairs if not self._left_out(p.invoke.value[0])]
+        checked = [p for p in recorded.primary_pairs if not self._left_out(key_of(p.invoke))]
         verdict = check_expiring(recorded, model, expiries, pairs=checked, optional=True)
         if verdict.valid is not False or model.is_engine:
             return verdict
@@ -137,14 +139,14 @@ class LinearizableCommands:
         accepted = [
             (p, args, reply_value)
             for p in self.unexplained
-            for args, reply_value in _commands_in(p.invoke.f, *p.value[1][:2])
+            for args, reply_value in _commands_in(p.invoke.f, *generated_command_of(p))
             if not error_in(reply_value)
             and not model.is_possible_reply_kind(args, freeze(reply_value))
         ]
         found = [p for p, *_ in accepted] + [p for p in pairs if p.done and p.done.is_wrong_reply]
         examples = {model.name_of(args): reply_value for _, args, reply_value in accepted}
         for p in pairs:
-            args = p.invoke.value[1][0]
+            args = generated_command_of(p.invoke).args
             name = model.name_of(args) if p.type == "info" else None
             if name in examples and not model.is_possible_reply_kind(args, freeze(examples[name])):
                 found.append(p)
@@ -200,7 +202,7 @@ class UnexplainedReplies:
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
         for p in self._linearizable.unexplained:
-            args, reply_value = p.value[1][:2]
+            args, reply_value = generated_command_of(p)
             findings.report(
                 UNEXPLAINED,
                 [(p, format_command(args))],
@@ -209,7 +211,7 @@ class UnexplainedReplies:
                 reply=format_reply(reply_value),
             )
         if findings:
-            names = sorted({str(p.value[1][0][0]) for p in self._linearizable.unexplained})
+            names = sorted({command_of(p).name for p in self._linearizable.unexplained})
             verdict = findings.verdict({})
             if len(names) > 1:
                 verdict.why += f" (commands concerned: {','.join(names)})"
@@ -259,12 +261,14 @@ def _count_effective_trims(recorded: Recorded, model: ServerModel, trims: Sequen
     changes = 0
     keys: dict[Any, set[Any]] = {}  # the keys of the LTRIMs, by group of keys
     for p in trims:
-        keys.setdefault(p.invoke.value[0], set()).update(model.keys_of(p.invoke.value[1][0]))
+        keys.setdefault(key_of(p.invoke), set()).update(
+            model.keys_of(generated_command_of(p.invoke).args)
+        )
     ops: dict[Any, list[Op]] = {group: [] for group in keys}
     for p in sorted(recorded.pairs, key=lambda p: p.done.index if p.done else -1):
-        group = p.invoke.value[0]
+        group = key_of(p.invoke)
         if p.type == "ok" and p.done is not None and group in keys:
-            named = model.keys_of(p.invoke.value[1][0])
+            named = model.keys_of(generated_command_of(p.invoke).args)
             if not keys[group].isdisjoint(named):
                 ops[group].append(p.done)
     for group_ops in ops.values():
@@ -286,7 +290,7 @@ def unexplained_replies(pairs: Iterable[Pair], model: ServerModel) -> list[Pair]
     for p in pairs:
         if p.type != "ok":
             continue
-        for args, reply_value in _commands_in(p.invoke.f, *p.value[1][:2]):
+        for args, reply_value in _commands_in(p.invoke.f, *generated_command_of(p)):
             # Cache the model's answer. For a scalar reply, only the type is part of the cache key.
             key = (
                 freeze(args),

@@ -18,6 +18,7 @@ from harness.history.application_events import DriverCall, DriverCalled, Traffic
 from harness.history.columns import OPEN
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.recorded_commands import KeyGroup, group_of
 from harness.history.sentences import format_count
 from harness.redis.application.checking.checks import Analyzer
 from harness.redis.application.checking.formatting import connection_label, describe_reply
@@ -84,7 +85,7 @@ class AtMostOnceChecker:
         suspect: DriverCall | None = None
         for call in calls_of(recorded):
             attempts = sent.get(_recorded_command(call), [])
-            attempt_effects = [effects[p.invoke.value[0]].took_effect(p) for p in attempts]
+            attempt_effects = [effects[group_of(p.invoke)].took_effect(p) for p in attempts]
             known, unknown = attempt_effects.count(True), attempt_effects.count(None)
             reported_no_effect = (
                 call.error is None and call.returned is not None and not reports_change(call.value)
@@ -107,20 +108,20 @@ class AtMostOnceChecker:
                 suspect = suspect or call
         return _at_most_once_verdict(findings, counts, suspect, complete=complete)
 
-    def _effect_inference_by_key(self, recorded: Recorded) -> dict[str, EffectInference]:
+    def _effect_inference_by_key(self, recorded: Recorded) -> dict[KeyGroup, EffectInference]:
         """Return, for each key, an object that infers which commands on that key took effect."""
         found = self._analyzer.of(recorded).found
-        uncertain_until: dict[str, int] = {}
+        uncertain_until: dict[KeyGroup, int] = {}
         # After a lost write, the key's state proves nothing until a read revealed the loss.
         for lost in found.lost:
-            key = lost.write.pair.invoke.value[0]
+            key = group_of(lost.write.pair.invoke)
             uncertain_until[key] = max(uncertain_until.get(key, -1), lost.shown.pair.invoke.index)
-        unclear_keys = [done.pair.invoke.value[0] for done in found.wrong]
+        unclear_keys = [group_of(done.pair.invoke) for done in found.wrong]
         unclear_keys += [key.decode("latin-1") for keys in found.undecided for key in keys]
         uncertain_until |= dict.fromkeys(unclear_keys, OPEN)
-        by_key: dict[str, list[Pair]] = {}
+        by_key: dict[KeyGroup, list[Pair]] = {}
         for p in recorded.pairs:
-            by_key.setdefault(p.invoke.value[0], []).append(p)
+            by_key.setdefault(group_of(p.invoke), []).append(p)
         return {
             key: EffectInference(pairs, uncertain_until.get(key, -1))
             for key, pairs in by_key.items()
@@ -162,28 +163,28 @@ def _at_most_once_verdict(
     """Return the verdict. `suspect` is a call that may have taken effect twice, if any."""
     evidence: dict[str, Any] = dict(counts)
     if findings:
-        return findings.verdict(evidence, f"in {format_count(counts['calls'], 'driver call')}, ")
+        return findings.verdict(evidence, f"in {format_count(counts['calls'], 'library call')}, ")
     if not counts["calls"] or not complete:
         why = (
-            "no call to the driver (the client library) was recorded, so there was nothing to check"
+            "no call to the client library was recorded, so there was nothing to check"
             if complete
             else (
-                "some of the driver's traffic was not recorded, so it is unknown whether a call "
+                "some of the library's traffic was not recorded, so it is unknown whether a call "
                 "took effect twice"
             )
         )
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
     if suspect is not None:
         why = (
-            f"{format_count(counts['perhaps_twice'], 'driver call')} may have taken "
+            f"{format_count(counts['perhaps_twice'], 'library call')} may have taken "
             "effect twice, or "
             "may have taken effect while reporting no effect, but the history does not prove it; "
             f"an example is {_format_call(suspect)} at {seconds(suspect.called)}"
         )
         return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-    why = f"none of {format_count(counts['calls'], 'driver call')} took effect twice"
+    why = f"none of {format_count(counts['calls'], 'library call')} took effect twice"
     if counts["sent_again"]:
-        why += f"; the driver retried {counts['sent_again']:,} of them"
+        why += f"; the library retried {counts['sent_again']:,} of them"
     if counts["failed_but_done"]:
         why += (
             f"; {counts['failed_but_done']:,} of "

@@ -15,6 +15,7 @@ from harness.checkers.linearizability.operation_text import action_text, noun_of
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
 from harness.history.events import DifferentKey, Digests, LogRead
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -265,7 +266,7 @@ def _report_operation(
     findings.report(
         type,
         [(each, _describe_operation(each)) for each in pairs],
-        key=pair.invoke.value[0] if _is_keyed(pair.invoke.value) else None,
+        key=key_of(pair.invoke) if _is_keyed(pair.invoke.value) else None,
         first=write,
         wrong=pair,
         noun=noun_of_key([pair.invoke.f]),

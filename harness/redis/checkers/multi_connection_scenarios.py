@@ -20,6 +20,7 @@ from harness.checkers.findings import Findings, Row
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict
 from harness.history.dialogues import HANG_UP, StepResult, steps_of, transcript_of
+from harness.history.keyed_values import key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -420,7 +421,7 @@ class _CompletedScenario:
         last = self._steps[step_index].commands[-1:]
         findings.report(
             type,
-            [(self._pair, f"dialogue {self._pair.value[0]}")],
+            [(self._pair, f"dialogue {key_of(self._pair)}")],
             more=rows,
             cause=str(last[0][0]) if last and type is CONTRADICTION else "",
             nodes=[nodes[self._steps[step_index].line]],

@@ -15,6 +15,15 @@ from msgspec.structs import replace
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
+from harness.history.keyed_values import (
+    elements_of,
+    entries_by_consumer,
+    entry_claim_of,
+    key_of,
+    number_of,
+    optional_number_of,
+    removal_of,
+)
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -54,7 +63,7 @@ class HeldElements:
     def check(self, recorded: Recorded, /) -> Verdict:
         by_key: dict[Hashable, list[Pair]] = {}
         for p in recorded.primary_pairs:
-            by_key.setdefault(p.invoke.value[0], []).append(p)
+            by_key.setdefault(key_of(p.invoke), []).append(p)
         findings, pop_ends = Findings(recorded), pop_end_indices(recorded)
         counts = Counter[str]()
         was_read = False
@@ -69,7 +78,7 @@ class HeldElements:
                 counts["acknowledged"] += len(queue.acknowledged)
             else:
                 counts["unread"] += any(
-                    p.invoke.f == "pop" and p.type == "ok" and p.value[1] is not None
+                    p.invoke.f == "pop" and p.type == "ok" and optional_number_of(p) is not None
                     and holder is not None
                     for p in pairs for holder in [self._holder(p.invoke.how or "")]
                 )  # fmt: skip
@@ -112,7 +121,7 @@ def resolve_indeterminate_pops(
     """
     by_key: dict[Hashable, list[Pair]] = {}
     for p in recorded.primary_pairs:
-        by_key.setdefault(p.invoke.value[0], []).append(p)
+        by_key.setdefault(key_of(p.invoke), []).append(p)
     found = [p for pairs in by_key.values() for p in _resolve_queue(pairs, holder)]
     return sorted(found, key=lambda p: p.invoke.index)
 
@@ -131,12 +140,13 @@ def _resolve_queue(pairs: list[Pair], holder: Callable[[str], str | None]) -> li
     ends = (p.done.index for p in queue_ops if p.done is not None and p.type == "ok")
     if max([*ends, *(p.invoke.index for p in queue_ops)], default=0) > read.invoke.index:
         return queue_ops  # the final read may not reflect all operations on the queue
-    taken = {p.value[1] for p in queue_ops if p.invoke.f == "pop" and p.type == "ok"}
-    handled = {p.invoke.value[1] for p in pairs if p.invoke.f == "ack"} | _claimed_elements(pairs)
+    taken = {optional_number_of(p) for p in queue_ops if p.invoke.f == "pop" and p.type == "ok"}
+    handled = {number_of(p.invoke) for p in pairs if p.invoke.f == "ack"} | _claimed_elements(pairs)
     if not handled <= taken:
         return queue_ops  # an indeterminate pop took an acknowledged or claimed element
     unaccounted = {
-        owner: [v for v in elements if v not in taken] for owner, elements in read.value[1]
+        owner: [v for v in elements if v not in taken]
+        for owner, elements in entries_by_consumer(read)
     }
     resolved, end = [], read.done.index
     for p in queue_ops:
@@ -147,14 +157,16 @@ def _resolve_queue(pairs: list[Pair], holder: Callable[[str], str | None]) -> li
             # Give the pop a synthetic completion after the final read, at an index that no other
             # operation on this queue has.
             end += 1
-            value = [p.invoke.value[0], unaccounted[owner].pop(0)]
+            value = [key_of(p.invoke), unaccounted[owner].pop(0)]
             resolved.append(Pair(p.invoke, replace(p.invoke, type="ok", value=value, index=end)))
     return resolved
 
 
-def _claimed_elements(pairs: Iterable[Pair]) -> set[Any]:
+def _claimed_elements(pairs: Iterable[Pair]) -> set[int]:
     """Return the elements that a consumer may have claimed."""
-    return {p.invoke.value[1][0] for p in pairs if p.invoke.f == "claim" and p.type != "fail"}
+    return {
+        entry_claim_of(p.invoke).entry for p in pairs if p.invoke.f == "claim" and p.type != "fail"
+    }
 
 
 def _format_holder(holder: str) -> str:
@@ -181,15 +193,19 @@ class _QueueHistory:
         pop_ends: Mapping[int, int],
     ) -> None:
         self._key, self._read, self._findings = key, read, findings
-        self.held = [(element, owner) for owner, elements in read.value[1] for element in elements]
-        self._pushes = {p.invoke.value[1]: p for p in pairs if p.invoke.f == "push"}
-        self._pops_by_element: dict[Any, list[tuple[Pair, str | None]]] = {}
+        self.held = [
+            (element, owner)
+            for owner, elements in entries_by_consumer(read)
+            for element in elements
+        ]
+        self._pushes = {number_of(p.invoke): p for p in pairs if p.invoke.f == "push"}
+        self._pops_by_element: dict[int, list[tuple[Pair, str | None]]] = {}
         # The end indices of the indeterminate pops, by the list or consumer that holds what they
         # pop.
         self._indeterminate_pop_ends: dict[str | None, list[int]] = {}
-        self._still_queued: set[Any] | None = None  # the result of the last read of the queue
+        self._still_queued: set[int] | None = None  # the result of the last read of the queue
         self._queue_read_index = 0  # the invocation index of the last read of the queue
-        acks: dict[Any, Pair] = {}
+        acks: dict[int, Pair] = {}
         for p in pairs:
             if p.invoke.f == "pop" and p.type != "fail":
                 owner = holder(p.invoke.how or "")
@@ -199,12 +215,12 @@ class _QueueHistory:
                         OPEN if p.done and p.done.redirected else pop_ends.get(p.invoke.index, OPEN)
                     )
                     self._indeterminate_pop_ends.setdefault(owner, []).append(until)
-                elif p.value[1] is not None:
-                    self._pops_by_element.setdefault(p.value[1], []).append((p, owner))
+                elif optional_number_of(p) is not None:
+                    self._pops_by_element.setdefault(number_of(p), []).append((p, owner))
             elif p.invoke.f == "ack" and p.type != "fail":
-                acks[p.invoke.value[1]] = p
+                acks[number_of(p.invoke)] = p
             elif p.invoke.f == "read" and p.type == "ok":
-                self._still_queued, self._queue_read_index = set(p.value[1]), p.invoke.index
+                self._still_queued, self._queue_read_index = set(elements_of(p)), p.invoke.index
         self.acknowledged = {v: p for v, p in acks.items() if p.type == "ok"}
         self._maybe_acked = acks.keys() - self.acknowledged.keys()
         self._claimed = _claimed_elements(pairs)
@@ -217,7 +233,7 @@ class _QueueHistory:
         self._check_unpopped_elements()
         self._check_order()
         for element, p in self.acknowledged.items():
-            if not p.value[1][1]:
+            if not removal_of(p).removed:
                 self._report(ACK_REFUSED, (p, f"acknowledge {element}"), value=element, wrong=p)
 
     def _check_popped_elements(self) -> None:
@@ -253,7 +269,7 @@ class _QueueHistory:
 
     def _check_unpopped_elements(self) -> None:
         """Report elements that left the queue if there are too few indeterminate pops for them."""
-        by_holder: dict[str, list[Any]] = {}
+        by_holder: dict[str, list[int]] = {}
         for element, owner in self.held:
             if element not in self._pops_by_element and element not in self._claimed:
                 by_holder.setdefault(owner, []).append(element)
@@ -290,7 +306,7 @@ class _QueueHistory:
                     UNTAKEN_ELEMENT_LOST, (push, f"push {gone[0]}"), value=gone[0], first=push
                 )
 
-    def _earliest_push_index(self, element: Any) -> int:
+    def _earliest_push_index(self, element: int) -> int:
         """Return the earliest history index at which an element may have been queued."""
         push = self._pushes.get(element)
         return 0 if push is None else push.invoke.index
@@ -298,7 +314,7 @@ class _QueueHistory:
     def _check_order(self) -> None:
         """Report unacknowledged elements that are listed in a different order than their pops."""
         # By processing list or consumer: the element with the latest pop.
-        last: dict[str, tuple[Any, Pair]] = {}
+        last: dict[str, tuple[int, Pair]] = {}
         for element, owner in self.held:
             pops = self._pops_by_element.get(element, [])
             if len(pops) != 1:

@@ -20,6 +20,7 @@ import msgspec
 from harness.checkers.findings import Findings, process_of
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Primaries
+from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -76,8 +77,8 @@ class _PublishedMessage(NamedTuple):
     pair: Pair
 
     @property
-    def key(self) -> Any:
-        return self.pair.invoke.value[0]
+    def key(self) -> int:
+        return key_of(self.pair.invoke)
 
     @property
     def node(self) -> str | None:
@@ -112,7 +113,7 @@ class _Subscription(NamedTuple):
         """Return whether a message matches this subscription."""
         command, _, channel = self.name.partition(" ")
         return (
-            message.key == self.pair.invoke.value[0]
+            message.key == key_of(self.pair.invoke)
             and channel in (ALL_CHANNELS, channel_of(message.number))
             and PUBLISH_COMMAND_FOR[command] in (message.pair.invoke.how or "").split()
         )
@@ -171,7 +172,7 @@ class MessageDelivery:
         order = _list_positions(recorded)
         final_lists = recorded.final_values or {}
         with_final_list = [
-            each for each in subscriptions if each.pair.invoke.value[0] in final_lists
+            each for each in subscriptions if key_of(each.pair.invoke) in final_lists
         ]
         _check_against_log_order(log_findings, with_final_list, messages, order, shards)
         _DeliveryTimes(log_findings, subscriptions, shards).check(messages, order)
@@ -232,7 +233,7 @@ class MessageDelivery:
 def _published_messages(recorded: Recorded) -> Iterator[_PublishedMessage]:
     for p in recorded.pairs:
         if p.invoke.f.startswith("publish"):
-            yield _PublishedMessage(p.invoke.value[1], p)
+            yield _PublishedMessage(number_of(p.invoke), p)
 
 
 def _subscriptions(recorded: Recorded) -> Iterator[_Subscription]:
@@ -356,7 +357,7 @@ class _DeliveryTimes:
         self._subscriptions_by_node_and_key: dict[tuple[str, Any], list[_Subscription]] = {}
         for each in subscriptions:
             self._subscriptions_by_node_and_key.setdefault(
-                (each.node, each.pair.invoke.value[0]), []
+                (each.node, key_of(each.pair.invoke)), []
             ).append(each)
 
     def check(self, messages: Mapping[int, _PublishedMessage], order: Mapping[int, int]) -> None:

@@ -8,6 +8,7 @@ from harness.checkers.findings import nodes_of
 from harness.checkers.verdict import Verdict
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.recorded_commands import command_of
 
 
 def with_causes(verdict: Verdict, recorded: Recorded) -> Verdict:
@@ -27,4 +28,4 @@ def with_causes(verdict: Verdict, recorded: Recorded) -> Verdict:
 def _last_writing_command(pairs: Sequence[Pair]) -> str:
     """Return the name of the last write, or of the last read if there is no write."""
     last = max(pairs, key=lambda pair: (pair.invoke.f != "read", pair.invoke.index))
-    return str(last.invoke.value[1][0][0]).upper()
+    return command_of(last.invoke).name.upper()

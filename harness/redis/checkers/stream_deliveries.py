@@ -13,6 +13,12 @@ from typing import Any, NamedTuple
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.keyed_values import (
+    entries_by_consumer,
+    entry_claim_of,
+    key_of,
+    pending_entry_of,
+)
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -123,7 +129,7 @@ class PendingEntries:
                 changes.append(_OwnerChange(p, consumer, delivery_count, what))
             elif p.invoke.f == "claim":
                 delivery_count += 1
-                consumer = p.invoke.value[1][1]
+                consumer = entry_claim_of(p.invoke).consumer
                 changes.append(
                     _OwnerChange(p, consumer, delivery_count, f"claimed it for {consumer}")
                 )
@@ -132,19 +138,21 @@ class PendingEntries:
         return changes
 
 
-def _check_reply(entry: Any, pair: Pair, changes: list[_OwnerChange], findings: Findings) -> None:
+def _check_reply(entry: int, pair: Pair, changes: list[_OwnerChange], findings: Findings) -> None:
     """Report a reply about a stream entry if the entry's changes of owner do not explain it."""
     if pair.type != "ok" or pair.done is None or pair.invoke.f in ("pop", "ack"):
         return
     if pair.invoke.f == "claim":
-        if not pair.value[1][2]:
+        if not entry_claim_of(pair).claimed:
             _report_pending_violation(findings, CLAIM_REFUSED, entry, pair, changes, None)
         return
     times = None
     if pair.invoke.f == "look":
-        _, consumer, times = pair.value[1]
+        _, consumer, times = pending_entry_of(pair)
     else:
-        consumer = next((who for who, entries in pair.value[1] if entry in entries), None)
+        consumer = next(
+            (who for who, entries in entries_by_consumer(pair) if entry in entries), None
+        )
     # The reply may reflect the last completed change, or any change in flight.
     before = [i for i, change in enumerate(changes)
               if change.pair.type == "ok" and change.pair.done is not None
@@ -181,7 +189,7 @@ def _check_reply(entry: Any, pair: Pair, changes: list[_OwnerChange], findings: 
 def _report_pending_violation(
     findings: Findings,
     type: ViolationType,
-    entry: Any,
+    entry: int,
     pair: Pair,
     changes: list[_OwnerChange],
     consumer: str | None,
@@ -195,6 +203,6 @@ def _report_pending_violation(
     reply += f", delivered {fields['times']} times" if "times" in fields else ""
     rows = [(change.pair, change.what) for change in changes if change.pair is not pair]
     findings.report(
-        type, [*rows, (pair, reply)], key=pair.invoke.value[0], value=entry, first=last.pair,
+        type, [*rows, (pair, reply)], key=key_of(pair.invoke), value=entry, first=last.pair,
         wrong=pair, change=last.what, consumer=consumer, **fields,
     )  # fmt: skip

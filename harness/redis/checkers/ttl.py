@@ -30,6 +30,7 @@ from harness.checkers.findings import (
     seconds,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.keyed_values import key_of, number_of, optional_number_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, format_duration_ms
@@ -74,9 +75,9 @@ class ExpiryTimes:
         ttl_queries: list[Pair] = []
         for p in recorded.primary_pairs:
             if p.invoke.f == "set":
-                sets[p.invoke.value[0]] = p
+                sets[key_of(p.invoke)] = p
             elif p.type == "ok":
-                reads.setdefault(p.invoke.value[0], []).append(p)
+                reads.setdefault(key_of(p.invoke), []).append(p)
                 if p.invoke.f == "left":
                     ttl_queries.append(p)
         present = expired = read_before = read_after = 0
@@ -101,9 +102,9 @@ class ExpiryTimes:
                 )
         consistent: dict[Hashable, list[Pair]] = {}
         for p in ttl_queries:
-            written = sets.get(p.invoke.value[0])
+            written = sets.get(key_of(p.invoke))
             if self._check_remaining_ttl(p, written, clocks, findings):
-                consistent.setdefault(p.invoke.value[0], []).append(p)
+                consistent.setdefault(key_of(p.invoke), []).append(p)
         for key, key_reads in consistent.items():
             self._check_ttls_agree(sets[key], key_reads, clocks, findings)
         evidence: dict[str, Any] = {"keys": len(sets), "seen_present": present,
@@ -184,7 +185,7 @@ class ExpiryTimes:
                 (early, _describe_read(early)),
                 (late, _describe_read(late)),
             ],
-            key=written.invoke.value[0],
+            key=key_of(written.invoke),
             first=early,
             wrong=late,
             later_ms=round(apart / NS_PER_MS),
@@ -264,7 +265,7 @@ def _expiry_interval_for(
     read: Pair, written: Pair, clocks: ClockErrors, shown: Pair | None
 ) -> Deadline:
     """Return the interval in which a key expires, ignoring clock faults after `read`."""
-    return deadline_of(written, written.invoke.value[1], clocks, shown, until=_end_time(read))
+    return deadline_of(written, number_of(written.invoke), clocks, shown, until=_end_time(read))
 
 
 def _is_after_expiry(read: Pair, deadline: Deadline) -> bool:
@@ -280,7 +281,7 @@ def _report_expiry_violation(
     **fields: Any,
 ) -> None:
     """Report a violation. `other` is a further operation that the counterexample needs."""
-    key = written.invoke.value[0]
+    key = key_of(written.invoke)
     others = [] if other is None or other is written else [(other, _describe_read(other))]
     findings.report(
         type,
@@ -302,17 +303,17 @@ class LinearizableExpiry:
     def check(self, recorded: Recorded, /) -> Verdict:
         first: dict[Hashable, Pair] = {}  # the first read to complete that saw the value
         for p in recorded.primary_pairs:
-            key = p.invoke.value[0]
+            key = key_of(p.invoke)
             if _observed_value(p) is not None and (
                 key not in first or _end_index(p) < _end_index(first[key])
             ):
                 first[key] = p
 
         def time_to_live(p: Pair) -> list[tuple[Any, int]]:
-            return [(None, p.invoke.value[1])] if p.invoke.f == "set" else []
+            return [(None, number_of(p.invoke))] if p.invoke.f == "set" else []
 
         def shown_by(p: Pair) -> Pair | None:
-            return first.get(p.invoke.value[0])
+            return first.get(key_of(p.invoke))
 
         return check_expiring(
             recorded, Expiring(), time_to_live, _as_register_op, shown_by=shown_by
@@ -344,16 +345,16 @@ def _as_register_op(op: Op) -> Op:
 def _implied_expiry(query: Pair) -> tuple[int, int]:
     """Return the earliest and the latest expiry time that a remaining TTL implies."""
     assert query.done is not None
-    left_ms = query.done.value[1]
+    left_ms = number_of(query.done)
     # The TTL is reported in whole milliseconds, so allow for one more.
     return query.invoke.time + left_ms * NS_PER_MS, query.done.time + (left_ms + 1) * NS_PER_MS
 
 
-def _observed_value(p: Pair) -> Any:
+def _observed_value(p: Pair) -> int | None:
     """Return the value that a read saw. A remaining TTL implies that the key exists."""
-    if p.done is None or p.invoke.f == "set" or p.done.value[1] is None:
+    if p.done is None or p.invoke.f == "set" or optional_number_of(p.done) is None:
         return None
-    return p.done.value[0] if p.invoke.f == "left" else p.done.value[1]
+    return key_of(p.done) if p.invoke.f == "left" else number_of(p.done)
 
 
 def _describe_read(p: Pair) -> str:
@@ -366,7 +367,7 @@ def _describe_read(p: Pair) -> str:
             "queried the TTL and found the key absent" if is_ttl_query else "found the key absent"
         )
     assert p.done is not None
-    return f"read a TTL of {p.done.value[1]} ms" if is_ttl_query else f"read {value}"
+    return f"read a TTL of {number_of(p.done)} ms" if is_ttl_query else f"read {value}"
 
 
 def _end_index(p: Pair) -> int:
@@ -397,12 +398,12 @@ def _format_ttl_and_time(written: Pair) -> str:
 
 def _format_ttl(written: Pair) -> str:
     """Format a key's TTL: `657 ms`, `18 min`."""
-    ms = written.invoke.value[1]
+    ms = number_of(written.invoke)
     return f"{ms} ms" if ms < LONG_TTL_MS else format_duration_ms(ms)
 
 
 def _set_report_rows(written: Pair | None) -> list[tuple[Pair, str]]:
     if written is None:
         return []
-    key = written.invoke.value[0]
+    key = key_of(written.invoke)
     return [(written, f"set key {key} to {key} with a TTL of {_format_ttl(written)}")]

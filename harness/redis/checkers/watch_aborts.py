@@ -7,6 +7,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Primaries
+from harness.history.keyed_values import key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -51,7 +52,7 @@ class JustifiedAborts:
                 _may_have_caused_abort(p, write) for key in keys for write in writes.get(key, ())
             ):
                 rows = [(p, "WATCH, then an EXEC that was aborted")]
-                findings.report(NEEDLESS_ABORT, rows, key=p.invoke.value[0], wrong=p)
+                findings.report(NEEDLESS_ABORT, rows, key=key_of(p.invoke), wrong=p)
         evidence = {"aborted": len(aborted)}
         if findings:
             return findings.verdict(evidence)

@@ -28,6 +28,7 @@ from harness.generators import (
     phases,
 )
 from harness.history.columns import freeze
+from harness.history.keyed_values import generated_command_of, key_of, payload_of
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims
@@ -179,7 +180,7 @@ class RandomCommands(msgspec.Struct, frozen=True):
         if op.type != "invoke" and ctx.worker in self.under_way:
             others = {w: keys for w, keys in self.under_way.items() if w != ctx.worker}
             return replace(self, under_way=others).update(ctx, op)
-        if op.type != "ok" or op.f not in OPERATION_KINDS or op.value[0] != self.group:
+        if op.type != "ok" or op.f not in OPERATION_KINDS or key_of(op) != self.group:
             return self
         state = self.workload.state_after(self.known, op)
         outcome, key_to_read = self.workload.outcome_of(op, self.known, state)
@@ -272,8 +273,8 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
 
     def state_after(self, known: Any, op: Op) -> Any:
         """Return the model's state for a group of keys after a completed operation."""
-        state = self._group_states[op.value[0]] = self._model.followed(
-            known, op.f, freeze(op.value[1])
+        state = self._group_states[key_of(op)] = self._model.followed(
+            known, op.f, freeze(payload_of(op))
         )
         return state
 
@@ -313,11 +314,11 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
         """
         if op.f not in ("read", "write"):
             return None, None
-        args, reply = op.value[1][:2]
+        args, reply = generated_command_of(op)
         name = self._model.name_of(args)
         if error_in(reply):
             named = self._model.keys_of(args)
-            key_index = self._key_names(op.value[0]).index(named[0]) if named else None
+            key_index = self._key_names(key_of(op)).index(named[0]) if named else None
             return self._generator.outcome(before, args, self.time_ms()), key_index
         changed = name == SILENT_COMMAND and before != after
         return name if changed or self._model.had_effect(args, reply) else None, None
@@ -486,7 +487,7 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
         }
 
     def keys_of(self, op: Op) -> list[str]:
-        return list(self._key_names(op.value[0]))
+        return list(self._key_names(key_of(op)))
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
         group, (args, _, *times) = op.value
@@ -522,7 +523,7 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
         return count_command_effects(recorded, self._model)
 
     def wrote(self, op: Op) -> bool | None:
-        args, reply = op.value[1][:2]
+        args, reply = generated_command_of(op)
         if op.f in ("read", "watched"):
             return False if op.f == "read" else None
         always = args[0] in ALWAYS_WRITE or (args[0] == "SET" and len(args) == 3)

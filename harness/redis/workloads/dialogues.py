@@ -38,6 +38,7 @@ from harness.history.dialogues import (
     steps_of,
     transcript_of,
 )
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.commands import error_in
@@ -192,10 +193,10 @@ class Dialogues(UsesCommands):
     def _key_name(self, key: str, op: Op) -> str:
         """Return the server's name for a scenario's key, with the scenario's number in its hash
         tag."""
-        return self.options.prefix + key.replace("}", f"{op.value[0]}}}")
+        return self.options.prefix + key.replace("}", f"{key_of(op)}}}")
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        pool, number, steps = connection.lender, op.value[0], steps_of(op.value)
+        pool, number, steps = connection.lender, key_of(op), steps_of(op.value)
         assert pool is not None, "a client of the harness has opened it"
         names = {key: self._key_name(key, op) for key in (*KEYS, OTHER_SLOT_KEY)}
         has_several_shards = len(pool.topology().shards) > 1

@@ -17,6 +17,7 @@ from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Context, Generator, Step, invocation
+from harness.history.keyed_values import number_of, payload_of
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -25,6 +26,7 @@ from harness.redis.bindings import log_claims
 from harness.redis.client import RedisConnection, WrongReply, replies, with_role, with_roles
 from harness.redis.requirements import UsesCommands
 from harness.workloads.base import WorkloadOptions, final_reads, results_by_variant
+from harness.workloads.keyed import element_of
 
 READS_PERCENT = 60
 LIVE_KEYS = 24  # about this many keys exist at a time
@@ -70,7 +72,7 @@ class KeyspaceOps(msgspec.Struct, frozen=True):
     def update(self, ctx: Context, op: Op, /) -> Generator:
         if op.type != "ok" or op.f != "add":
             return self
-        return replace(self, live=(*self.live, op.value[1]))
+        return replace(self, live=(*self.live, number_of(op)))
 
 
 class Keyspace(UsesCommands):
@@ -127,12 +129,12 @@ class Keyspace(UsesCommands):
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         """Return the write commands that an operation leaves in the transaction log."""
-        element = op.value[1]
+        element = payload_of(op)
         if op.f == "add":
-            return [("SET", self._key_name(element), str(element))]
+            return [("SET", self._key_name(number_of(op)), str(element))]
         if op.f != "remove" or (isinstance(element, list) and not element[1]):
             return []
-        return [("DEL", self._key_name(element[0] if isinstance(element, list) else element))]
+        return [("DEL", self._key_name(element_of(op)))]
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
         """Return the logged SETs that created the keys which an operation observed."""
@@ -149,15 +151,13 @@ class Keyspace(UsesCommands):
     def keys_of(self, op: Op) -> list[str]:
         """Return an operation's keys. The bare prefix stands for the whole keyspace."""
         if op.f == "contains":
-            queried = op.value[1]
-            return [self._key_name(queried[0] if isinstance(queried, list) else queried)]
+            return [self._key_name(element_of(op))]
         if op.f not in ("add", "remove"):
             return [self._prefix]
-        element = op.value[1]
-        return [self._key_name(element[0] if isinstance(element, list) else element), self._prefix]
+        return [self._key_name(element_of(op)), self._prefix]
 
     async def apply(self, connection: RedisConnection, op: Op, /) -> Op:
-        element = op.value[1]
+        element = number_of(op)
         if op.f == "add":
             stored = self.options.values.stored(element)
             replies.ok("SET", await connection.call("SET", self._key_name(element), stored))
@@ -171,7 +171,7 @@ class Keyspace(UsesCommands):
 
     async def _read(self, connection: RedisConnection, op: Op) -> tuple[Any, str | None]:
         """Perform a read; return its result and the node's role."""
-        f, element = op.f, op.value[1]
+        f, element = op.f, number_of(op)
         if f == "contains":
             reply, role = await with_role(connection, "EXISTS", self._key_name(element))
             return [element, bool(replies.integer("EXISTS", reply, least=0, most=1))], role

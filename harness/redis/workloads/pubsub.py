@@ -22,6 +22,7 @@ from harness.generators import (
     mix,
     split_workers,
 )
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.pubsub import (
@@ -180,7 +181,7 @@ class MessagesOfChannels(KeyedWorkload, UsesCommands):
 
     def keys_of(self, op: Op) -> list[str]:
         """Return the Redis key of the list to which the operation's messages are appended."""
-        return [f"{self._name_prefix(op.value[0])}list"]
+        return [f"{self._name_prefix(key_of(op))}list"]
 
     def _watched_key(self, key: int) -> str:
         return f"{self._name_prefix(key)}listwatched"

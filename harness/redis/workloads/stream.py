@@ -18,6 +18,12 @@ from harness.checkers.durability.recreated_state import CreatedOnce
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.exchanges import Exchange, argument_and_result
+from harness.history.keyed_values import (
+    entry_claim_of,
+    key_of,
+    optional_number_of,
+    removal_of,
+)
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.points import sometimes
@@ -34,6 +40,7 @@ from harness.redis.checkers.stream_deliveries import PendingEntries
 from harness.redis.client import RedisConnection, WrongReply, error_code, replies, with_role
 from harness.redis.client.connection import state_created_by
 from harness.workloads.base import WorkloadOptions, results_by_variant
+from harness.workloads.keyed import element_of
 
 GROUP = "g"
 FIELD = "v"
@@ -97,7 +104,7 @@ class WithFollowUps(msgspec.Struct, frozen=True):
         updated = replace(self, inner=self.inner.update(ctx, op))
         if op.type != "ok":
             return updated
-        if op.f == "pop" and op.value[1] is not None:
+        if op.f == "pop" and optional_number_of(op) is not None:
             updated = replace(
                 updated, delivered=(*self.delivered[1 - RECENT_DELIVERIES :], tuple(op.value))
             )
@@ -115,7 +122,7 @@ def follow_up(op: Op, claims: tuple[str, ...] = CLAIM_COMMANDS) -> Op | None:
     Most entries of the first consumer are claimed. A third of the claimed entries are then
     acknowledged, and a third are claimed again.
     """
-    if op.f == "pop" and op.value[1] is not None:
+    if op.f == "pop" and optional_number_of(op) is not None:
         key, entry = op.value
         if op.how in ACKNOWLEDGING_CONSUMERS:
             return Op(-1, 0, "invoke", 0, "ack", [key, entry])
@@ -215,7 +222,7 @@ class Stream(RedisQueue):
         return f"{self.options.prefix}{{x{key}}}"
 
     def keys_of(self, op: Op) -> list[str]:
-        return [self._queue_key(op.value[0])]
+        return [self._queue_key(key_of(op))]
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         f, value = pair.invoke.f, pair.value[1]
@@ -271,7 +278,7 @@ class Stream(RedisQueue):
 
         A replay of another run's operations may deliver it to another consumer, or not at all.
         """
-        entry = op.value[1] if op.f == "ack" else op.value[1][0]
+        entry = element_of(op)
         return entry in (self._ids if op.f == "look" else self._unacknowledged)
 
     async def _read_group_entry(
@@ -328,7 +335,7 @@ class Stream(RedisQueue):
 
     async def _claim(self, connection: RedisConnection, op: Op, name: str) -> bool:
         """Claim an entry for a consumer; return whether it was pending."""
-        entry, consumer, _ = op.value[1]
+        entry, consumer, _ = entry_claim_of(op)
         id = self._ids[entry]
         if op.how == "XAUTOCLAIM":
             command = op.how, name, GROUP, consumer, 0, id, "COUNT", 1
@@ -418,10 +425,12 @@ class Stream(RedisQueue):
         )
         acks = [p for p in recorded.pairs if p.invoke.f == "ack"]
         if acks:
-            found["XACK"] = sum(p.type == "ok" and p.value[1][1] for p in acks)
+            found["XACK"] = sum(p.type == "ok" and removal_of(p).removed for p in acks)
         claims = [p for p in recorded.pairs if p.invoke.f == "claim"]
         if claims:
-            found["XCLAIM"] = sum(p.type == "ok" and p.value[1][2] for p in claims)
+            found["XCLAIM"] = sum(
+                p.type == "ok" and bool(entry_claim_of(p).claimed) for p in claims
+            )
         return found
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:

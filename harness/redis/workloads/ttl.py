@@ -19,6 +19,7 @@ from harness.checkers.verdict import Checker
 from harness.db import Disturbance
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.exchanges import Exchange
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.redis.bindings import log_claims
@@ -150,7 +151,7 @@ class Ttl(UsesCommands):
         return f"{self.options.prefix}x{key}"
 
     def keys_of(self, op: Op) -> list[str]:
-        name = self._key_name(op.value[0])
+        name = self._key_name(key_of(op))
         return [name, companion_key(name)] if op.f == "touch" else [name]
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
@@ -194,7 +195,7 @@ class Ttl(UsesCommands):
         return op.f == "set"
 
     def effects(self, op: Op) -> list[tuple[str, ...]]:
-        key = op.value[0]
+        key = key_of(op)
         return [("SET", self._key_name(key), str(key))] if op.f == "set" else []
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:

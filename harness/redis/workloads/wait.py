@@ -19,6 +19,7 @@ from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import NANOS, AnyOf, Context, Generator, On, Step, invocation, split_workers
 from harness.history.exchanges import Exchange
+from harness.history.keyed_values import key_of, optional_number_of
 from harness.history.operations import Op, Pair
 from harness.models.register import Register as RegisterModel
 from harness.points import sometimes
@@ -87,7 +88,7 @@ class Writes(msgspec.Struct, frozen=True):
     def update(self, ctx: Context, op: Op, /) -> Generator:
         if not op.everywhere:
             return self
-        return replace(self, written={**self.written, ctx.worker: (op.value[0], op.node)})
+        return replace(self, written={**self.written, ctx.worker: (key_of(op), op.node)})
 
 
 class Reads(msgspec.Struct, frozen=True):
@@ -154,14 +155,16 @@ class Wait(KeyedWorkload, UsesCommands):
         return self._log_effects(op) if op.f == "write" else []
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
-        return self._log_effects(op) if op.f == "read" and op.value[1] is not None else []
+        return (
+            self._log_effects(op) if op.f == "read" and optional_number_of(op) is not None else []
+        )
 
     def _log_effects(self, op: Op) -> list[tuple[str, ...]]:
         key, value = op.value
         return [("SET", f"{self.options.prefix}w{key}", str(value))]
 
     def keys_of(self, op: Op) -> list[str]:
-        return [f"{self.options.prefix}w{op.value[0]}"]
+        return [f"{self.options.prefix}w{key_of(op)}"]
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
         return write_variants.describe_set_and_wait(pair, key)

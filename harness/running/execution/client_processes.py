@@ -31,6 +31,7 @@ from msgspec import structs
 from harness.errors import EnvironmentFailed
 from harness.generators import Context, Generator, Step, TimeLimit, rate, seconds
 from harness.history.files import HistoryWriter
+from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Op
 from harness.host import run_real
 from harness.random_streams import stream
@@ -59,11 +60,11 @@ class OffsetKeys(msgspec.Struct, frozen=True):
             return None
         result, inner = step
         if isinstance(result, Op):
-            result.value = [result.value[0] + self.offset, result.value[1]]
+            result.value = [key_of(result) + self.offset, payload_of(result)]
         return result, OffsetKeys(inner, self.offset)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
-        own = structs.replace(op, value=[op.value[0] - self.offset, op.value[1]])
+        own = structs.replace(op, value=[key_of(op) - self.offset, payload_of(op)])
         inner = self.inner.update(ctx, own)
         return self if inner is self.inner else OffsetKeys(inner, self.offset)
 
@@ -179,7 +180,7 @@ def _track_keys(run: RunContext, operations: Iterator[Op]) -> Iterator[Op]:
     for op in operations:
         if op.type == "invoke":
             if op.f not in reads:
-                used.setdefault(op.value[0])
+                used.setdefault(key_of(op))
                 run.keys_of(op)
             assert isinstance(op.process, int)
             if op.process >= run.next_process:

@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.generators import Context, Generator, Step, invocation
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 
 WORKLOADS: Final = ("set", "counter")  # any client may `read` any key, and `add` is the only write
@@ -51,6 +52,6 @@ class ReadFirst(msgspec.Struct, frozen=True):
         if op.type == "invoke":
             return replace(after, written_at=op.time) if op.f == "add" else after
         if op.type == "ok":
-            return replace(after, failures=0, key=op.value[0] if op.f == "add" else self.key)
+            return replace(after, failures=0, key=key_of(op) if op.f == "add" else self.key)
         begins = self.failures + 1 == OUTAGE_FAILURES
         return replace(after, failures=self.failures + 1, outages=self.outages + begins)

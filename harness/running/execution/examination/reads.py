@@ -17,6 +17,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.history.events import Difference, ReplicasCompared
+from harness.history.keyed_values import key_of
 from harness.history.observations import FOLLOWER_READS, REPLICAS, BlindSpot
 from harness.history.operations import Op
 from harness.history.sentences import join_with_and
@@ -216,7 +217,7 @@ class _ShardReader:
         states = read.states
         votes = {a: sum(states[a] == states[b] for b in nodes) for a in nodes}
         reference = max(nodes, key=lambda node: (node == self._primary, votes[node]), default="")
-        key = read.op.value[0] if self._examiner.has_numbered_keys else read.op.f
+        key = key_of(read.op) if self._examiner.has_numbered_keys else read.op.f
         return [
             Difference(
                 key=str(key),

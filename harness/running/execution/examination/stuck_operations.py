@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from harness.checkers.coverage import error_pattern
 from harness.checkers.health.hangs import TIMEOUT
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair, is_client_error
 from harness.running.context import RunContext
 from harness.running.execution.examination.examiner import Examiner, all_nodes_serve
@@ -77,7 +78,7 @@ def _last_failures(pairs: Sequence[Pair], *, by_node: bool) -> dict[_Route, Op]:
     for pair in pairs:
         if (done := pair.done) is None or done.node is None:  # it reached no node
             continue
-        route = _Route(done.f, pair.invoke.value[0], done.node if by_node else None)
+        route = _Route(done.f, key_of(pair.invoke), done.node if by_node else None)
         if done.type == "ok":
             succeeded.add(done.f)
             ordinary.update(map(_Failure.of, since_success.pop(route, ())))

@@ -14,6 +14,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers.health.recovery import last_fault_end, may_have_written
+from harness.history.keyed_values import key_of
 from harness.history.operations import Op
 from harness.running.context import RunContext
 from harness.running.execution.examination.examiner import (
@@ -47,9 +48,9 @@ async def examine_writes(run: RunContext) -> None:
         if not succeeded:
             return
         # The lowest numbers are ordinary keys, whereas high ones can have a special meaning.
-        used = {p.invoke.value[0] for p in writes} if is_proof else set()
+        used = {key_of(p.invoke) for p in writes} if is_proof else set()
         unused = (key for key in itertools.count() if key not in used)
-        succeeded.sort(key=lambda op: op.value[0] if is_proof else 0)
+        succeeded.sort(key=lambda op: key_of(op) if is_proof else 0)
         writer = _Writer(run, examiner, succeeded, unused)
         problems = await writer.write_everywhere()
         if is_proof and not (problems or has_probe):
