@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -319,7 +319,7 @@ def missing_operations(recorded: Recorded) -> Iterator[str]:
         expected = op.index + 1
 
 
-def _keys_without_final_read(recorded: Recorded, final: int) -> set[Hashable]:
+def _keys_without_final_read(recorded: Recorded, final: int) -> set[int]:
     """Return the keys for which no final read on the primary succeeded."""
     reads = [
         p

@@ -31,6 +31,11 @@ class Removal(NamedTuple):
     removed: bool
 
 
+class Membership(NamedTuple):
+    element: int
+    present: bool
+
+
 class EntryClaim(NamedTuple):
     """An attempt to assign a pending stream entry to a consumer."""
 
@@ -97,6 +102,10 @@ def acquisition_of(op: Op | Pair) -> Acquisition:
 
 def removal_of(op: Op | Pair) -> Removal:
     return Removal(*op.value[1])
+
+
+def membership_of(op: Op | Pair) -> Membership:
+    return Membership(*op.value[1])
 
 
 def entry_claim_of(op: Op | Pair) -> EntryClaim:

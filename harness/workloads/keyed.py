@@ -100,7 +100,7 @@ class ListWorkload(KeyedWorkload):
 
     def without(self, op: Op, effects: Set[Effect]) -> Op:
         """Return a completed list read without the elements that the writes `effects` appended."""
-        key, elements = op.value
+        key, elements = key_of(op), elements_of(op)
         shown = zip(elements, self.shown(op), strict=True)
         return replace(op, value=[key, [each for each, effect in shown if effect not in effects]])
 

@@ -60,7 +60,7 @@ class AcquiresAndReleases(msgspec.Struct, frozen=True):
     def update(self, ctx: Context, op: Op, /) -> Generator:
         if op.type == "invoke" or op.f != "acquire":
             return self
-        lock, (owner, token) = op.value
+        lock, (owner, token) = key_of(op), acquisition_of(op)
         if owner in self.kept:
             return replace(self, kept=self.kept - {owner})
         if op.type != "ok" or token is None:

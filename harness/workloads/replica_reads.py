@@ -23,7 +23,7 @@ from harness.checkers.replication.replica_reads import (
 from harness.checkers.replication.sessions import ModelsByNode
 from harness.checkers.verdict import Checker
 from harness.generators import NANOS, PENDING, Context, Generator, Later, Step, invocation, phases
-from harness.history.keyed_values import key_of
+from harness.history.keyed_values import elements_of, key_of
 from harness.history.operations import Op
 from harness.models.list_append import ListAppend
 from harness.workloads.base import (
@@ -120,7 +120,7 @@ class UntilConverged(msgspec.Struct, frozen=True):
         pending = self.pending - 1
         if op.type != "ok" or op.node is None:
             return replace(self, pending=pending)
-        key, values = op.value
+        key, values = key_of(op), elements_of(op)
         seen = self.seen if key in self.seen else {**self.seen, key: values}
         return replace(
             self, pending=pending, answered=self.answered + 1, seen=seen,

@@ -329,7 +329,7 @@ class LinearizableBank:
                 took_effect[bank] = set(seen.get(TRANSFERS_FIELD, ()))
         pairs = []
         for p in recorded.primary_pairs:
-            bank, request = p.invoke.value
+            bank, request = key_of(p.invoke), transfer_of(p.invoke)
             indeterminate = p.type == "info" and p.invoke.f != "read" and bank in took_effect
             if not indeterminate or request[NUMBER_FIELD] in took_effect[bank]:
                 done = None if p.done is None else _as_model_op(p.done)

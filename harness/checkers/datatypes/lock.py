@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from harness.checkers.datatypes.expiry import ClockErrors, check_expiring, deadline_of
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.keyed_values import acquisition_of, key_of
+from harness.history.keyed_values import acquisition_of, key_of, number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -52,7 +52,7 @@ def grants_of(recorded: Recorded) -> dict[Hashable, list[Grant]]:
     grants: dict[Hashable, list[Grant]] = {}
     for p in recorded.primary_pairs:
         if p.invoke.f == "acquire" and p.type == "ok" and p.done is not None:
-            lock, (owner, token) = p.done.value
+            lock, (owner, token) = key_of(p.done), acquisition_of(p.done)
             if token is not None:
                 grants.setdefault(lock, []).append(
                     Grant(p.invoke.index, p.done.index, token, owner, p)
@@ -159,7 +159,8 @@ class MutualExclusion:
         released: dict[tuple[Hashable, int], Pair] = {}
         for p in recorded.primary_pairs:
             if p.invoke.f == "release" and p.type != "fail":
-                lock, owner = p.invoke.value
+                lock: Hashable = key_of(p.invoke)
+                owner = number_of(p.invoke)
                 released.setdefault((lock, owner), p)
         compared = 0
         grants = grants_of(recorded)

@@ -12,7 +12,7 @@ from harness.checkers.findings import (
     Findings,
 )
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.keyed_values import elements_of, key_of, number_of
+from harness.history.keyed_values import elements_of, key_of, membership_of, number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -77,7 +77,8 @@ class SetAccounting:
         for p in recorded.primary_pairs:
             if p.invoke.f == "add":
                 attempts += 1
-                key, element = p.invoke.value
+                key: Hashable = key_of(p.invoke)
+                element = number_of(p.invoke)
                 adds.setdefault(key, {})[element] = p
                 acknowledged += p.type == "ok"
                 if p.done is not None and p.type == "ok" and p.done.value[1:] == [[element, False]]:
@@ -163,7 +164,7 @@ def _check_contains(
     If the final read lacks the element too, it is reported as lost instead.
     """
     assert p.done is not None
-    key, (element, present) = p.done.value
+    key, (element, present) = key_of(p.done), membership_of(p.done)
     add = adds.get(key, {}).get(element)
     if present or add is None or add.type != "ok" or add.done is None:
         return

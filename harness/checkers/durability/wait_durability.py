@@ -200,7 +200,7 @@ def _check_reads_of_key(
             skipped += 1
             continue
         count += 1
-        value = read.value[1]
+        value = payload_of(read)
         if isinstance(value, list):
             known = [p for p in appended if not exempt.between(p, read)]
             lost = next((p for p in known if number_of(p.invoke) not in value), None)
@@ -208,7 +208,7 @@ def _check_reads_of_key(
                 saw = f"{format_count(len(value), 'value')} without it"
                 _report_missed_write(findings, read, saw, None, lost, last_seen)
             continue
-        shown = by_value.get(value)
+        shown = by_value.get(number_of(read))
         if value is None or (shown is not None and _completion_index(shown) < latest.invoke.index):
             seen = "nothing" if shown is None else str(value)
             _report_missed_write(findings, read, seen, shown, latest, last_seen)
@@ -246,7 +246,7 @@ def _report_missed_write(
         write: The confirmed write that the read missed.
         last_seen: Returns the result of `_last_read_by_value` for the key.
     """
-    key, value = write.invoke.value
+    key, value = key_of(write.invoke), number_of(write.invoke)
     is_stale = last_seen().get(freeze(value), -1) > _completion_index(read)
     rows = [
         *([] if older is None else [(older, f"write {saw}")]),

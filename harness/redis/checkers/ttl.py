@@ -143,7 +143,7 @@ class ExpiryTimes:
     ) -> bool:
         """Report a remaining TTL that contradicts the key's `set`. Return whether it agrees."""
         assert query.done is not None
-        key, left_ms = query.done.value
+        key, left_ms = key_of(query.done), number_of(query.done)
         if left_ms is None or written is None or written.type == "fail":
             # The checks of ordinary reads already cover a missing key, and a key that was never
             # set.

@@ -17,7 +17,13 @@ from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import number_of, payload_of
+from harness.history.keyed_values import (
+    elements_of,
+    membership_of,
+    number_of,
+    optional_number_of,
+    payload_of,
+)
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -138,11 +144,11 @@ class Keyspace(UsesCommands):
 
     def shown(self, op: Op) -> list[tuple[str, ...]]:
         """Return the logged SETs that created the keys which an operation observed."""
-        seen = op.value[1]
-        if op.f == "contains":
-            seen = [seen[0]] if seen[1] else []
-        elif op.f != "read":
-            seen = [seen] if op.f == "any" and seen is not None else []
+        seen = elements_of(op) if op.f == "read" else []
+        if op.f == "contains" and membership_of(op).present:
+            seen = [element_of(op)]
+        elif op.f == "any" and (element := optional_number_of(op)) is not None:
+            seen = [element]
         return [("SET", self._key_name(v), str(v)) for v in seen]
 
     def _key_name(self, element: int) -> str:

@@ -22,7 +22,7 @@ from harness.generators import (
     mix,
     split_workers,
 )
-from harness.history.keyed_values import key_of
+from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Op
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.pubsub import (
@@ -236,7 +236,7 @@ class MessagesOfChannels(KeyedWorkload, UsesCommands):
         self, connection: RedisConnection, op: Op, publishes: Sequence[Sequence[Any]]
     ) -> None:
         """Publish in a transaction that DISCARD, an invalid command or WATCH aborts."""
-        key, number = op.value
+        key, number = key_of(op), number_of(op)
         if number % 3 == 0:
             replied = await connection.calls(("MULTI",), *publishes, ("DISCARD",))
             error = next((each for each in replied if isinstance(each, Exception)), None)
@@ -261,7 +261,7 @@ class MessagesOfChannels(KeyedWorkload, UsesCommands):
         """Return the log entries of a published message."""
         if not op.f.startswith("publish") or op.f == ABORTED_PUBLISH:
             return []
-        key, number = op.value
+        key, number = key_of(op), number_of(op)
         channel = f"{self._name_prefix(key)}{channel_of(number)}"
         published: list[tuple[str, ...]] = [
             (c, channel, str(number)) for c in (op.how or "PUBLISH").split()

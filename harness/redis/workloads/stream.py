@@ -21,6 +21,7 @@ from harness.history.exchanges import Exchange, argument_and_result
 from harness.history.keyed_values import (
     entry_claim_of,
     key_of,
+    number_of,
     optional_number_of,
     removal_of,
 )
@@ -123,7 +124,7 @@ def follow_up(op: Op, claims: tuple[str, ...] = CLAIM_COMMANDS) -> Op | None:
     acknowledged, and a third are claimed again.
     """
     if op.f == "pop" and optional_number_of(op) is not None:
-        key, entry = op.value
+        key, entry = key_of(op), number_of(op)
         if op.how in ACKNOWLEDGING_CONSUMERS:
             return Op(-1, 0, "invoke", 0, "ack", [key, entry])
         if op.how == CONSUMERS[0] and entry % UNCLAIMED_EVERY:
@@ -131,7 +132,7 @@ def follow_up(op: Op, claims: tuple[str, ...] = CLAIM_COMMANDS) -> Op | None:
                 key, entry, claims[entry % len(claims)], ACKNOWLEDGING_CONSUMERS[0]
             )
     if op.f == "claim":
-        key, (entry, consumer, _) = op.value
+        key, (entry, consumer, _) = key_of(op), entry_claim_of(op)
         if entry % 3 == 0:
             return Op(-1, 0, "invoke", 0, "ack", [key, entry])
         if entry % 3 == 1 and consumer == ACKNOWLEDGING_CONSUMERS[0]:
