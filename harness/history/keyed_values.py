@@ -52,6 +52,14 @@ class PendingEntry(NamedTuple):
     deliveries: int | None = None
 
 
+class MicroOperation(NamedTuple):
+    """One read or write of a transaction."""
+
+    kind: str
+    key: str | int
+    value: int | list[int] | None
+
+
 class GeneratedCommand(NamedTuple):
     """A command of the workload `commands`. A `watched` operation nests commands in `args`."""
 
@@ -82,9 +90,23 @@ def elements_of(read: Op | Pair) -> list[int]:
     return elements
 
 
+def register_value_of(op: Op | Pair) -> int | list[int | None] | None:
+    """Return the number that was read or written, or the numbers of a compare-and-set."""
+    value: int | list[int | None] | None = op.value[1]
+    return value
+
+
+def micro_operations_of(op: Op | Pair) -> list[MicroOperation]:
+    return [MicroOperation(*step) for step in op.value[1]]
+
+
 def transfer_of(op: Op | Pair) -> Transfer:
     transfer: Transfer = op.value[1]
     return transfer
+
+
+def has_transfer_list(read: Op | Pair) -> bool:
+    return "transfers" in (read.value[1] or ())
 
 
 def listed_transfers(read: Op | Pair) -> list[int]:

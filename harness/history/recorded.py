@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from harness.history.columns import Columns, columns_of
 from harness.history.fault_timeline import fault_spans
 from harness.history.faults import refute_pauses
+from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import History, Op, Pair
 
 if TYPE_CHECKING:
@@ -177,7 +178,7 @@ class Recorded:
         for p in self.primary_pairs:
             if p.invoke.index >= start and p.invoke.f == "read" and p.type == "ok":
                 assert p.done is not None
-                values[p.done.value[0]] = p.done.value[1]
+                values[key_of(p.done)] = payload_of(p.done)
         return values or None
 
     @cached_property

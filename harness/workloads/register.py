@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import key_of
+from harness.history.keyed_values import key_of, register_value_of
 from harness.history.operations import Op
 from harness.models.register import CasRegister
 from harness.workloads.base import (
@@ -95,7 +95,7 @@ class RegisterOps(msgspec.Struct, frozen=True):
             return replace(self, node=op.node, is_due=self.node is not None).update(ctx, op)
         if key_of(op) != self.key:
             return replace(self, fresh=key_of(op)) if op.f == "write" else self
-        value = op.value[1]
+        value = register_value_of(op)
         # A compare-and-set completes as [expected, new] or [expected, new, found]. The key holds
         # `new` unless another value was found.
         if isinstance(value, list):

@@ -19,7 +19,7 @@ from harness.checkers.isolation.levels import LEVELS
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
-from harness.history.keyed_values import key_of
+from harness.history.keyed_values import key_of, micro_operations_of
 from harness.history.operations import Op
 from harness.models.transactions import Transactions
 from harness.workloads.base import Workload, final_reads, in_worker_groups, is_list, is_number
@@ -54,7 +54,7 @@ class ReadsAndWrites(msgspec.Struct, frozen=True):
         if ctx.rng.randrange(100) < self.reads_percent:
             return self._read(ctx), self
         op = self._write(ctx)
-        written = sum(kind != "r" for kind, _, _ in op.value[1])
+        written = sum(step.kind != "r" for step in micro_operations_of(op))
         return op, replace(self, count=self.count + written)
 
     def update(self, ctx: Context, op: Op, /) -> Generator:

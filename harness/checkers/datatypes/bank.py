@@ -14,7 +14,13 @@ from harness.checkers.isolation.levels import forbidden_anomalies
 from harness.checkers.linearizability.checker import check_columns, unknown_unless_write_observed
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import columns_of
-from harness.history.keyed_values import balances_of, key_of, listed_transfers, transfer_of
+from harness.history.keyed_values import (
+    balances_of,
+    has_transfer_list,
+    key_of,
+    listed_transfers,
+    transfer_of,
+)
 from harness.history.operations import NEMESIS, History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -128,7 +134,7 @@ class _TransferList:
         self._findings = findings
         self._pairs = pairs
         self._reads = [p for p in pairs if p.invoke.f == "read" and p.type == "ok"
-                       and TRANSFERS_FIELD in p.value[1]]  # fmt: skip
+                       and has_transfer_list(p)]  # fmt: skip
         self._by_number = {
             transfer_of(p.invoke)[NUMBER_FIELD]: p for p in pairs if p.invoke.f != "read"
         }

@@ -208,7 +208,7 @@ def _check_reads_of_key(
                 saw = f"{format_count(len(value), 'value')} without it"
                 _report_missed_write(findings, read, saw, None, lost, last_seen)
             continue
-        shown = by_value.get(number_of(read))
+        shown = None if value is None else by_value.get(number_of(read))
         if value is None or (shown is not None and _completion_index(shown) < latest.invoke.index):
             seen = "nothing" if shown is None else str(value)
             _report_missed_write(findings, read, seen, shown, latest, last_seen)

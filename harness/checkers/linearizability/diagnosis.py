@@ -29,6 +29,7 @@ from harness.checkers.linearizability.wrong_values import (
 from harness.checkers.witness import Diagnosis, Witness
 from harness.history import Pair
 from harness.history.columns import OPEN, Marker, freeze
+from harness.history.keyed_values import payload_of
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.history.timestamps import has_real_timestamps
@@ -300,7 +301,7 @@ def diagnose_stored_witness(witness: Witness, recorded: Recorded) -> Diagnosis |
         known = pair.type == "ok" and pair.done is not None
         ret = pair.done.index if known and pair.done is not None else OPEN
         return Entry(
-            pair.invoke.f, freeze(pair.value[1]), known, pair.invoke.index, ret, pair, True
+            pair.invoke.f, freeze(payload_of(pair)), known, pair.invoke.index, ret, pair, True
         )
 
     key_entries = [

@@ -23,6 +23,7 @@ from harness.checkers.linearizability.operation_text import shown_value
 from harness.checkers.linearizability.prefixes import Prefix
 from harness.history import Pair
 from harness.history.columns import OPEN, freeze
+from harness.history.keyed_values import payload_of
 from harness.models.bank import TRANSFERS
 from harness.models.base import StringModel
 
@@ -330,7 +331,7 @@ def find_unwritten_value(
             writes.setdefault(value, []).append(pair)
     if isinstance(history.initial, str):  # a string may be composed of several writes
         failed = (pair for pair in history.attempts() if pair.type == "fail")
-        tried = [as_text(p.invoke.value[1] if read.keyed else p.invoke.value) for p in failed]
+        tried = [as_text(payload_of(p.invoke) if read.keyed else p.invoke.value) for p in failed]
         text = as_text(seen.value)
         appends = any(pair.invoke.f in INSERTS for pair in history.attempts())
         count, pieces = _count_concatenations(

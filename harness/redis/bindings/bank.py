@@ -12,7 +12,13 @@ from harness.checkers.datatypes.bank import NUMBER_FIELD, TRANSFERS_FIELD
 from harness.checkers.verdict import Checker
 from harness.generators import Generator
 from harness.history.exchanges import Exchange
-from harness.history.keyed_values import key_of, transfer_of
+from harness.history.keyed_values import (
+    balances_of,
+    has_transfer_list,
+    key_of,
+    listed_transfers,
+    transfer_of,
+)
 from harness.history.operations import Op, Pair
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
@@ -72,14 +78,18 @@ class RedisBank(Bank, UsesCommands):
         return {**super().claims(), **log_claims(self, self.options)}
 
     def exchanges(self, pair: Pair, key: str) -> list[Exchange]:
-        value = pair.value[1] or {}
         if pair.invoke.f == "read":
-            balances = ", ".join(str(n) for name, n in value.items() if name != TRANSFERS_FIELD)
+            is_ok = pair.type == "ok"
+            seen = ", ".join(map(str, balances_of(pair).values())) if is_ok else ""
             return [
-                Exchange(f"GET each account of {key}", balances),
-                Exchange(f"LRANGE {key}/done 0 -1", value.get(TRANSFERS_FIELD)),
+                Exchange(f"GET each account of {key}", seen),
+                Exchange(
+                    f"LRANGE {key}/done 0 -1",
+                    listed_transfers(pair) if has_transfer_list(pair) else None,
+                ),
             ]
-        source, target = (f"{key}/{value[side]}" for side in ("from", "to"))
+        value = transfer_of(pair)
+        source, target = (f"{key}/{account}" for account in (value["from"], value["to"]))
         number, balances = value[NUMBER_FIELD], value.get("balances", ["…", "…"])
         if pair.invoke.f == "transfer-script":
             command = (

@@ -10,7 +10,7 @@ from harness.checkers.datatypes.expiry import ClockErrors, check_expiring
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
-from harness.history.keyed_values import generated_command_of, key_of
+from harness.history.keyed_values import generated_command_of, key_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.recorded_commands import command_of
@@ -276,9 +276,8 @@ def _count_effective_trims(recorded: Recorded, model: ServerModel, trims: Sequen
         for op in group_ops:
             if changes >= MAX_COUNTED_CHANGES:
                 return changes
-            value: Any = freeze(op.value[1])
-            after = model.followed(state, op.f, value)
-            changes += value[0][0] == SILENT_COMMAND and after != state
+            after = model.followed(state, op.f, freeze(payload_of(op)))
+            changes += generated_command_of(op).args[0] == SILENT_COMMAND and after != state
             state = after
     return changes
 
