@@ -223,7 +223,7 @@ XSETID_BELOW_DELETED_ID: Final = KnownBug(
     aspects=("last-generated-id", "entries-added", "max-deleted-entry-id"),
 )
 SORT_CRASH: Final = KnownBug(
-    id="sort-crash",
+    id="sort-missing-weight",
     summary="SORT can crash the server",
     reference=_KVROCKS_PAGE,
     versions=_KVROCKS,
@@ -231,7 +231,7 @@ SORT_CRASH: Final = KnownBug(
     trigger=lambda command, _: {"BY", "ALPHA"} <= set(command),
 )
 XREVRANGE_CRASH: Final = KnownBug(
-    id="xrevrange-crash",
+    id="xrevrange-without-start",
     summary="XREVRANGE can crash the server",
     reference=_KVROCKS_PAGE,
     versions=_KVROCKS,
@@ -247,7 +247,7 @@ PIPELINE_AFTER_TIMEOUT: Final = KnownBug(
     trigger=lambda command, _: any(each.startswith("0.00") for each in command),
 )
 STREAM_READ_CRASH: Final = KnownBug(
-    id="stream-read-crash",
+    id="blocking-read-in-script",
     summary="XREAD or XREADGROUP can crash the server",
     reference=_KVROCKS_PAGE,
     versions=_KVROCKS,
@@ -256,7 +256,7 @@ STREAM_READ_CRASH: Final = KnownBug(
     trigger=lambda command, _: " BLOCK 1 " in " ".join(command),
 )
 GEO_SEARCH_HANG: Final = KnownBug(
-    id="geo-search-hang",
+    id="negative-radius",
     summary="a geospatial search can fail to return",
     reference=_KVROCKS_PAGE,
     versions=_KVROCKS,
