@@ -108,7 +108,9 @@ class CommandWithTestFile(Command):
         arguments = [positional] if isinstance(positional, str) else positional
         first, *others = arguments if isinstance(arguments, list | tuple) and arguments else ["-"]
         if first.startswith("-") or "help" in typed or "h" in typed:
-            is_ignored = "resume" not in typed and _ignores_default_file(args)
+            # A matrix parses each of its runs with `run`, after it has read the test file itself.
+            is_nested = ctx.parent is not None and ctx.parent.invoked_subcommand != ctx.info_name
+            is_ignored = not is_nested and "resume" not in typed and _ignores_default_file(args)
             remaining = super().parse_args(ctx, args)
             if is_ignored:
                 advice = f"to use it, run `harness {self.name} {DEFAULT_FILE}`"

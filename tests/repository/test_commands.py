@@ -173,6 +173,8 @@ class PageRunner:
         print(f"{self.output}exit code {code}")
         # `eval` and background jobs hide the exit code of a command that failed.
         errors = re.findall(r"^(?:harness: |Traceback).*", self.output, re.MULTILINE)
+        if "test.toml" not in command:  # a page's files exist before its first command
+            errors = [each for each in errors if not each.startswith("harness: ignoring test.toml")]
         assert not errors, f"{command}\n{self.output}"
         return code
 
