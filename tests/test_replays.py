@@ -154,6 +154,7 @@ class Planted(RedisModel):
         return connection
 
 
+@pytest.mark.soak
 @pytest.mark.real
 @pytest.mark.parametrize("trace", [(), ("--trace",)], ids=["without a trace", "with a trace"])
 def test_replay_finds_a_planted_source_of_randomness(

@@ -82,6 +82,7 @@ def test_a_matrix_and_a_selftest_run_on_dask(
     assert [*tmp_path.glob("selftest-memorydb-1/reply-before-commit/*/*/report.html")]
 
 
+@pytest.mark.soak
 def test_hunt_on_dask_matches_a_local_hunt_even_if_a_worker_is_killed(
     cluster: DaskCluster, tmp_path: Path
 ) -> None:

@@ -190,6 +190,7 @@ def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:
     assert "\ninvalid  redis-model set" in output
 
 
+@pytest.mark.soak
 @pytest.mark.real
 @pytest.mark.parametrize("option", options_with_outcome("hunt", WORKS))
 def test_hunt_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
@@ -228,6 +229,7 @@ def test_a_hunt_generates_runs_that_suit_the_system(
         assert len({spec.workload for spec in specs}) > 1
 
 
+@pytest.mark.soak
 @pytest.mark.real
 @pytest.mark.parametrize("option", options_with_outcome("matrix", WORKS, AFTER_DASHES))
 def test_matrix_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:

@@ -100,6 +100,7 @@ def run_outside_engine_network(
     return RunResult(done.returncode, done.stdout, done.stderr)
 
 
+@pytest.mark.soak
 def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     engine: Engine, tmp_path: Path
 ) -> None:

@@ -50,6 +50,7 @@ def clean(engine: Engine, tmp_path: Path) -> Iterator[None]:
     assert differences(before, snapshot(client=engine.client(), folders=[tmp_path])) == {}
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("clean")
 def test_memorydb_stays_linearizable_in_containers(engine: Engine, tmp_path: Path) -> None:
     result = run_in_docker(

@@ -164,6 +164,7 @@ def test_a_driver_finds_the_leader_and_its_crash_makes_the_run_unknown(nothing_l
     assert {(op["type"], op["node"]) for op in done} == {("info", "n2")}
 
 
+@pytest.mark.soak
 @pytest.mark.real
 @pytest.mark.parametrize(("reads", "code"), [("linearizable", 0), ("serializable", 1)])
 def test_the_javascript_client_finds_stale_reads_in_etcd(nothing_left, reads, code):

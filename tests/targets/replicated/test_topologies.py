@@ -395,6 +395,7 @@ def test_a_coordinated_failover_loses_nothing(nothing_left: Path) -> None:
     assert results.claims["set"].valid is True, results.why
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("balancer", ["role", "sentinels"])
 def test_clients_follow_a_failover_through_haproxy(nothing_left: Path, balancer: str) -> None:
     skip_unless_available(shutil.which("haproxy") is not None, "haproxy is missing")
