@@ -147,7 +147,7 @@ def test_violations_are_grouped_by_kind() -> None:
                       "coverage": Verdict(valid=True, why="x")})  # fmt: skip
     html = render(document(RECORD, results, Recorded(stale_read_history(2))), Path("results/x"))
     text = text_of(html.partition('<template id="document"')[0])
-    text = text[text.index("7 is lost Found by") :]
+    text = text[text.index("7 is lost Failed check") :]
     assert re.findall("7 is lost|4 more of this type|7 is read twice", text) == [
         "7 is lost", "4 more of this type", "7 is lost", "7 is read twice"]  # fmt: skip
     assert "1.500 s client 3 at n1 (primary): add &lt;7&gt;; outcome unknown" in text
