@@ -42,7 +42,10 @@ SLEEP = "time.sleep(60)"
 
 
 def spec_in(folder: Path, code: str = SLEEP, name: str = "n1") -> ProcessSpec:
-    (folder / "server.py").write_text(SERVER)
+    module = folder / "server.py"
+    # A process that is starting would execute the empty file if the module were rewritten.
+    if not module.exists():
+        module.write_text(SERVER)
     return ProcessSpec(
         name=name, node=name, argv=python_command("server", code),
         env={"PYTHONPATH": str(folder)}, fork_after_imports=["json", "not_installed"],
@@ -158,10 +161,13 @@ def test_a_cancelled_start_leaves_no_process(tmp_path: Path) -> None:
 
     async def scenario(manager: ProcessManager) -> None:
         await manager.start(spec_in(tmp_path))
+        server = parent_of(manager.pid("n1"))
+        os.kill(server, signal.SIGSTOP)  # an immediate reply would complete the start
         starting = asyncio.create_task(
             manager.start(spec_in(tmp_path, f"print(os.getpid(), flush=True); {SLEEP}", "n2"))
         )
         await asyncio.sleep(0)  # sends the request
+        os.kill(server, signal.SIGCONT)
         wait_until(lambda: log.read_text().count("\n") == 2)  # blocks, so the reply stays unread
         starting.cancel()
         await until(lambda: status(int(log.read_text().splitlines()[1])) is None)
