@@ -222,13 +222,13 @@ XSETID_BELOW_DELETED_ID: Final = KnownBug(
     comparisons=("aof-rewrite",),
     aspects=("last-generated-id", "entries-added", "max-deleted-entry-id"),
 )
+# The arguments that crash or hang Kvrocks are withheld, so fuzzers avoid the whole commands.
 SORT_CRASH: Final = KnownBug(
     id="sort-missing-weight",
     summary="SORT can crash the server",
     reference=_KVROCKS_PAGE,
     versions=_KVROCKS,
     commands=("SORT", "SORT_RO"),
-    trigger=lambda command, _: {"BY", "ALPHA"} <= set(command),
 )
 XREVRANGE_CRASH: Final = KnownBug(
     id="xrevrange-without-start",
@@ -236,7 +236,6 @@ XREVRANGE_CRASH: Final = KnownBug(
     reference=_KVROCKS_PAGE,
     versions=_KVROCKS,
     commands=("XREVRANGE",),
-    trigger=lambda command, _: len(command) == 3,
 )
 PIPELINE_AFTER_TIMEOUT: Final = KnownBug(
     id="pipeline-after-timeout",
@@ -252,8 +251,6 @@ STREAM_READ_CRASH: Final = KnownBug(
     reference=_KVROCKS_PAGE,
     versions=_KVROCKS,
     commands=("XREAD", "XREADGROUP"),
-    # Blocked clients use other timeouts, so they are still tested.
-    trigger=lambda command, _: " BLOCK 1 " in " ".join(command),
 )
 GEO_SEARCH_HANG: Final = KnownBug(
     id="negative-radius",
@@ -268,7 +265,6 @@ GEO_SEARCH_HANG: Final = KnownBug(
         "GEOSEARCH",
         "GEOSEARCHSTORE",
     ),
-    trigger=lambda command, _: bool(re.search(r" -\S+ (\S+ )?(K?M|FT|MI)\b", " ".join(command))),
 )
 
 # --- waiting clients

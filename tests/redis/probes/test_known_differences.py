@@ -144,13 +144,17 @@ def test_excuse_needs_the_version_the_comparison_and_the_command(
         ("valkey 8.0.1", "bitfield k overflow fail", "BITFIELD k OVERFLOW SAT"),
         ("valkey 8.0.1", "SORT k BY w ALPHA STORE d", "SORT k BY w ALPHA"),
         ("redis 7.0.15", "ZADD k 5e-324 a", "ZADD k 1e-20 a"),
-        ("kvrocks 2.14.0", "GEORADIUS k 1 1 -1 km", "GEORADIUS k -1 1 1 km"),
-        ("kvrocks 2.14.0", "XREAD BLOCK 1 STREAMS k $", "XREAD BLOCK 0 STREAMS k $"),
     ],
 )
 def test_only_the_triggering_form_is_avoided(version: str, avoided: str, allowed: str) -> None:
     assert to_avoid(avoided.encode().split(), version)
     assert not to_avoid(allowed.split(), version)
+
+
+@pytest.mark.parametrize("name", ["SORT", "XREVRANGE", "XREAD", "GEOSEARCH"])
+def test_whole_commands_are_avoided_only_on_affected_kvrocks(name: str) -> None:
+    versions = ["kvrocks 2.14.0", "kvrocks 2.15.0", "redis 7.0.15", ""]
+    assert [each for each in versions if to_avoid([name], each)] == versions[:1]
 
 
 def test_rewrite_may_drop_only_pending_entries_that_were_deleted() -> None:
