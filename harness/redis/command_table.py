@@ -24,6 +24,10 @@ DATABASE_WRITES: Final = FLUSHES | {"SWAPDB"}
 KEY_LISTINGS: Final = frozenset({"KEYS", "RANDOMKEY", "SCAN"})
 # The commands that a server executes at once after MULTI.
 NEVER_QUEUED: Final = frozenset({"DISCARD", "EXEC", "MULTI", "QUIT", "RESET", "WATCH"})
+# Writes that may change only a stream's consumer groups or counters, which aborts no WATCH.
+STREAM_METADATA_WRITES: Final = frozenset(
+    {"XACK", "XACKDEL", "XAUTOCLAIM", "XCLAIM", "XDELEX", "XGROUP", "XNACK", "XREADGROUP", "XSETID"}
+)
 # The position of each blocking pop's timeout, which is in seconds. Other timeouts are in ms.
 BLOCKING_POPS: Final[Mapping[str, int]] = {
     **dict.fromkeys(("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX"), -1),

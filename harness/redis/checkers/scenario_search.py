@@ -26,6 +26,7 @@ from typing import Any, Final, NamedTuple
 from harness.models.base import INCONSISTENT
 from harness.redis.checkers.commands import error_in
 from harness.redis.checkers.scenario_actions import FLUSHES, UNKNOWN, Action
+from harness.redis.command_table import BLOCKING_POPS, STREAM_METADATA_WRITES, timeout_position
 
 MAX_STATES: Final = 20_000
 FOREVER: Final = 1 << 60
@@ -35,9 +36,6 @@ MIN_TIMEOUT_FRACTION: Final = 0.7
 # The time within which a responsive server notices that a client has disconnected.
 DISCONNECT_NOTICE_US: Final = 25_000
 UNMODIFIED, MAYBE_MODIFIED, MODIFIED = range(3)  # whether a watched key was changed
-# Redis does not count these commands as modifications of a watched key.
-_IGNORED_BY_WATCH: Final = ("XREADGROUP", "XACK", "XCLAIM", "XAUTOCLAIM", "XGROUP", "XSETID")
-_BLOCKING_POPS: Final = ("BLPOP", "BRPOP", "BLMOVE", "BZPOPMIN", "BZPOPMAX")
 
 
 class ScenarioConditions(NamedTuple):
@@ -408,7 +406,7 @@ class LinearizationSearch:
         if not self._model.reads("read", (args,)):
             named = {key.encode() for key in self._model.keys_of(args)}
             state = _with_data(state, data, named | changed, MAYBE_MODIFIED)
-        return _with_data(state, data, set() if args[0] in _IGNORED_BY_WATCH else changed)
+        return _with_data(state, data, set() if args[0] in STREAM_METADATA_WRITES else changed)
 
 
 def _with_watch_state(state: SearchState, connection: int, watch_state: WatchState) -> SearchState:
@@ -435,9 +433,8 @@ def _with_data(
 
 def _timeout_us(args: Any) -> float | None:
     """Return the timeout of a blocking command in µs; None for other commands."""
-    if args[0] in _BLOCKING_POPS:
-        return float(args[-1]) * 1e6
-    return int(args[2]) * 1e3 if args[:2] == ("XREAD", "BLOCK") else None
+    at = timeout_position(args)
+    return None if at is None else float(args[at]) * (1e6 if args[0] in BLOCKING_POPS else 1e3)
 
 
 def _single_key_variants(args: Any, reply: Any) -> list[Any]:
@@ -446,8 +443,8 @@ def _single_key_variants(args: Any, reply: Any) -> list[Any]:
     A command blocked on several keys is served from the key that was written first, not from the
     first key that it names.
     """
-    if args[0] in _BLOCKING_POPS and isinstance(reply, tuple) and reply[0] in args[2:-1]:
+    if BLOCKING_POPS.get(args[0]) != -1 or args[0] in ("BLMOVE", "BRPOPLPUSH"):
+        return [args]
+    if isinstance(reply, tuple) and reply[0] in args[2:-1]:
         return [(args[0], reply[0], args[-1])]
-    if args[0] in _BLOCKING_POPS and args[0] != "BLMOVE" and reply == UNKNOWN:
-        return [(args[0], key, args[-1]) for key in args[1:-1]]
-    return [args]
+    return [(args[0], key, args[-1]) for key in args[1:-1]] if reply == UNKNOWN else [args]

@@ -13,14 +13,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any, Final
 
+from harness.redis.command_table import STREAM_METADATA_WRITES
 from targets.engine.state import State
 
-# On an existing stream, these commands do not invalidate a WATCH.
-_GROUP_COMMANDS: Final = frozenset(
-    {"XACK", "XAUTOCLAIM", "XCLAIM", "XGROUP|CREATE", "XGROUP|CREATECONSUMER",
-     "XGROUP|DELCONSUMER", "XGROUP|DESTROY", "XGROUP|SETID", "XREADGROUP", "XSETID",
-     "XACKDEL", "XDELEX", "XNACK"}
-)  # fmt: skip
 # These commands return 0 only for an absent key. XLEN also returns 0 for an empty stream.
 EMPTY_IF_ABSENT: Final = frozenset({"EXISTS", "LLEN", "HLEN", "SCARD", "ZCARD"})
 _DELETING: Final = frozenset({"DEL", "GETDEL", "UNLINK"})
@@ -28,7 +23,7 @@ _DELETING: Final = frozenset({"DEL", "GETDEL", "UNLINK"})
 
 def keys_ignored_by_watch(name: str, keys: Collection[bytes], state: State) -> Collection[bytes]:
     """Return the keys that a command may write in `state` without invalidating a WATCH."""
-    if name in _GROUP_COMMANDS:
+    if name.partition("|")[0] in STREAM_METADATA_WRITES:
         return [key for key in keys if key in state.values]
     return ()
 
