@@ -14,6 +14,7 @@ from typing import Any
 
 from harness.host import Host
 from harness.points import sometimes
+from harness.redis.command_table import NEVER_QUEUED
 from harness.redis.resp import Command, Error
 from targets.engine.encodings import DEFAULT
 from targets.engine.protocol import ConfigurableEngine, Engine, Outcome
@@ -57,8 +58,6 @@ UNBLOCKED = Error(
 
 COMMANDS_PER_CLOCK_READ = 16  # fast commands executed between two clock reads
 MAX_FAST_COMMAND_NS = 100_000  # assumed upper bound on the duration of a fast command
-# The commands that execute immediately between MULTI and EXEC, as in Redis.
-_UNQUEUED_COMMANDS = ("EXEC", "DISCARD", "QUIT", "RESET", "MULTI", "WATCH")
 
 # A handler for a command that the node implements itself. It must reply, or block the session.
 Run = Callable[["Node", Connection, Command], None]
@@ -326,7 +325,7 @@ class Node:
             elif self.pauses.postpone_if_paused(session, command, spec):
                 return
         if session.queued is not None and not (
-            spec is not None and spec.has_valid_arity(command) and spec.name in _UNQUEUED_COMMANDS
+            spec is not None and spec.has_valid_arity(command) and spec.name in NEVER_QUEUED
         ):
             self._queue_in_transaction(session, command, spec, error)
         elif error is not None and session.queued is not None and session.last_command == "EXEC":
