@@ -8,6 +8,7 @@ from typing import Final, Literal
 
 import msgspec
 
+from harness.redis.command_table import COMMANDS
 from harness.redis.differential.generation import inner_commands
 from harness.redis.resp import Command
 
@@ -18,7 +19,6 @@ NEAR_MS: Final = 300_000
 CONTROL: Final = frozenset(
     {b"MULTI", b"EXEC", b"DISCARD", b"SELECT", b"CONFIG", b"DEBUG", b"HELLO", b"CLIENT"}
 )
-_CONTAINERS: Final = (b"XGROUP", b"XINFO", b"FUNCTION", b"SCRIPT")
 _PLAIN: Final = re.compile(rb"[^\x00-\x20\x7f-\xff\"'\\]+")
 _ESCAPED: Final = re.compile(rb'[^\x20-\x7e]|["\\]')
 _ESCAPES: Final = {b'"': b'\\"', b"\\": b"\\\\", b"\n": b"\\n"}
@@ -65,8 +65,7 @@ def commands_of(actions: Iterable[Action]) -> list[Command]:
 
 def name_of(command: Command) -> str:
     """Return the name of a command, with its subcommand."""
-    length = 2 if command[0].upper() in _CONTAINERS else 1
-    return b" ".join(command[:length]).decode("latin-1").upper()
+    return COMMANDS.name_of(command).replace("|", " ")
 
 
 def last_write(actions: Sequence[Action]) -> Command | None:
