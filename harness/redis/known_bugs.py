@@ -21,6 +21,8 @@ _PROPAGATION: Final[tuple[Comparison, ...]] = ("replica", "aof")
 _UNFIXED: Final = {"redis": "..8.9", "valkey": "..9.2"}
 _KVROCKS: Final = {"kvrocks": "..2.15"}  # later versions are untested, so they get no excuse
 _KVROCKS_PAGE: Final = "docs/findings/kvrocks.md"
+_GEO_SEARCHES: Final = ("GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER", "GEORADIUSBYMEMBER_RO",
+                        "GEOSEARCH", "GEOSEARCHSTORE")  # fmt: skip
 _SUBNORMAL: Final = re.compile(r"[-(\d.]+E-3[12]\d")
 
 
@@ -32,6 +34,7 @@ class KnownBug:
         reference: The upstream issue or pull request.
         versions: By product, the affected ranges as `FIRST..FIXED`. `FIRST` may be empty. For an
             unfixed bug, `FIXED` is the first untested release, so that a later fix is verified.
+        comparisons: The comparisons that the bug disturbs. Differential runs ignore it if empty.
         aspects: The aspects of a key in which a copy may differ. If a bug has commands but no
             aspects, its effect resembles any other bug, so fuzzers avoid its trigger instead.
         commands: The names of the commands that can cause the difference; empty for any command.
@@ -257,14 +260,26 @@ GEO_SEARCH_HANG: Final = KnownBug(
     summary="a geospatial search can fail to return",
     reference=_KVROCKS_PAGE,
     versions=_KVROCKS,
-    commands=(
-        "GEORADIUS",
-        "GEORADIUS_RO",
-        "GEORADIUSBYMEMBER",
-        "GEORADIUSBYMEMBER_RO",
-        "GEOSEARCH",
-        "GEOSEARCHSTORE",
-    ),
+    commands=_GEO_SEARCHES,
+)
+
+# --- commands that the model excludes
+
+GEO_SEARCH_OF_ABSENT_KEY: Final = KnownBug(
+    id="geo-search-of-absent-key",
+    summary="a geospatial search does not validate its arguments if the key is absent",
+    reference="redis 9271",
+    versions={"redis": "..6.2.6"},
+    comparisons=(),
+    commands=_GEO_SEARCHES,
+)
+FIELD_EXPIRY_COMMANDS: Final = KnownBug(
+    id="field-expiry-commands",
+    summary="commands for the TTLs of hash fields can break a connection or a history",
+    reference="docs/findings/track-record.md",
+    versions={"valkey": "9.0..9.1"},
+    comparisons=(),
+    commands=("HPERSIST", "HSETEX", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"),
 )
 
 # --- waiting clients

@@ -111,10 +111,11 @@ _SHAPES: Final[Mapping[KnownBug, Callable[[StateDifference, Part], bool]]] = {
 
 @functools.cache
 def _known_in(version: str) -> list[KnownBug]:
+    bugs = [known for known in KNOWN_BUGS if known.comparisons]
     if not version:  # INFO is not permitted; late expiry is too harmful to excuse on suspicion
         # Avoiding whole commands for the sake of Kvrocks would leave too much untested.
-        return [k for k in KNOWN_BUGS if k is not RELATIVE_TTL and "kvrocks" not in k.versions]
-    return [known for known in KNOWN_BUGS if known.affects(Version.parse(version))]
+        return [k for k in bugs if k is not RELATIVE_TTL and "kvrocks" not in k.versions]
+    return [known for known in bugs if known.affects(Version.parse(version))]
 
 
 def excuse(

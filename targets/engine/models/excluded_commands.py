@@ -9,9 +9,10 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from harness.redis.command_table import SCRIPTS
+from harness.redis.known_bugs import FIELD_EXPIRY_COMMANDS, GEO_SEARCH_OF_ABSENT_KEY
 from harness.redis.version import Version
 from targets.engine.introspection.syntax import RANDOM
-from targets.engine.models.replies import GEO_SEARCH_COMMANDS, TTL_REPLY_UNITS_MS, uppercase_args
+from targets.engine.models.replies import TTL_REPLY_UNITS_MS, uppercase_args
 from targets.engine.version import VALKEY_9_0
 
 RANDOM_MEMBER_COMMANDS: Final = ("SPOP", "SRANDMEMBER")
@@ -40,10 +41,8 @@ _EXCLUDED_OPTIONS: Final = frozenset(
     {"*", "~", "BY", "GET", "GT", "LT", "DB", "BYLEX", "TIME", "IDLE", "ANY", "BYPOLYGON",
      "IDMP", "IDMPAUTO", "IFNE"}
 )  # fmt: skip
-# Commands whose known bugs in Valkey 9.0 would break a connection or a history; see the tests.
-_BROKEN_IN_VALKEY_9_0: Final = frozenset(
-    {"HPERSIST", "HSETEX", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"}
-)
+# The model's version has no patch level, so a bug of a first release excludes the whole series.
+_BUGS: Final = (FIELD_EXPIRY_COMMANDS, GEO_SEARCH_OF_ABSENT_KEY)
 
 
 def is_excluded_command(name: str, version: Version) -> bool:
@@ -52,9 +51,7 @@ def is_excluded_command(name: str, version: Version) -> bool:
         name in _EXCLUDED_COMMANDS
         # the engine returns Valkey's error messages, not Redis's
         or (name == "MSETEX" and version.kind == "redis")
-        or (version == VALKEY_9_0 and name in _BROKEN_IN_VALKEY_9_0)
-        # Up to Redis 6.2.5, geo searches do not validate their arguments if the key is absent.
-        or (version.number < (7, 0) and name in (*GEO_SEARCH_COMMANDS, "GEOSEARCHSTORE"))
+        or any(name in bug.commands and bug.affects(version) for bug in _BUGS)
     )
 
 

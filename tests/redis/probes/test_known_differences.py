@@ -15,6 +15,7 @@ from harness.redis.probes.known_differences import excuse, to_avoid
 from harness.redis.probes.state import StateDifference, differences
 from harness.redis.probes.state_reader import StateReader
 from harness.redis.version import Version
+from targets.engine.models.excluded_commands import is_excluded_command
 from tests.support.exploration import soak
 from tests.support.live_redis import redis_server
 from tests.support.redis_plugin.fake_nodes import KEYS, SETUP_COMMANDS, FakeNode, primary, replica
@@ -155,6 +156,12 @@ def test_only_the_triggering_form_is_avoided(version: str, avoided: str, allowed
 def test_whole_commands_are_avoided_only_on_affected_kvrocks(name: str) -> None:
     versions = ["kvrocks 2.14.0", "kvrocks 2.15.0", "redis 7.0.15", ""]
     assert [each for each in versions if to_avoid([name], each)] == versions[:1]
+
+
+def test_commands_that_only_the_model_excludes_are_not_avoided() -> None:
+    for name, version in (("HSETEX", "valkey 9.0.0"), ("GEOSEARCH", "redis 6.2.0")):
+        assert is_excluded_command(name, Version.parse(version))
+        assert not to_avoid([name], version)
 
 
 def test_rewrite_may_drop_only_pending_entries_that_were_deleted() -> None:
