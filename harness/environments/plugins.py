@@ -23,8 +23,6 @@ from harness.errors import UsageError
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 
-EXECUTABLES = "harness.executables"
-
 # The command-line option that selects containers, for the error messages of `Discovery` plugins.
 SELECTION_FLAG = "--label"
 
@@ -94,6 +92,11 @@ class Rewriter(Protocol):
         ...
 
 
+EXECUTABLES = registry.Group[Executable]("harness.executables")
+_DISCOVERIES = registry.Group[Discovery]("harness.discovery")
+_REWRITERS = registry.Group[type[Rewriter]]("harness.rewriters")
+
+
 def executables() -> dict[str, Executable]:
     return _load_all(EXECUTABLES)
 
@@ -102,8 +105,7 @@ def executable(kind: str) -> Executable:
     """Return the `Executable` registered as `kind`, or else one that searches the PATH."""
     if kind not in registry.names(EXECUTABLES):
         return Executable(kind, partial(_find_on_path, kind))
-    found: Executable = registry.load(EXECUTABLES, kind)
-    return found
+    return registry.load(EXECUTABLES, kind)
 
 
 def find_program(env: Environment, name: str, given: str | None = None) -> str:
@@ -153,12 +155,12 @@ def announced_hosts(address: Address, credentials: Credentials) -> list[str]:
 
 
 def _discoveries() -> Iterable[Discovery]:
-    return _load_all("harness.discovery").values()
+    return _load_all(_DISCOVERIES).values()
 
 
 def rewriters() -> list[Rewriter]:
-    return [kind() for kind in _load_all("harness.rewriters").values()]
+    return [kind() for kind in _load_all(_REWRITERS).values()]
 
 
-def _load_all(group: str) -> dict[str, Any]:
+def _load_all(group: registry.Group[registry.T_co]) -> dict[str, registry.T_co]:
     return {name: registry.load(group, name) for name in registry.names(group)}

@@ -251,7 +251,7 @@ def _candidate_model_names(subject: HistoryUnderCheck) -> list[str]:
     its extra operations.
     """
     used = {p.invoke.f for p in subject.recorded.pairs}
-    kinds = {load("harness.models", name): name for name in names("harness.models")}
+    kinds = {load(named_models.GROUP, name): name for name in names(named_models.GROUP)}
     return [
         name
         for kind, name in kinds.items()

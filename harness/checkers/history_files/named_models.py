@@ -19,12 +19,14 @@ from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.models.base import INCONSISTENT, Model, UnknownOperation
 from harness.models.initial import PerKey, initial_of
 from harness.models.transactions import Transactions
-from harness.registry import load
+from harness.registry import Group, load
+
+GROUP = Group[type[Model]]("harness.models")
 
 
 def takes_initial(name: str) -> bool:
     """Return whether a model accepts an initial value."""
-    return "initial" in inspect.signature(load("harness.models", name)).parameters
+    return "initial" in inspect.signature(load(GROUP, name)).parameters
 
 
 def model(name: str, initial: Any, others: Iterable[str] = (), key: Hashable = None) -> Model:
@@ -37,7 +39,7 @@ def model(name: str, initial: Any, others: Iterable[str] = (), key: Hashable = N
         others: Further names to list in the error about an unknown name.
         key: The independent key that the model is for, if `initial` is a `PerKey`.
     """
-    model_class = load("harness.models", name, others)
+    model_class = load(GROUP, name, others)
     arguments = {}
     if initial is not None and not takes_initial(name):
         option = "--initial-per-key" if isinstance(initial, PerKey) else "--initial"
@@ -49,13 +51,10 @@ def model(name: str, initial: Any, others: Iterable[str] = (), key: Hashable = N
             initial = initial.of_group(key)
     if initial is not None:
         arguments["initial"] = initial
-    instance: Model = (_with_error_context(model_class, name) if ":" in name else model_class)(
-        **arguments
-    )
-    return instance
+    return (_with_error_context(model_class, name) if ":" in name else model_class)(**arguments)
 
 
-def _with_error_context(model_class: type, name: str) -> type:
+def _with_error_context(model_class: type[Model], name: str) -> type[Model]:
     """Subclass a user's model so that errors in its methods name the failing call."""
 
     def wrap_method(method: str, call: Callable[..., Any]) -> Callable[..., Any]:

@@ -15,6 +15,7 @@ from pathlib import Path
 import redis
 import redis.exceptions as rx
 
+from harness.db import TARGETS
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.search_path import python_command
 from harness.redis.binaries import find_server, version_of
@@ -181,7 +182,7 @@ def _configure_memorydb(folder: Path, options: Sequence[str]) -> Server:
     node = _memorydb_command_line("node", "n1", port, azs)
     commands["n1"] = [*node, "--node", f"n1=127.0.0.1:{port}"]
     commands["n1"] += [arg for option in options for arg in ("--option", option)]
-    version = load("harness.targets", REFERENCE).version
+    version = load(TARGETS, REFERENCE).version
     return Server(REFERENCE, version, port, folder, commands, azs)
 
 
