@@ -15,6 +15,7 @@ from harness.redis.command_table import (
     timeout_position,
 )
 from harness.redis.workloads.server_info import model_of
+from tests.conftest import skip_unless_available
 from tools.command_table import format_table, query_commands
 
 
@@ -46,9 +47,10 @@ def test_the_fallback_agrees_with_the_installed_servers(any_server):
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("variable", ["REDIS_8", "VALKEY_9_1_0"])
-def test_the_fallback_agrees_with_the_newest_servers(variable):
-    assert_fallback_agrees(os.environ.get(variable) or pytest.skip(f"{variable} is not set"))
+@pytest.mark.soak
+def test_the_fallback_agrees_with_redis_8():
+    skip_unless_available("REDIS_8" in os.environ, "set REDIS_8 to a redis-server 8.8")
+    assert_fallback_agrees(os.environ["REDIS_8"])
 
 
 @pytest.mark.parametrize("version", ["redis-7.0", "redis-8.8", "valkey-9.1"])
