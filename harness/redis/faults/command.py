@@ -69,7 +69,7 @@ class CommandFault(Definition):
         ),
         "key": Parameter(
             Annotated[str, Meta(min_length=1, max_length=MAX_TEXT)],
-            "a glob pattern that a key or channel of the command must match",
+            "a shell pattern (fnmatch) that a key or channel of the command must match",
             optional=True,
         ),
         "error": Parameter(
