@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
 from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import Tag, has_tag
@@ -78,6 +80,25 @@ def was_stopped(recorded: Recorded, node: str, begin: int, end: int) -> bool:
         for each in recorded.faults
         if begin <= each.injected and each.began <= end
     )
+
+
+def fault_behind_failover(recorded: Recorded, old: str, new: str, time: int) -> FaultSpan | None:
+    """Return the first fault that hit the primary `old` or separated it from its successor `new`.
+
+    Only faults count that were active at the promotion, which the harness saw at `time`. The label
+    of a partition is reduced to the two nodes, so that it fits into a headline and a drawing.
+    """
+    earliest = time - PROMOTION_DETECTION_DELAY_NS
+    for each in recorded.faults:
+        if not each.effective or each.promoted or not each.overlaps(earliest, time):
+            continue
+        grudge = each.details.get("grudge", {})
+        if each.fault.startswith("partition") and old in grudge.get(new, ()):
+            return replace(each, label=f"{old} was partitioned from {new}")
+        # Every partition lists the primaries of its time, even if it blocks none of their links.
+        if old in grudge or old in _detail_values({**each.details, "primaries": None}):
+            return each
+    return None
 
 
 def _explaining_promotion(

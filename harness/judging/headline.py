@@ -24,7 +24,12 @@ from harness.history.wording import label_faults
 from harness.judging.causes import likely_cause
 from harness.judging.impact import lost_of_acknowledged
 from harness.judging.short_names import with_short_names
-from harness.judging.violation_time import endpoints, loss_window_of, lost_at_stale_primary
+from harness.judging.violation_time import (
+    Replacement,
+    endpoints,
+    loss_window_of,
+    lost_at_stale_primary,
+)
 from harness.judging.violations import Violation, violations, with_diagnoses
 from harness.verdicts import UNKNOWN
 from harness.violations.wording import node_of, subject
@@ -34,6 +39,7 @@ INCONCLUSIVE: Final = "Inconclusive"
 # the most kinds of fault that the one-sentence summary of a valid run names
 MAX_FAULT_KINDS: Final = 3
 OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is its cause
+_AT_STALE_PRIMARY: Final = " at the stale primary"
 # Where a long headline may end, best first, with the least length that keeps enough of the reason.
 _CLAUSE_ENDS: Final = (("; ", 0), (r": |, (?=[a-z]{2})", 100))
 
@@ -188,9 +194,9 @@ def violation_headline(violation: Violation, recorded: Recorded) -> str:
     heading, summary = violation.heading, violation.summary or violation.sentence
     if violation.id == "availability":
         summary = summary.partition("; ")[0]  # the first clause describes the longest outage
-    return _first_that_fits(
-        [f"{heading}{cause}: {summary}", f"{heading}: {summary}", f"{heading}{cause}"]
-    )
+    # For a stale primary, the cause says more than the summary.
+    without_cause = [] if cause.startswith(_AT_STALE_PRIMARY) else [f"{heading}: {summary}"]
+    return _first_that_fits([f"{heading}{cause}: {summary}", *without_cause, f"{heading}{cause}"])
 
 
 def _cause_clause(violation: Violation, recorded: Recorded) -> str:
@@ -205,6 +211,8 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
         )
     elif pairs := endpoints(violation, recorded):
         first, exposing = pairs
+        if replaced := lost_at_stale_primary(violation, first, exposing, recorded):
+            return _stale_primary_clause(replaced)
         begin, end = (
             min(first.invoke.time, exposing.invoke.time),
             (exposing.done or exposing.invoke).time,
@@ -225,13 +233,18 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
             span=(violation.start_ns, violation.end_ns),
         )
         successor = node_of(exposing)
-        if found is None and lost_at_stale_primary(violation, first, exposing, recorded):
-            return f" at the stale primary {node_of(first)}, which {successor} had replaced"
         if found and found.clause == f"after {successor} was promoted":
             return f" {found.clause}{_partition_clause(recorded, node, successor, found.time)}"
     else:
         return ""
     return "" if found is None else f" {found.clause}"
+
+
+def _stale_primary_clause(replaced: Replacement) -> str:
+    """Name a replaced primary, its successor, and the fault that led to the failover."""
+    old, new, _, fault = replaced
+    clause = f"{_AT_STALE_PRIMARY} {old}, which {new} had replaced"
+    return clause if fault is None else f"{clause} after {fault.label}"
 
 
 def _partition_clause(recorded: Recorded, old: str | None, new: str | None, time: int) -> str:

@@ -16,12 +16,15 @@ from typing import Any, Final, NamedTuple
 
 from harness.checkers.accesses import accesses
 from harness.checkers.durability.promotions import Promotions
+from harness.history.events import Primaries
+from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import may_stop_processes
 from harness.history.keyed_values import elements_of, key_of, payload_of
 from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.judging.causes import fault_behind_failover
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.violations.wording import brief, node_of
@@ -44,6 +47,20 @@ class LossWindow(NamedTuple):
     since: int
     until: int
     node: str | None
+
+
+class Replacement(NamedTuple):
+    """The failover in which `new` replaced the primary `old`.
+
+    Attributes:
+        time: When `new` was first seen as the primary, in ns.
+        fault: The fault that affected `old` at that time, if any.
+    """
+
+    old: str
+    new: str
+    time: int
+    fault: FaultSpan | None
 
 
 class ViolationInterval(NamedTuple):
@@ -118,14 +135,24 @@ def may_involve_restart(results: Results, recorded: Recorded) -> bool:
 
 def lost_at_stale_primary(
     violation: Violation, write: Pair, exposing: Pair, recorded: Recorded
-) -> bool:
-    """Return whether the node that lacks a write had already replaced the node that accepted it."""
+) -> Replacement | None:
+    """Return how the node that accepted a lost write had been replaced before, if it had been."""
     old = node_of(write)
-    if violation.id != "lost-write" or old is None or not _writes(write, violation.value):
-        return False
+    if violation.rank != "lost" or old is None or not _writes(write, violation.value):
+        return None
     promotions, time = Promotions(recorded), write.invoke.time
-    current = promotions.other_primary(old, time) if promotions.term_count_at(old, time) else None
-    return current is not None and current[1] == node_of(exposing)
+    successor, current = promotions.successor(old, time), promotions.other_primary(old, time)
+    if successor is None or current is None:
+        return None
+    since, new = successor
+    # A failover can be abandoned after its promotion, so require that clients used a new primary.
+    if current[1] != node_of(exposing) and not any(
+        node == new and since <= at <= time
+        for event in recorded.events.of(Primaries)
+        for at, _, node in event.what.changes
+    ):
+        return None
+    return Replacement(old, new, since, fault_behind_failover(recorded, old, new, since))
 
 
 def _writes(pair: Pair, value: Any) -> bool:

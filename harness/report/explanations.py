@@ -24,7 +24,7 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_value
 from harness.history.timestamps import has_real_timestamps
 from harness.judging.short_names import name_anomaly, shorten_names
-from harness.judging.violation_time import LossWindow
+from harness.judging.violation_time import LossWindow, Replacement, endpoints, lost_at_stale_primary
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
 from harness.report.drawings import cycle, picture
@@ -146,12 +146,14 @@ class Explainer:
         *,
         keyed: bool = False,
         loss_window: LossWindow | None = None,
+        replaced: Replacement | None = None,
     ) -> Explanation:
         """Explain a counterexample: a set of operations that contradict each other.
 
         Args:
             keyed: Whether the operations' values are [key, value] pairs.
             loss_window: The interval in which the missing write was lost.
+            replaced: The failover that had replaced the node that accepted the missing write.
         """
         keys = _cycle_keys(witness.edges)
         by_index: dict[int, Operation] = {}
@@ -172,13 +174,18 @@ class Explainer:
             notes=_counterexample_notes(witness),
             others=[order.words for order in witness.orders[1:]],
             loss_window=loss_window,
+            replaced=replaced,
         )
 
     def violation(self, violation: Violation, loss_window: LossWindow | None = None) -> Explanation:
         """Explain a violation. `loss_window` is the interval in which its write was lost."""
+        pairs = endpoints(violation, self._recorded)
+        replaced = lost_at_stale_primary(violation, *pairs, self._recorded) if pairs else None
         if violation.witness is not None:
             sentence = name_anomaly(violation.sentence, violation.id)
-            return self.witness(violation.witness, sentence, loss_window=loss_window)
+            return self.witness(
+                violation.witness, sentence, loss_window=loss_window, replaced=replaced
+            )
         operations_shown = []
         for did in violation.operations:
             pair, stuck = self._recorded.by_index[did.index], did.index == violation.wrong
@@ -189,8 +196,9 @@ class Explainer:
         operations_shown = [self._as_sent(o, violation) for o in operations_shown]
         rows = () if violation.finding is None else violation.finding.rows
         explanation = self._build_explanation(
-            operations_shown, (), sentence=violation.sentence, rows=rows, loss_window=loss_window
-        )
+            operations_shown, (), sentence=violation.sentence, rows=rows, loss_window=loss_window,
+            replaced=replaced,
+        )  # fmt: skip
         reproduction = () if violation.finding is None else violation.finding.reproduction
         return msgspec.structs.replace(explanation, reproduction=reproduction)
 
@@ -227,6 +235,7 @@ class Explainer:
         notes: Sequence[str] = (),
         others: Sequence[str] = (),
         loss_window: LossWindow | None = None,
+        replaced: Replacement | None = None,
     ) -> Explanation:
         by_index = {o.index: o for o in operations_shown}
         style = picture.style_of(operations_shown, timed=self._timed)
@@ -245,6 +254,8 @@ class Explainer:
         seen = {index for step in steps[hidden:] for index in step.operations}
         visible = [o for o in operations_shown if o.index in seen] if hidden else operations_shown
         marks = self._fault_marks.between(visible, loss_window) if self._fault_marks else []
+        if self._fault_marks and replaced and visible:
+            marks = self._fault_marks.of_replacement(replaced, visible)
         return Explanation(
             sentence=shorten_names(sentence, self._recorded),
             operations=visible,

@@ -8,7 +8,7 @@ headline that matches no rule counts as false, so each new wording needs an entr
 from __future__ import annotations
 
 import re
-from itertools import product
+from itertools import pairwise, product
 
 from harness.history.events import Primaries
 from harness.history.names import key_name
@@ -17,6 +17,10 @@ CAUSE_PATTERN = re.compile(
     r"(?P<way>[Aa]fter|[Ww]hile) (?:(?P<count>\d+) (?:failovers or )?restarts of the primary"
     r"|(?P<node>n\d) was (?P<fault>promoted|killed|paused|partitioned from n\d))"
     r"(?: while partitioned from (?P<old>n\d))?"
+)
+STALE_PRIMARY_PATTERN = re.compile(
+    r"[Aa]t the stale primary (?P<old>n\d), which (?P<new>n\d) had replaced"
+    r"(?: after (?P<node>n\d) was (?P<fault>killed|paused|partitioned)(?: from n\d)?)?"
 )
 ANY_CAUSE_PATTERN = re.compile(r"^(After|While) |\d (after|while) ")
 KEYS_PATTERN = re.compile(r"\b(?:[Kk]ey|[Ll]ock)s? ([\w/]+(?:(?:, | and )\d[\w/]*)*)")
@@ -39,6 +43,8 @@ def false_statements(headline, violation, recorded):
     history = ViolationHistory(violation, recorded)
     # The rules compare values as text, without the quotes of strings.
     headline = headline.replace('""', "nothing").replace('"', "")
+    if stale := STALE_PRIMARY_PATTERN.search(headline):
+        headline = headline.replace(stale[0], "", 1).strip(" ,")
     cause = CAUSE_PATTERN.search(headline)
     text = headline if cause is None else headline.replace(cause[0], "", 1).strip(" ,")
     heading, _, summary = (part.strip() for part in text.partition(": "))
@@ -47,6 +53,7 @@ def false_statements(headline, violation, recorded):
         "the cause": history.cause_is_in_interval(cause)
         if cause
         else not ANY_CAUSE_PATTERN.search(heading),
+        "the stale primary": stale is None or history.was_replaced(**stale.groupdict()),
         "the key": history.has_keys(heading),
         "the vocabulary": all(
             any(p.invoke.f.startswith(f) for p in recorded.pairs)
@@ -127,6 +134,24 @@ class ViolationHistory:
             ):
                 return True
         return False
+
+    def was_replaced(self, old, new, node, fault):
+        """Return whether `new` replaced `old`, after the named fault, before `old` replied."""
+        changes = [c for event in self.recorded.events.of(Primaries) for c in event.what.changes]
+        return any(
+            (before[2], after[2]) == (old, new)
+            and any(after[0] <= p.invoke.time for p in self.shown if p.outcome.node == old)
+            and (
+                fault is None
+                or any(
+                    began.what.fault == FAULT_BY_VERB[fault]
+                    and began.time <= after[0]
+                    and node in str(began.what.did)
+                    for began, _ in self.recorded.events.faults()
+                )
+            )
+            for before, after in pairwise(changes)
+        )
 
     def written_values(self, p):
         """Return the values that an operation wrote, as strings."""

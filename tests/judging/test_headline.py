@@ -21,6 +21,7 @@ from harness.judging.impact import summarize_impact
 from harness.judging.violation_time import may_involve_restart
 from harness.models.register import CasRegister
 from harness.models.transactions import Transactions
+from harness.report.explanations import explained
 from tests.support.headlines import headline_problems
 from tests.support.histories.summaries import check_history, with_events
 from tests.support.history_builders import MS, Row, overlapping, sequential_history
@@ -79,6 +80,26 @@ def test_a_write_lost_at_a_replaced_primary_names_it(promoted_ms: int, stale: bo
     found = check_history(recorded)
     assert ("at the stale primary n1, which n2 had replaced" in found.headline) is stale
     assert may_involve_restart(found, recorded) is not stale
+
+
+def test_a_write_at_a_stale_primary_is_attributed_to_the_fault_that_got_it_replaced() -> None:
+    """n3 replaces the partitioned n1. A second partition and failover precede the write."""
+    changes = [(0, "s1", "n1"), (3 * MS, "s1", "n3"), (8 * MS, "s1", "n2")]
+    recorded = with_events(
+        lost_write_history(),
+        (1, FaultBegan(fault="partition", number=0, did={"grudge": {"n1": ["n3"], "n3": ["n1"]}})),
+        (4, FaultEnded(fault="partition", number=0, effective=True)),
+        (6, FaultBegan(fault="partition", number=1, did={"grudge": {"n2": ["n3"], "n3": ["n2"]}})),
+        (40, Primaries(changes=changes)),
+    )
+    recorded.final_index = recorded.pairs[-1].invoke.index
+    found = check_history(recorded)
+    assert found.headline.startswith(
+        "A lost write on key x at the stale primary n1, which n3 had replaced after n1 was "
+        "partitioned from n3"
+    )
+    marks = explained(found, recorded)[0].explained[0].marks
+    assert [(mark.time // MS, mark.fault) for mark in marks] == [(1, 0), (3, None), (8, None)]
 
 
 def test_a_promotion_after_the_reply_is_not_named() -> None:

@@ -83,6 +83,14 @@ class Promotions:
         last = next((e for e in reversed(begun) if shard is None or e.node in shard), None)
         return None if last is None or last.node == node else (last.since, last.node)
 
+    def successor(self, node: str, time: int) -> tuple[int, str] | None:
+        """Return (time seen, new primary) for the promotion that ended a node's last term.
+
+        Returns None unless the node had been the primary, and had been replaced by `time`.
+        """
+        own = [each.since for each in self._term_starts if each.node == node and each.since <= time]
+        return self.after(node, own[-1], time) if own and self.other_primary(node, time) else None
+
 
 def terms_of_primaries(recorded: Recorded) -> list[tuple[int, str, str | None]]:
     """Return (start time, shard, primary) for all terms, in time order.

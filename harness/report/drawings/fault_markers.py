@@ -14,7 +14,7 @@ import msgspec
 from harness.checkers.durability.promotions import Promotions
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
-from harness.judging.violation_time import LossWindow
+from harness.judging.violation_time import LossWindow, Replacement
 from harness.report.drawings.bars import Operation
 
 MAX_FAULT_MARKS: Final = 2  # faults shown in addition to a promotion
@@ -96,6 +96,25 @@ class FaultMarks:
         )
         faults = map(_mark, (preferred or active)[-MAX_FAULT_MARKS:])
         return sorted([*faults, *promoted], key=lambda mark: mark.time)
+
+    def of_replacement(self, replaced: Replacement, operations: Sequence[Operation]) -> list[Mark]:
+        """Return the fault that got a primary replaced, and the promotions from then on.
+
+        Later faults are omitted, because a stale primary's writes are lost without them.
+        """
+        last = max(operations, key=lambda o: o.index)
+        since = min(
+            [replaced.time]
+            + [
+                each.injected
+                for each in self._injected
+                if each.promoted == replaced.new
+                and each.began <= replaced.time < each.injected + ROUTING_DELAY_NS
+            ]
+        )
+        promoted = sorted(self._promotions(since, last.call, last), key=lambda mark: mark.time)
+        faults = [] if replaced.fault is None else [_mark(replaced.fault)]
+        return sorted([*faults, *promoted[:MAX_PROMOTION_MARKS]], key=lambda mark: mark.time)
 
     def _promotions(self, since: int, until: int, last: Operation) -> Iterator[Mark]:
         """Yield the promotions in an interval, which ends with the reply to `last`."""
