@@ -118,3 +118,14 @@ def test_a_prefix_keeps_the_order_in_which_operations_returned() -> None:
     verdict = check_operations("text", (0, "append", "b"), (0, "append", "c"), (0, "get", "b"))
     (prefix,) = verdict.evidence["witnesses"][0]["prefixes"]
     assert prefix["words"].startswith("client 0 appended b, client 0 appended c; cannot be")
+
+
+@pytest.mark.parametrize(
+    ("reads", "name"),
+    [([[162]], "lost write"), ([[]], "stale read"), ([[], [11, 162]], "stale read")],
+)
+def test_an_append_is_lost_if_reads_return_only_later_appends(reads: list[Any], name: str) -> None:
+    appends = [txn(0, ["append", "x", 11]), txn(1, ["append", "x", 162])]
+    later = [txn(2, ["r", "x", each]) for each in reads]
+    verdict = check_operations("strict-serializable", *appends, *later)
+    assert f"(G-single-realtime, {name})" in verdict.why

@@ -57,6 +57,8 @@ AMBIGUOUS_DELETES_REASON: Final = (
 )
 MAX_REPORTED_ANOMALIES: Final = 10  # non-cyclic anomalies in the evidence
 
+# To distinguish a lost append from a stale read, the whole history is decoded in Python.
+MAX_LOSS_SEARCH_TRANSACTIONS: Final = 200_000
 _work_limit: Final = ContextVar("work_limit", default=MAX_WORK)
 
 
@@ -311,8 +313,35 @@ class Levels:
             ):
                 # Adya's G2-item excludes the cycles that need a row which a select missed.
                 result = result._replace(name="G2")
+            elif result.display_name.endswith("stale read"):
+                result = result._replace(is_lost=self._misses_lost_append(result.cycle))
             self._results[level] = result
         return self._results[level]
+
+    def _misses_lost_append(self, cycle: Sequence[witness.Edge]) -> bool:
+        """Return whether the append that a stale read missed is lost, rather than visible late.
+
+        It is lost if no read returned it, although a read returned an element that was appended
+        after it had committed. A stale list would lack that later element, too.
+        """
+        missed = next((edge for edge in cycle if edge.kind == "rw"), None)
+        if missed is None or not self._timed:
+            return False
+        if len(self._input_transactions) > MAX_LOSS_SEARCH_TRANSACTIONS:
+            return False
+        appends, seen = {}, set[Any]()
+        for txn in self._decode_subset(range(len(self._input_transactions)), ()).transactions:
+            for kind, key, value in txn.steps:
+                if key != missed.key or txn.aborted:
+                    continue
+                if kind == "append":
+                    appends[value] = txn
+                elif txn.known and isinstance(value, tuple) and txn.began != missed.operations[1]:
+                    seen.update(value)
+        ended = appends[missed.later].ended if missed.later in appends else None
+        if ended is None or missed.later in seen:
+            return False
+        return any(txn.began > ended and value in seen for value, txn in appends.items())
 
     @cached_property
     def anomalies(self) -> Sequence[Mapping[str, Any]]:

@@ -36,6 +36,7 @@ class LevelResult(NamedTuple):
         cycle: The edges between these transactions, if they form a cycle.
         anomaly: The anomaly, as it appears in the verdict's evidence.
         reads: The reads that no order explains, as they appear in the verdict's evidence.
+        is_lost: The history shows that the write which a stale read missed is lost.
     """
 
     valid: Valid
@@ -45,6 +46,7 @@ class LevelResult(NamedTuple):
     cycle: Sequence[witness.Edge] = ()
     anomaly: Mapping[str, Any] = {}
     reads: Sequence[Mapping[str, Any]] = ()
+    is_lost: bool = False
 
     @property
     def display_name(self) -> str:
@@ -52,6 +54,7 @@ class LevelResult(NamedTuple):
         common = COMMON_NAMES.get(self.name) if len(self.cycle) in (0, 2) else None
         if self.name in ("G2", "G2-item") and any(edge.because for edge in self.cycle):
             common = None  # a derived edge involves more than two transactions
+        common = "lost write" if self.is_lost else common
         return f"{self.name}, {common}" if common else self.name
 
     @property
