@@ -6,6 +6,7 @@ Changes of the faults or the workload were also validated by `running.building.f
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
@@ -20,6 +21,11 @@ from harness.violations import type_of
 
 MIN_LONGER_RUN_S = 30.0
 OUTAGE_LOGS = "To read the server logs from the outage, select it on the report's timeline."
+# Matches the reason of the check `coverage` if all attempts of one kind ended with the same error.
+_ALWAYS_FAILED = re.compile(
+    r"no (?P<f>\S+) operation succeeded \(a verdict needs (?P<needed>\d+)\)[^:;]*: "
+    r"(?P<tried>[\d,]+) of (?P=tried) attempts ended with: (?P<error>[^;]*)"
+)
 
 
 class Advice(msgspec.Struct, kw_only=True):
@@ -112,10 +118,28 @@ def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Ad
     if spec.application is None and "the checker exceeded its" in results.why:
         text = "The checker exceeded its budget. Fewer clients make the history easier to check."
         yield from _suggest(record, text, concurrency=max(3, spec.concurrency // 2))
-    if shortage := _shortage(record, results):
+    if "under maxmemory-policy" in results.why:
+        yield from _memory_advice(record, "Evicted keys cannot be distinguished from lost writes.")
+    failed = _ALWAYS_FAILED.search(results.why)
+    if failed and int(failed["tried"].replace(",", "")) >= int(failed["needed"]):
+        text = f"Every {failed['f']} operation failed in the same way, so more time will not help."
+        if failed["error"].startswith("OOM "):
+            yield from _memory_advice(record, text)
+        else:
+            yield Advice(text=f"{text} Check the client and the server's settings and logs.")
+    elif shortage := _shortage(record, results):
         runs_once = spec.application is not None and spec.repeat_s is None
         longer = spec.lasting(max(MIN_LONGER_RUN_S, 0 if runs_once else 2 * spec.time_limit_s))
         yield from _suggest(record, f"{shortage}. Try a longer run.", **longer)
+
+
+def _memory_advice(record: RunRecord, problem: str) -> Iterator[Advice]:
+    """Yield the remedy for a server that reached its memory limit."""
+    options = {name: value for name, value in record.spec.options.items() if name != "maxmemory"}
+    if options == record.spec.options:
+        yield Advice(text=f"{problem} Raise the server's maxmemory, or write less data.")
+    else:
+        yield from _suggest(record, f"{problem} Remove the memory limit.", options=options)
 
 
 def _shortage(record: RunRecord, results: Results) -> str:

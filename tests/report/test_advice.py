@@ -12,13 +12,15 @@ from unittest import mock
 import msgspec
 import pytest
 
+from harness.checkers.coverage import Coverage
+from harness.checkers.durability.interference import excuse_interference
 from harness.checkers.health.availability import low_availability_warning
 from harness.checkers.scope import scope_of
 from harness.cli import run as run_module
 from harness.cli.commands import cli
 from harness.errors import UsageError
 from harness.history import events, remedies
-from harness.history.operations import History
+from harness.history.operations import History, Op
 from harness.history.record import (
     FailoverRecord,
     NodeCoverage,
@@ -169,6 +171,38 @@ def test_the_first_step_fills_the_largest_gap(
         step = next_step(record, results)
         assert step == advice(record, results)[0]
     assert expected in step.command
+
+
+@pytest.mark.parametrize(
+    ("errors", "expected"),
+    [
+        (["OOM command not allowed"] * 30, "Remove the memory limit"),
+        ([None] * 30, "more time will not help"),
+        ([None] * 3, "Try a longer run"),
+        (["timeout", "connection refused"] * 15, "Try a longer run"),
+    ],
+)
+def test_a_longer_run_is_not_suggested_if_every_attempt_fails_alike(errors, expected: str) -> None:
+    record = record_of("--workload set --nodes 1 --option maxmemory=1100kb")
+    history = History()
+    for i, error in enumerate(errors):
+        history.append(Op(2 * i, i, "invoke", 0, "add", [0, i]))
+        history.append(Op(2 * i + 1, i, "fail", 0, "add", [0, i], error=error))
+    history.extend(events.operations(events.Ended(), None, len(history), len(history)))
+    why = Coverage(minimum={"add": 20}, faults=[], final=False).check(Recorded(history)).why
+    assert expected in next_step(record, results_of("unknown", why=why)).text
+
+
+@pytest.mark.parametrize("limit", ["--option maxmemory=4mb", ""])
+def test_evictions_get_advice_about_the_memory_limit(limit: str) -> None:
+    record = record_of(f"--nodes 1 {limit}")
+    evicted = events.operations(events.Evicted(node="n1", keys=9, policy="allkeys-lru"), None, 0, 0)
+    lost = {"set": Verdict(valid=False, why="")}
+    why = excuse_interference(lost, ["set"], Recorded(History([*evicted])))["set"].why
+    step = next_step(record, results_of("unknown", why=why))
+    assert step.text.startswith("Evicted keys")
+    assert bool(step.command) is bool(limit)
+    assert "maxmemory" not in step.command
 
 
 def test_a_loss_limit_is_suggested_with_a_workload_that_supports_it() -> None:
