@@ -112,7 +112,17 @@ def violations(results: Results, recorded: Recorded) -> list[Violation]:
         if claim.valid is False and (claim.judged or _explains_failed_check(name, results.claims))
         for each in _violations_from_verdict(name, claim, recorded)
     ]
-    return sorted(found, key=_sort_key)
+    found.sort(key=_sort_key)
+    if any(each.id == "key-expired-late" for each in found):
+        found.sort(key=lambda each: _is_symptom_of_late_expiry(each, recorded))
+    return found
+
+
+def _is_symptom_of_late_expiry(violation: Violation, recorded: Recorded) -> bool:
+    """Return whether a key that outlived its TTL would also cause this less specific violation."""
+    if violation.id == "wrong-reply-type" and violation.wrong is not None:
+        return recorded.by_index[violation.wrong].invoke.f == "left"  # the key has no TTL
+    return violation.id == "not-linearizable"
 
 
 def with_diagnoses(claim: Verdict, found: Sequence[Violation]) -> Verdict:

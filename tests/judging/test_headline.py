@@ -12,8 +12,10 @@ import pytest
 from harness.checkers.coverage import Coverage
 from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.linearizability.checker import Linearizable
+from harness.checkers.replication.replies import WellFormedReplies
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import FaultBegan, FaultEnded, Primaries
+from harness.history.operations import wrong_reply
 from harness.history.record import FaultCoverage, NodeCoverage, Results, Scope
 from harness.history.recorded import Recorded
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
@@ -21,9 +23,10 @@ from harness.judging.impact import summarize_impact
 from harness.judging.violation_time import may_involve_restart
 from harness.models.register import CasRegister
 from harness.models.transactions import Transactions
+from harness.redis.checkers.ttl import ExpiryTimes
 from harness.report.explanations import explained
 from tests.support.headlines import headline_problems
-from tests.support.histories.summaries import check_history, with_events
+from tests.support.histories.summaries import check_history, primary_history, with_events
 from tests.support.history_builders import MS, Row, overlapping, sequential_history
 
 WRITTEN = Row("write", "ok", ["x", 1], ["x", 1], 10, 11, node="n1")
@@ -283,3 +286,17 @@ def test_a_partition_during_the_promotion_is_named(healed_ms: int, named: bool) 
         (40, Primaries(changes=[(0, "s1", "n1"), (20 * MS, "s1", "n2")])),
     )
     assert ("while partitioned from n1" in (check_history(recorded).headline or "")) is named
+
+
+def test_a_late_expiry_is_preferred_to_the_missing_ttl_that_it_causes() -> None:
+    recorded = primary_history([
+        Row("set", "ok", [1, 50], [1, 50], 10, 11, node="n1"),
+        Row("read", "ok", [1, None], [1, 1], 5000, 5001, node="n1"),
+        Row("left", "info", [1, None], [1, None], 6000, 6001, node="n1"),
+    ])  # fmt: skip
+    recorded.history[-1].error = wrong_reply("PTTL answered -1, expected a remaining TTL")
+    checkers = {"replies": WellFormedReplies(), "ttl": ExpiryTimes()}
+    found = check_history(recorded, {name: each.check(recorded) for name, each in checkers.items()})
+    assert found.headline.startswith("A late expiry of key 1")
+    (reply,) = explained(found, recorded)[-1].explained[0].operations
+    assert reply.remark == "received an invalid reply about key 1"

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from harness.checkers.findings import Findings
+from harness.checkers.findings import Findings, keys_of
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.history.wording import format_plain_value
 from harness.violations import TYPES
+from harness.violations.wording import subject
 
 WRONG_TYPE = TYPES["wrong-reply-type"]
 ANSWERED_BY_REPLICA = TYPES["answered-by-replica"]
@@ -31,7 +32,7 @@ class WellFormedReplies:
             checked += p.type == "ok"
             if p.done.is_wrong_reply:
                 assert p.done.error is not None
-                rows = [(p, f"{p.invoke.f} {format_plain_value(p.invoke.value)}")]
+                rows = [(p, f"received an invalid reply about {subject('key', keys_of([p]))}")]
                 findings.report(WRONG_TYPE, rows, wrong=p, problem=p.done.error.partition(": ")[2])
         evidence: dict[str, Any] = {"replies": checked}
         if findings:
