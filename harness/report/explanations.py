@@ -208,7 +208,10 @@ class Explainer:
         """Label an operation with its commands, and with its part in the violation `about`."""
         value, remark = None if about is None else about.value, ""
         keys = keys or [str(key) for key in (about.keys if about else ())]
-        commands = self._commands.lines(self._recorded.by_index[o.index], keys, value)
+        pairs, at = self._recorded.by_index, None
+        if isinstance(about, Violation) and about.id == "replicas-not-converged":
+            at = self._commands.first_difference(pairs[each.index] for each in about.operations)
+        commands = self._commands.lines(pairs[o.index], keys, value, at)
         if isinstance(about, Violation) and about.finding is not None:
             remark = o.lines[0] if commands and o.kind == "stuck" else ""
         elif (

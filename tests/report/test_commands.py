@@ -55,3 +55,13 @@ def test_only_the_harness_s_own_numbers_are_shortened() -> None:
     assert shorten_names(text, run) == "key q4: client 87000004 read 1000000004"
     assert shorten_names(text, traffic) == "key 1000000004: connection 4 read 1000000004"
     assert shorten_names(text, Recorded(History())) == text
+
+
+def test_long_lists_are_abbreviated_around_their_first_difference() -> None:
+    invoke = Op(0, 0, "invoke", 0, "read", [1, None])
+    lists = [*range(20)], [each for each in range(20) if each != 7]
+    pairs = [Pair(invoke, invoke.completed("ok", value=[1, each])) for each in lists]
+    labels = CommandLabels(complete_record(record_of("replica-reads")))
+    at = labels.first_difference(pairs)
+    replies = [labels.lines(pair, at=at)[0].partition("→ ")[2] for pair in pairs]
+    assert replies == ["[…, 6, 7, …]", "[…, 6, 8, …]"]

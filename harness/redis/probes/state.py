@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
@@ -166,9 +167,17 @@ def _format(value: Any) -> str:
     if isinstance(value, tuple):
         return f"[{', '.join(map(_format, value))}]"
     if isinstance(value, str):
-        plain = value.isprintable() and not set(value) & set(' ,[]"')
-        return value if value and plain else json.dumps(value)
+        quoted = re.sub(r"[\x7f-\xff]+", _decode_bytes, json.dumps(value, ensure_ascii=False))
+        text = quoted[1:-1]
+        return text if text and not set(text) & set(' ,[]"\\') else quoted
     return "nil" if value is None else str(value).removesuffix(".0")
+
+
+def _decode_bytes(found: re.Match[str]) -> str:
+    """Show bytes, which were read as Latin-1, as UTF-8 text if possible, and otherwise escaped."""
+    raw = found[0].encode("latin-1")
+    text = raw.decode("utf-8", "backslashreplace")
+    return text if text.isprintable() else "".join(f"\\x{byte:02x}" for byte in raw)
 
 
 def _excerpt(text: str, other: str) -> str:

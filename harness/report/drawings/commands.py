@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from functools import cached_property
 from typing import Any
 
@@ -41,19 +41,30 @@ class CommandLabels:
                     break
         return None
 
-    def lines(self, pair: Pair, keys: Collection[str] = (), focus: Any = None) -> list[str]:
+    def first_difference(self, pairs: Iterable[Pair]) -> int | None:
+        """Return the first position at which the lists that operations returned differ, if any."""
+        replies = [each.reply for pair in pairs for each in self._exchanges(pair)]
+        columns = zip(*(each for each in replies if isinstance(each, list)), strict=False)
+        return next(
+            (i for i, (a, *others) in enumerate(columns) if any(a != b for b in others)), None
+        )
+
+    def lines(
+        self, pair: Pair, keys: Collection[str] = (), focus: Any = None, at: int | None = None
+    ) -> list[str]:
         """Return lines such as `GET k1 → 39`, or none if the commands are not known.
 
         Args:
             keys: The keys whose commands are shown for a transaction; all keys if empty.
             focus: A value that stays visible when a long reply is abbreviated.
+            at: A position that stays visible, with its predecessor, instead of the reply's end.
         """
         exchanges, succeeded = self._exchanges(pair), pair.type == "ok"
         shown = exchanges
         if any(each.key in keys for each in exchanges):
             shown = [each for each in exchanges if each.key is None or each.key in keys]
         lines = [
-            f"{each.command} → {_format_reply(each.reply, focus)}"
+            f"{each.command} → {_format_reply(each.reply, focus, at)}"
             if each.reply != UNRECORDED and (succeeded or each.certain)
             else each.command
             for each in shown[: 2 * MAX_STEPS]
@@ -82,12 +93,13 @@ class CommandLabels:
         return exchanges
 
 
-def _format_reply(reply: Any, focus: Any) -> str:
+def _format_reply(reply: Any, focus: Any, at: int | None) -> str:
     if not isinstance(reply, list) or len(reply) <= MAX_LIST_ITEMS:
         return reply if isinstance(reply, str) else format_value(reply)
     parts: list[str] = []
+    last = len(reply) - 1 if at is None else at
     for position, each in enumerate(reply):
-        if each == focus or position >= len(reply) - 2:
+        if each == focus or last - 1 <= position <= last:
             parts.append(format_value(each))
         elif parts[-1:] != ["…"]:
             parts.append("…")

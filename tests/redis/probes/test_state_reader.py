@@ -2,7 +2,7 @@
 
 import asyncio
 
-from harness.redis.probes.state import ServerState, differences
+from harness.redis.probes.state import ServerState, _format, differences
 from harness.redis.probes.state_reader import StateReader
 
 
@@ -36,3 +36,8 @@ def test_groups_are_compared_although_the_full_stream_info_omits_them() -> None:
 
     assert not differences(state("g"), state("g"))
     assert differences(state("g"), state())[0].aspect == "groups"
+
+
+def test_values_are_shown_as_utf_8_or_as_escaped_bytes() -> None:
+    values = tuple(each.decode("latin-1") for each in ("6é漢".encode(), b"\xe9\x00", b"a b"))
+    assert _format(values) == r'[6é漢, "\xe9\u0000", "a b"]'
