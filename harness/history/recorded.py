@@ -126,6 +126,11 @@ class Recorded:
         return healed[-1].time if healed else None
 
     @property
+    def healing_clause(self) -> str:
+        """What happened at `healed_at`, as a clause to follow "after"."""
+        return "the faults were healed" if self.events.faults() else "the workload ended"
+
+    @property
     def began_at(self) -> int:
         return self.history[0].time if self.history else 0
 

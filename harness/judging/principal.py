@@ -112,7 +112,8 @@ def _convergence(check: Verdict) -> str:
     if not check.valid:
         return "did not converge"
     # The nodes may have agreed before they were read, so the time is an upper bound.
-    return f"converged within {format_ms(1000 * check.evidence['within_s'])} of healing"
+    moment = "the workload's end" if "the workload ended" in check.why else "healing"
+    return f"converged within {format_ms(1000 * check.evidence['within_s'])} of {moment}"
 
 
 def _loss(check: Verdict) -> str:

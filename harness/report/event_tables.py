@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from harness.history import event_descriptions, sentences
-from harness.history.events import Event, FaultBegan, FaultEnded
+from harness.history.events import Event, FaultBegan, FaultEnded, Healed, Settled
 from harness.history.recorded import Recorded
 
 
@@ -77,6 +77,8 @@ def _describe_effect(ended: Event[FaultEnded]) -> str:
 def events(recorded: Recorded) -> list[EventRow]:
     """Return the events that have a description, except faults, which have their own table."""
     others = [e for e in recorded.events if not isinstance(e.what, FaultBegan | FaultEnded)]
+    if not recorded.events.faults():  # there was nothing to heal or to recover from
+        others = [e for e in others if e.error or not isinstance(e.what, Healed | Settled)]
     return [
         EventRow(time_s=event.time / 1e9, what=event.what.NAME, said=description)
         for event in others

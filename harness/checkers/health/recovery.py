@@ -70,8 +70,7 @@ class Recovers:
         if failed is None or verdict.valid is False:
             return verdict
         after_s = (failed.time - (recorded.healed_at or 0)) / 1e9
-        moment = "the faults were healed" if recorded.events.faults() else "the workload ended"
-        why = f"{after_s:.0f} s after {moment}, {'; '.join(failed.what.problems)}"
+        why = f"{after_s:.0f} s after {recorded.healing_clause}, {'; '.join(failed.what.problems)}"
         verdict = replace(verdict, valid=False, why=why)
         return Stalls(recorded).excuse(verdict, failed.what.since, failed.time)
 
@@ -91,7 +90,7 @@ class Recovers:
                         "stopped, use a --plan whose faults end before the time limit"
                     )
                     return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-            why = f"{state} {seen.ms / 1000:.3f} s after the faults were healed"
+            why = f"{state} {seen.ms / 1000:.3f} s after {recorded.healing_clause}"
             if examined_writes(recorded):
                 why += ", and the workload's writes succeeded afterwards"
             return Verdict(valid=True, why=why, evidence=evidence)
@@ -118,7 +117,7 @@ class Recovers:
                 evidence=evidence,
             )
         why = (
-            f"the database did not recover within {limit_s:g} s after the faults were healed: "
+            f"the database did not recover within {limit_s:g} s after {recorded.healing_clause}: "
             f"{what}"
         )
         return Verdict(valid=False, why=why, evidence=evidence)

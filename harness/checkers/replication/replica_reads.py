@@ -361,7 +361,7 @@ class Converged:
         }
         if differing and read_after_s < self._bound_s:
             why = (
-                f"nodes still differed {read_after_s:.1f} s after the faults were healed, but "
+                f"nodes still differed {read_after_s:.1f} s after {recorded.healing_clause}, but "
                 f"were not read again after the {self._bound_s:g} s allowed for convergence, so it "
                 "is unknown whether they converged in time"
             )
@@ -370,7 +370,8 @@ class Converged:
             findings = Findings(recorded)
             for key in differing:
                 rows = [_read_row(recorded, r) for r in reads[key]]
-                findings.report(NOT_CONVERGED, rows, key=key, after_s=took_s, reads=reads[key])
+                findings.report(NOT_CONVERGED, rows, key=key, after_s=took_s, reads=reads[key],
+                                moment=recorded.healing_clause)  # fmt: skip
             return findings.verdict(evidence, f"of {format_count(len(keys), 'key')}, ")
         if missing or not keys:
             unanswered = f"{format_count(len(missing), 'final read')} got no reply"
@@ -382,8 +383,8 @@ class Converged:
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         agree = (
             f"{format_count(len(self._nodes), 'node')} had converged {took_s:.1f} s "
-            "after the faults "
-            f"were healed: all returned the same data for {format_count(len(keys), 'key')}"
+            f"after {recorded.healing_clause}: all returned the same data for "
+            f"{format_count(len(keys), 'key')}"
         )
         return Verdict(valid=True, evidence=evidence, why=agree)
 

@@ -56,14 +56,14 @@ class SlotOwnership:
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         views = Counter(seen.owners.values())
-        after = f"{seen.after_ms / 1000:.1f} s after the faults were healed,"
+        after = f"{seen.after_ms / 1000:.1f} s after {recorded.healing_clause},"
         if seen.changes >= UNSTABLE_PRIMARY_CHANGES and (
             len(views) > 1 or seen.unowned or seen.moving
         ):
             why = (
-                f"the primaries changed {seen.changes} times after the faults were healed, so it "
-                "is unknown whether slot ownership would converge: a lease or failover timeout may "
-                "be too short for this network"
+                f"the primaries changed {seen.changes} times after {recorded.healing_clause}, so "
+                "it is unknown whether slot ownership would converge: a lease or failover timeout "
+                "may be too short for this network"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if len(views) > 1:

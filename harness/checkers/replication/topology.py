@@ -16,7 +16,7 @@ class CorrectTopology:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         seen = recorded.events.of(RoutesSeen)[-1].what
-        after = f"{seen.after_ms / 1000:.1f} s after the faults were healed"
+        after = f"{seen.after_ms / 1000:.1f} s after {recorded.healing_clause}"
         evidence = {"nodes": seen.nodes, "silent": seen.silent, "wrong": seen.wrong}
         if seen.wrong and seen.unsteady:  # nodes cannot keep up while the primaries keep changing
             why = (

@@ -41,7 +41,7 @@ def test_only_a_failure_to_recover_within_the_full_limit_is_a_violation(
     found = check_recovery(settled, error)
     assert found.valid == valid, found.why
     if valid is False:
-        assert "10 s after the faults were healed" in found.why
+        assert "10 s after the workload ended" in found.why
 
 
 def test_default_recovery_limit_of_external_servers_follows_their_settings() -> None:

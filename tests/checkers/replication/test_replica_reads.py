@@ -12,6 +12,7 @@ from harness.checkers.replication.replica_reads import (
 )
 from harness.history import NEMESIS, History, Op
 from harness.history.recorded import Recorded
+from harness.judging.principal import summarize
 from harness.models.list_append import ListAppend
 
 Row = tuple[str, str | None, list[int], int, int]  # kind, node, value, call, ret
@@ -231,3 +232,11 @@ def test_a_read_that_lacks_only_lost_values_is_not_stale() -> None:
     assert (
         verdict.why == "0 of 1 replica reads were stale; 1 lost write is not counted as staleness"
     )
+
+
+def test_a_run_without_faults_does_not_mention_healing() -> None:
+    differing = check_convergence(read("n1", [1], AFTER_BOUND_NS), read("n2", [2], AFTER_BOUND_NS))
+    assert "s after the workload ended, the nodes still" in differing.why
+    equal = check_convergence(read("n1", [1], 101), read("n2", [1], 103))
+    (result,) = summarize({"converged": "Replica reads"}, {"converged": equal})
+    assert result.text.endswith("of the workload's end")
