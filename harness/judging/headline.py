@@ -194,8 +194,9 @@ def violation_headline(violation: Violation, recorded: Recorded) -> str:
     heading, summary = violation.heading, violation.summary or violation.sentence
     if violation.id == "availability":
         summary = summary.partition("; ")[0]  # the first clause describes the longest outage
-    # For a stale primary, the cause says more than the summary.
-    without_cause = [] if cause.startswith(_AT_STALE_PRIMARY) else [f"{heading}: {summary}"]
+    # For an outage or a stale primary, the cause says more than the end of the summary.
+    needs_cause = violation.id == "availability" or cause.startswith(_AT_STALE_PRIMARY)
+    without_cause = [] if needs_cause else [f"{heading}: {summary}"]
     return _first_that_fits([f"{heading}{cause}: {summary}", *without_cause, f"{heading}{cause}"])
 
 

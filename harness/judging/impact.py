@@ -102,6 +102,8 @@ def _longest_outage(results: Results) -> Iterator[str]:
         windows = availability.evidence["windows"]
         longest = max(each["to"] - each["from"] for each in windows) / 1e9
         yield f"The longest outage, in which no operation succeeded, lasted {longest:.1f} s"
+    elif availability is not None and availability.valid is False:
+        yield _capitalize(availability.why.partition(", more than")[0])
 
 
 def _counts_from_evidence(claim: Verdict) -> Iterator[_ImpactSentence]:

@@ -90,8 +90,8 @@ def violation_interval(results: Results, recorded: Recorded) -> ViolationInterva
         return None
     if worst.id == "availability":
         return ViolationInterval(worst.start_ns, worst.end_ns, [
-            (worst.start_ns, "the outage began: no operation succeeded after this"),
-            (worst.end_ns, "the outage ended: an operation succeeded, or all faults were healed"),
+            (worst.start_ns, "the outage began: no write succeeded after this"),
+            (worst.end_ns, "the outage ended: a write succeeded, or all faults were healed"),
         ])  # fmt: skip
     found = endpoints(worst, recorded)
     if found is None:

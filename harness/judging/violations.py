@@ -7,6 +7,7 @@ operations comes first, because it is the easiest to follow.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -200,7 +201,7 @@ def _violations_from_verdict(name: str, claim: Verdict, recorded: Recorded) -> I
             yield _violation_from_anomaly(name, anomaly, recorded)
     elif not findings and not shown:
         type = type_of(name)
-        start, end = _longest_outage(evidence) if type.id == "availability" else (None, None)
+        start, end = _longest_outage(claim) if type.id == "availability" else (None, None)
         yield Violation(
             claim=name, id=type.id, kind=name, rank=type.rank, sentence=claim.why,
             heading=type.heading, start_ns=start, end_ns=end,
@@ -208,8 +209,13 @@ def _violations_from_verdict(name: str, claim: Verdict, recorded: Recorded) -> I
         )  # fmt: skip
 
 
-def _longest_outage(evidence: Mapping[str, Any]) -> tuple[int | None, int | None]:
-    """Return the longest interval without a success; (None, None) if counted per shard."""
+def _longest_outage(claim: Verdict) -> tuple[int | None, int | None]:
+    """Return the longest outage; (None, None) if counted per shard."""
+    evidence = claim.evidence
+    # The evidence lists only the outages in which reads failed, too.
+    if began := re.search(r"the longest began at ([\d.]+) s", claim.why):
+        start = round(float(began[1]) * 1e9)
+        return start, start + round(evidence["longest_outage_s"] * 1e9)
     windows = [(each["from"], each["to"]) for each in evidence.get("windows", ())]
     if not windows or "by_shard" in evidence:
         return None, None

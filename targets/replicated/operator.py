@@ -34,8 +34,8 @@ ASYNC_REPLICATION_ADVICE = Suggestion(
     "have received survives a failover."
 )
 FSYNC_ALWAYS_ADVICE = Suggestion(
-    "With {options}, a write is synced to disk before it is acknowledged. With the default, "
-    "everysec, a node that loses power can lose the last one or two seconds of writes.",
+    "With appendfsync everysec, the default, a node that loses power can lose the last one or two "
+    "seconds of writes. With {options}, a write is synced to disk before it is acknowledged.",
     {"appendfsync": "always"},
 )
 MIN_REPLICAS_ADVICE = Suggestion(

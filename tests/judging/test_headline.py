@@ -11,6 +11,7 @@ import pytest
 
 from harness.checkers.coverage import Coverage
 from harness.checkers.durability.wait_durability import WaitDurability
+from harness.checkers.health.availability import Availability
 from harness.checkers.linearizability.checker import Linearizable
 from harness.checkers.replication.replies import WellFormedReplies
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -300,3 +301,16 @@ def test_a_late_expiry_is_preferred_to_the_missing_ttl_that_it_causes() -> None:
     assert found.headline.startswith("A late expiry of key 1")
     (reply,) = explained(found, recorded)[-1].explained[0].operations
     assert reply.remark == "received an invalid reply about key 1"
+
+
+def test_a_write_outage_names_its_fault_although_reads_succeeded() -> None:
+    rows = [
+        Row(f, "fail" if f == "write" and 1000 <= at < 2000 else "ok", [0, 1], [0, 1], at, at + 1)
+        for at in range(0, 3000, 50)
+        for f in ["read" if at % 100 else "write"]
+    ]
+    recorded = primary_history(rows, (990, FaultBegan(fault="partition", did=PARTITION_DETAILS)))
+    verdict = Availability(0.3, frozenset({"read"})).check(recorded)
+    found = check_history(recorded, {"availability": verdict})
+    assert "for too long while n1 was partitioned from n2: the longest" in found.headline
+    assert summarize_impact(found) == ["The longest write outage lasted 1.001 s"]

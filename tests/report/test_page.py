@@ -217,3 +217,14 @@ def test_a_model_holds_if_a_stronger_model_holds() -> None:
     assert rows["causal"] == ["holds", "unknown"]
     assert rows["monotonic-reads"] == ["holds", ""]
     assert "linearizable" not in rows
+
+
+def test_a_remedy_with_a_command_is_also_shown_as_the_cause() -> None:
+    remedy = "Writes are synced once a second. Set --option appendfsync=always."
+    ops = stale_read_history(2)
+    claims = {"linearizable": check(ops, Register(), independent=True),
+              "coverage": Verdict(valid=True, why="")}  # fmt: skip
+    results = Results(valid=False, why="", expect="valid", claims=claims)
+    shown = document(msgspec.structs.replace(RECORD, remedies=[remedy]), results, Recorded(ops))
+    assert shown.next[0].command
+    assert '<p class="caption">Writes are synced once' in render(shown, Path("results/x"))

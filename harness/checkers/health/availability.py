@@ -174,6 +174,8 @@ class Availability:
         windows = merged(w for found in (overall, *by_shard.values()) for w in found.windows)
         share, total = _outage_total(windows, self._min_listed_ns, (recorded.began_at, until))
         evidence["available"] = min(evidence["available"], math.floor(share * 1e4) / 1e4)
+        if overall.longest_s == longest_s:  # `judging.violations` reads this time
+            total += f"; the longest began at {overall.longest[0] / 1e9:.3f} s"
         return Verdict(valid=valid, why=f"{why}; {total}", evidence=evidence)
 
     def _primary_attempts(self, recorded: Recorded) -> Iterator[Pair]:

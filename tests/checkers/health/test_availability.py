@@ -62,7 +62,7 @@ def test_failed_limit_reports_write_outages_although_reads_succeeded(
     run = overlapping([*writes, *map(read, range(10, 1990, 50))])
     verdict = Availability(limit_s, frozenset({"read"})).check(run)
     assert verdict.valid is False
-    assert verdict.why.endswith(f"--max-unavailable allows; {total} of the run")
+    assert f"--max-unavailable allows; {total} of the run; the longest began at" in verdict.why
     assert verdict.evidence["available"] < 0.5
 
 
