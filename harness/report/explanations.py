@@ -92,8 +92,16 @@ class Explanation(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def has_slow_injection(self) -> bool:
         """Whether an operation began or completed while a marked fault was being injected."""
+        return any(self._spans_operation(mark) for mark in self.marks if not mark.is_election)
+
+    @property
+    def has_uncertain_election(self) -> bool:
+        """Whether an operation began or completed in the interval that contains an election."""
+        return any(self._spans_operation(mark) for mark in self.marks if mark.is_election)
+
+    def _spans_operation(self, mark: Mark) -> bool:
         times = [time for o in self.operations for time in (o.call, o.ret) if time is not None]
-        return any(mark.time < time <= (mark.end or 0) for mark in self.marks for time in times)
+        return any(mark.time < time <= (mark.end or 0) for time in times)
 
     def drawn(self, link: str) -> Markup:
         """Return the SVG drawings. `link` is an operation's URL, with `{}` for its index."""

@@ -6,9 +6,11 @@ from typing import Any
 
 from harness.history import NEMESIS, History, Op
 from harness.history.events import Primaries, operations
+from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.report.drawings.bars import operation
-from harness.report.drawings.fault_markers import FaultMarks
+from harness.report.drawings.fault_markers import FaultMarks, Mark
+from harness.report.explanations import Explanation
 
 MS = 1_000_000
 
@@ -89,3 +91,13 @@ def test_an_election_that_was_noticed_after_the_last_reply_elsewhere_is_not_mark
 def test_a_promotion_is_marked_if_its_injection_overlaps_the_last_reply() -> None:
     start, (_, *done) = fault_start_events(80, "failover", 1, {"old": "n1", "new": "n2"})
     assert fault_mark_labels([start, (99, *done)]) == ["80 n2 was promoted"]
+
+
+def test_the_band_of_an_election_is_not_captioned_as_an_injection() -> None:
+    read = Op(0, 5, "invoke", 0, "read", None)
+    shown = [operation(Pair(read, read.completed("ok", time=6)))]
+    for label, is_election in (("n1 became the primary", True), ("n1 was killed", False)):
+        marks = [Mark(label=label, time=0, end=9)]
+        found = Explanation(sentence="", operations=shown, steps=[], marks=marks)
+        assert found.has_uncertain_election is is_election
+        assert found.has_slow_injection is not is_election

@@ -21,6 +21,7 @@ MAX_FAULT_MARKS: Final = 2  # faults shown in addition to a promotion
 # limits the promotions shown if it is unknown which promotion lost a write
 MAX_PROMOTION_MARKS: Final = 3
 ROUTING_DELAY_NS: Final = 2_000_000_000  # clients learn of a promotion within this time
+_ELECTED: Final = "became the primary"
 
 
 class Mark(msgspec.Struct, frozen=True, kw_only=True):
@@ -36,6 +37,10 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
     time: int
     end: int | None = None
     fault: int | None = None
+
+    @property
+    def is_election(self) -> bool:
+        return self.label.endswith(_ELECTED)
 
 
 class FaultMarks:
@@ -122,7 +127,7 @@ class FaultMarks:
             if since <= each.injected and each.began <= until:
                 yield _mark(each)
         for term in self._elections:
-            label = f"{term.node} became the primary"
+            label = f"{term.node} {_ELECTED}"
             if since <= term.since <= until:
                 yield Mark(label=label, time=term.since)
             # The harness notices an election late, so the new primary may reply before that.
