@@ -6,6 +6,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 
+from harness.inputs.unknown_names import choices_hint
 from harness.redis.version import Version
 from targets.engine.version import REFERENCE
 from targets.memorydb_py.node.channels import normalize_event_flags
@@ -122,7 +123,7 @@ class Settings:
         for name, text in options.items():
             if name not in known:
                 raise ValueError(
-                    f"{name}: unknown option for a memorydb node; choose from: {', '.join(known)}"
+                    f"{name}: unknown option for a memorydb node; {choices_hint(name, known)}"
                 )
             given[known[name].name] = (
                 text if name in _STRING_OPTIONS else _parse_integer_option(name, text)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from harness.inputs.unknown_names import choices_hint
 from targets.replicated.redis_model.persistence import FsyncPolicy
 from targets.servers.options import option
 
@@ -44,7 +45,7 @@ class Settings:
         for name, text in options.items():
             if name not in parsers:
                 raise ValueError(
-                    f"{name}: unknown option for redis-model; choose from: {', '.join(parsers)}"
+                    f"{name}: unknown option for redis-model; {choices_hint(name, parsers)}"
                 )
             try:
                 values[name.replace("-", "_")] = parsers[name](text)

@@ -31,6 +31,7 @@ INVALID = {
     "node --name n1 --listen 127.0.0.1:1 --option nosuch=1": (
         "nosuch: unknown option for a memorydb node; choose from: lease-ms"
     ),
+    "node --name n1 --listen 127.0.0.1:1 --option leese=3": "did you mean lease-ms?",
     "az --name az9 --listen 127.0.0.1:1 --az az1=127.0.0.1:2": "the one being started, az9",
     "az --name az1 --listen nowhere": "expected HOST:PORT",
 }
