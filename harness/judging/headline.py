@@ -82,6 +82,8 @@ def _cite_worst_violation(why: str, found: Sequence[Violation]) -> str:
     A checker cites the first violation that it found, whereas `found` begins with the most severe,
     which the check's headline cites too.
     """
+    if found[0].sentence in why:
+        return why
     endings = [each.sentence for each in found if each.sentence and why.endswith(each.sentence)]
     return why.removesuffix(max(endings, key=len)) + found[0].sentence if endings else why
 

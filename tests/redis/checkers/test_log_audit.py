@@ -15,7 +15,9 @@ from harness.history.events import (
     LogRead,
     operations,
 )
+from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.judging.headline import with_headlines
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE
 from harness.redis.checkers.log_audit import LogAudit
 from harness.violations import format_violation_count
@@ -165,3 +167,10 @@ def test_the_effects_of_one_operation_are_in_one_entry(
     for finding in verdict.evidence.get("findings", ()):
         assert [row["index"] for row in finding["rows"]] == [0]
         assert "a crash could preserve only part of it" in finding["sentence"]
+
+
+def test_each_differing_node_is_reported_once() -> None:
+    verdict = audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | {"nodes": {"n1": "x", "n2": "y"}})
+    results = Results(valid=False, why="", expect="valid", claims={"log-audit": verdict})
+    why = with_headlines(results, Recorded(History())).claims["log-audit"].why
+    assert (why.count("n1 has digest"), why.count("n2 has digest")) == (1, 1)
