@@ -31,6 +31,7 @@ from harness.history.record import (
     ViolationRecord,
 )
 from harness.history.recorded import Recorded
+from harness.history.results import ApplicationResult
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.judge import judge
 from harness.registry import names
@@ -101,6 +102,12 @@ def results_of(valid, *failovers: FailoverRecord, why: str = "", check: str = "s
     )  # fmt: skip
 
 
+def failed_application() -> Results:
+    check = Verdict(valid=False, why="", judged=False, of_application=True)
+    failed = ApplicationResult(valid=False, result="failed", headline="", why="", checks=["exit"])
+    return msgspec.structs.replace(results_of(True), claims={"exit": check}, application=failed)
+
+
 def suggested_commands(record: RunRecord) -> Iterator[str]:
     """Yield the commands of all verdicts, and a command for each option in a sentence."""
     spec = record.spec
@@ -113,7 +120,14 @@ def suggested_commands(record: RunRecord) -> Iterator[str]:
         *(check.why for check in empty.claims.values()), remedies.less_load(spec),
         low_availability_warning(outage, faults=bool(record.faults), spec=spec),
     ]  # fmt: skip
-    for results in (results_of(True), loss, results_of(False, check="availability"), unknown):
+    outcomes = [
+        results_of(True), loss, results_of(False, check="availability"), unknown,
+        msgspec.structs.replace(loss, by_settings=True),
+        results_of("unknown", why="the run did not complete"),
+        results_of("unknown", why="n1 evicted 9 keys under maxmemory-policy allkeys-lru"),
+        *([failed_application()] if spec.is_recorded else []),
+    ]  # fmt: skip
+    for results in outcomes:
         for each in advice(record, results):
             sentences.append(each.text)
             if each.command.startswith("harness run"):
@@ -150,6 +164,26 @@ def test_every_suggestion_resolves(target: str, runs: int) -> None:
         if (tested := tested + 1) == runs:
             break
     assert tested >= 3
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ("--target redis --nemesis kill", "--option appendonly=yes"),
+        ("--target redis-model --env simulated --nemesis kill", "--option appendonly=yes"),
+        ("--application true", "--application-must-pass"),
+        ("--driver redis-py", "--application-must-pass"),
+    ],
+)
+def test_every_suggestion_resolves_in_rare_cases(options: str, expected: str) -> None:
+    """The random runs of `test_every_suggestion_resolves` need not reach this advice."""
+    record = record_of(options)
+    commands = set(suggested_commands(record))
+    assert any(expected in command for command in commands)
+    for command in commands:
+        parts_of(command)
+    interrupted = next_step(record, results_of("unknown", why="the run did not complete"))
+    assert (interrupted.command, "ended early" in interrupted.text) == (record.command, True)
 
 
 @pytest.mark.parametrize(
