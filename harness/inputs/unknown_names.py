@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from harness.errors import UsageError
@@ -58,12 +58,6 @@ def nearest_names(name: str, known: Iterable[str], kind: str = "") -> list[str]:
     similar = difflib.get_close_matches(typed, known, MAX_SUGGESTIONS)
     longer = [each for each in known if f"-{typed}-" in f"-{each}-"]
     return list(dict.fromkeys([*longer, *similar]))[:MAX_SUGGESTIONS]
-
-
-def choices_hint(name: str, known: Collection[str]) -> str:
-    """Suggest the names nearest to an unknown one, or list all if none is near."""
-    near = nearest_names(name, known)
-    return f"did you mean {' or '.join(near)}?" if near else f"choose from: {', '.join(known)}"
 
 
 class UnknownName(UsageError):

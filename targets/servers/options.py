@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import difflib
+from collections.abc import Collection
 from dataclasses import field, fields
 from typing import Any
 
@@ -25,3 +27,9 @@ def _format_default(default: Any) -> str:
     if isinstance(default, bool):
         return "yes" if default else "no"
     return f"{default:g}" if isinstance(default, float) else str(default) or "none"
+
+
+def choices_hint(name: str, known: Collection[str]) -> str:
+    """Suggest the options nearest to an unknown name, or list all if none is near."""
+    near = difflib.get_close_matches(name, known)
+    return f"did you mean {' or '.join(near)}?" if near else f"choose from: {', '.join(known)}"

@@ -6,11 +6,10 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 
-from harness.inputs.unknown_names import choices_hint
 from harness.redis.version import Version
 from targets.engine.version import REFERENCE
 from targets.memorydb_py.node.channels import normalize_event_flags
-from targets.servers.options import option
+from targets.servers.options import choices_hint, option
 from targets.servers.output_limits import (
     DEFAULT_OUTPUT_LIMITS,
     OutputLimit,

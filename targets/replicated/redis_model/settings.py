@@ -7,9 +7,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from harness.inputs.unknown_names import choices_hint
 from targets.replicated.redis_model.persistence import FsyncPolicy
-from targets.servers.options import option
+from targets.servers.options import choices_hint, option
 
 
 @dataclass(frozen=True, kw_only=True)
