@@ -100,7 +100,9 @@ def _compare_servers(points: Sequence[Point], other: str) -> Iterator[PaperCompa
         least_loaded[other, "SET"].writes,
     )
     yield PaperComparison(
-        f"Write latency with {client_count} clients, memorydb compared with {other}",
+        # Only the order is compared, because the latency of a commit depends on the machine.
+        f"Write latency is higher on memorydb than on {other}, by any amount "
+        f"({client_count} clients)",
         "MemoryDB: p50 3 ms, p99 up to 6 ms; Redis: p50 under 1 ms, p99 up to 3 ms",
         _format_latencies(reference_latency, other_latency),
         reference_latency.p50 > other_latency.p50 and reference_latency.p99 > other_latency.p99,

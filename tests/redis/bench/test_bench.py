@@ -161,7 +161,7 @@ def test_results_like_those_of_the_memorydb_paper_pass_every_comparison() -> Non
         ({"points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
           + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]}, "Peak reads"),
         ({"points": [point("memorydb", m, 20_000, 0.05) for m in ("GET", "SET")]
-          + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]}, "Write latency"),
+          + [point("redis", m, 100_000, 0.1) for m in ("GET", "SET")]}, "Write latency is higher"),
     ],
 )  # fmt: skip
 def test_results_that_differ_from_the_paper_fail_the_matching_comparison(
