@@ -37,6 +37,9 @@ UNREACHED: Final = 10  # no data; the connection ends without having reached the
 INJECTED: Final = 11
 HALF_OPEN: Final = 12  # no data; the application's packets are dropped, and so are not recorded
 CLOSING: Final = 13  # which side has closed first; `CLOSED` follows when both sides have closed
+# The raw reply to a position probe (`INFO`), in stream order with the connection's `REPLY` frames.
+POSITION: Final = 14
+SERVER_CLOSED: Final = 15  # no data; the server has closed or reset its side of the connection
 NO_CONNECTION: Final = 0
 INJECTED_ERROR: Final = b"error"
 # After a drop: the commands that are still waiting for a reply never reached the server.
@@ -56,7 +59,7 @@ class Frame(msgspec.Struct, frozen=True, gc=False):
     """One event on a recorded connection.
 
     Attributes:
-        kind: One of the constants `OPENED` to `CLOSING`.
+        kind: One of the constants `OPENED` to `SERVER_CLOSED`.
         connection: The connection number, starting at 1.
         time: A reading of `time.monotonic_ns()`.
         data: The payload, whose meaning depends on `kind`.
@@ -131,7 +134,7 @@ def _parse_batches(path: Path, file: IO[bytes]) -> Iterator[Batch]:
         last_header_offset = chunk_size - HEAD_BYTES
         while offset <= last_header_offset:
             kind, connection, time, size = _HEADER.unpack_from(chunk, offset)
-            if not OPENED <= kind <= CLOSING:
+            if not OPENED <= kind <= SERVER_CLOSED:
                 raise HistoryError(
                     f"{path} is damaged or is not a traffic recording: invalid frame at byte "
                     f"{chunk_offset + offset} (kind {kind})"
