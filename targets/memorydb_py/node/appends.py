@@ -84,6 +84,8 @@ class AppendPipeline:
 
     Attributes:
         under_way: An estimate of the bytes that are not yet committed, whether sent or not.
+        last_write: The position of the last write or slot migration entry, committed or not. Before
+            a primary's first write, it is the position of the primary's leadership entry.
     """
 
     def __init__(
@@ -103,7 +105,7 @@ class AppendPipeline:
             committed: Called with the new commit position.
             failed: Called when an append is refused or fails.
         """
-        self.under_way = 0
+        self.under_way = self.last_write = 0
         self._host = host
         self._log = log
         self._progress = progress
@@ -126,6 +128,7 @@ class AppendPipeline:
 
     def reset(self) -> None:
         """Reset the pipeline when this node gains or loses the primary role."""
+        self.last_write = self._progress.n
         self._unsent.clear()
         self._writer_positions.clear()
         self._batches_in_flight = self.under_way = self._sent_bytes = self._peak_waiters = (
@@ -146,7 +149,7 @@ class AppendPipeline:
             size = sum(map(len, effects[0] if len(effects) == 1 else chain.from_iterable(effects)))
         self.under_way += size + ENTRY_OVERHEAD_BYTES
         progress = self._progress
-        n = progress.n = progress.n + 1
+        n = self.last_write = progress.n = progress.n + 1
         if not self._unsent:
             self._unsent_first = n
         self._unsent.append(effects)

@@ -35,10 +35,12 @@ class ElectionWin(NamedTuple):
     Attributes:
         entry: The committed leadership entry.
         asked: When the entry was sent, by `Host.lease_ns`. The lease counts from then.
+        parent_epoch: The epoch of the preceding entry; 0 if the log was empty.
     """
 
     entry: Batch
     asked: int
+    parent_epoch: int
 
 
 class PrimaryElection:
@@ -153,4 +155,4 @@ class PrimaryElection:
         if progress.generation != generation or progress.n > batch.last:
             sometimes("an election was won, and lost at once")
             return None  # another node has already taken over
-        return ElectionWin(batch, requested_ns)
+        return ElectionWin(batch, requested_ns, tail.epoch)

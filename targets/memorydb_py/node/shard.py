@@ -55,6 +55,7 @@ class Shard:
     Attributes:
         progress: The log position of the node's data.
         moves: The shard's slots and slot migrations.
+        parent_epoch: On a primary, the epoch of the previous primary; 0 if there was none.
     """
 
     def __init__(
@@ -79,6 +80,7 @@ class Shard:
         self.log = log
         self.tracker = tracker
         self.progress = LogProgress()
+        self.parent_epoch = 0
         self.moves = MigrationState(engine)
         self._first_slots = slots
         self._host = host
@@ -129,6 +131,7 @@ class Shard:
             progress.advance_past(entry)
         progress.generation += 1
         self.tracker.reset(entry.last)
+        self.parent_epoch = won.parent_epoch
         self.role, self.election.leader = "primary", self._host.name
         if not self.slots.known:
             self.slots.set(self._first_slots)

@@ -137,9 +137,8 @@ class Shards(Logs):
         azs_by_proximity = sorted(AZS, key=lambda az: (az[2:] != name[1:], az))
 
         async def main(host: Any) -> None:
-            context = NodeContext(
-                nodes=nodes, objects=self.objects, checks_replies=True, **self.context
-            )
+            fields: dict[str, Any] = {"checks_replies": True} | self.context
+            context = NodeContext(nodes=nodes, objects=self.objects, **fields)
             settings = Settings.parse(self.options | options)
             node = self.nodes[name] = Parts().node(host, azs_by_proximity, settings, context)
             await node.run()

@@ -292,3 +292,14 @@ def test_batched_sets_have_same_effects_as_individual_sets(resting, tmp_path):
             time.sleep(0.05)
         with server.client() as client:
             assert client.execute_command("DEBUG DIGEST") == digest
+
+
+def test_log_offset_covers_writes_of_the_fast_path(server):
+    with server.client() as client:
+        offsets = [client.info("replication")["log_offset"]]
+        for write in ("SET offset 1", "INCR offset", "SET offset 1"):
+            client.execute_command(write)
+            offsets.append(client.info("replication")["log_offset"])
+        assert offsets == sorted(set(offsets))
+        client.get("offset")
+        assert client.info("replication")["log_offset"] == offsets[-1]

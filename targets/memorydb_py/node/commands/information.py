@@ -197,6 +197,7 @@ def _replication_section(node: Node) -> dict[str, Any]:
         for i, (name, n) in enumerate(sorted(node.waits.positions.items())):
             host, port = node.cluster.addresses.get(name, ("", 0))
             fields[f"slave{i}"] = f"ip={host},port={port},state=online,offset={n},lag=0"
+        fields |= _log_history_fields(node)
     else:
         host, port = node.cluster.addresses.get(shard.election.leader or "", ("", 0))
         fields |= {
@@ -211,6 +212,22 @@ def _replication_section(node: Node) -> dict[str, Any]:
         "log_committed": shard.tracker.committed,
         "log_waiting": shard.tracker.waiting,
     }
+
+
+def _log_history_fields(node: Node) -> dict[str, Any]:
+    """Return a primary's position and ancestry, which identify the writes that a failover lost.
+
+    An epoch is the position of the leadership entry that began it, so the entry before that
+    position is the last that survived from the parent epoch. `log_offset` ignores lease renewals:
+    an uncommitted renewal would otherwise make the committed write before it appear lost.
+    """
+    shard, name = node.shard, "_".join(node.context.shard.split())
+    epoch = shard.progress.epoch
+    fields = {"log_history": f"{name}-{epoch}", "log_offset": shard.appends.last_write}
+    if shard.parent_epoch:
+        fields["log_parent_history"] = f"{name}-{shard.parent_epoch}"
+        fields["log_fork_offset"] = epoch - 1
+    return fields
 
 
 def _cluster_section(node: Node) -> dict[str, Any]:
