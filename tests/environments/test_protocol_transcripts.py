@@ -2,16 +2,15 @@
 
 A step of a transcript is a request, or None, followed by the messages that the server then sends.
 The last message is the request's reply. The proxy must rewrite `@addr`, must leave `@data` alone,
-and must reject the command FAIL.
+and must reject the command FAIL. Position probes must change nothing that the client receives.
 """
 
 from __future__ import annotations
 
-import contextlib
-import os
 import random
+import re
 import socket
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -22,6 +21,13 @@ from harness.redis.application.recording.reply_matching import Exchange, ReplyMa
 from harness.redis.command_table import COMMANDS
 from harness.redis.faults.proxy_commands import rows_of
 from harness.redis.resp import pack, unpack
+from tests.support.environments.proxied_socket import (
+    FULL_PROBE,
+    SHORT_PROBE,
+    proxied,
+    receive_all,
+    settle,
+)
 from tests.support.exploration import seeds
 from tests.support.live_redis import redis_server
 
@@ -33,6 +39,8 @@ LONG = "@data" * 100
 MONITORED = '+1.5 [0 @data] "GET" "a"\r\n'
 RESP3, RESET = ("HELLO 3", "%1\r\n+proto\r\n:3\r\n"), ("RESET", "+RESET\r\n")
 PROBE = [("GET a", DATA), ("CLUSTER SLOTS", ADDRESS), ("GET b", DENIED), ("FAIL", UNKNOWN)]
+POSITION_PROBE = re.compile(re.escape(FULL_PROBE) + b"|" + re.escape(SHORT_PROBE))
+POSITION = "$9\r\n@position\r\n"
 
 
 def array(text: str, kind: str = "*") -> str:
@@ -72,6 +80,7 @@ TRANSCRIPTS: dict[str, list[tuple]] = {
         (f"SUBSCRIBE {LONG} b", push(f"subscribe {LONG} :1"), push("subscribe b :2")),
         ("SUBSCRIBE secret", DENIED),
     ],
+    "writes": [("SET a 1", OK), ("GET a", DATA), ("FAIL", UNKNOWN), ("DEL a", ":1\r\n")],
     "empty requests": [("",), ("ROLE", ADDRESS), ("",)],
     "RESP2 subscriptions": subscriptions(array, [("PING", array("pong x")), ("FAIL", UNKNOWN)]),
     "RESP3 subscriptions": [RESP3, *subscriptions(push, PROBE)],
@@ -121,28 +130,6 @@ TRANSCRIPTS: dict[str, list[tuple]] = {
 }
 
 
-@contextlib.contextmanager
-def proxied(
-    recording: Path | None, server: socket.socket
-) -> Iterator[tuple[Traffic, socket.socket]]:
-    """Yield a proxy that takes ownership of the socket `server`, and the client's socket."""
-    traffic = Traffic(0)
-    if recording:
-        traffic.record(os.open(recording, os.O_WRONLY | os.O_CREAT | os.O_TRUNC), 1 << 30, 1 << 30)
-    client, accepted = socket.socketpair()
-    for each in accepted, server:
-        each.setblocking(False)
-    client.settimeout(10)
-    number = traffic.accept(accepted.detach(), traffic.flow(), traffic.flow(), "n1")
-    traffic.connect(number, server.detach())
-    try:
-        with client:
-            yield traffic, client
-    finally:
-        traffic.end_recording()
-        traffic.end()
-
-
 def rewrite(_: str, reply: bytes) -> bytes:
     return reply.replace(b"@", b"#").replace(b"_enabled", b"-enabled")
 
@@ -151,32 +138,61 @@ def start_rejecting(traffic: Traffic) -> int:
     return traffic.add_rule("error", "", ["FAIL"], "", INJECTED[1:-2], 0, 0, 1)
 
 
-def receive_all(client: socket.socket) -> str:
-    return b"".join(iter(lambda: client.recv(1 << 16), b"")).decode()
+def without_first_request(requests: bytes) -> bytes:
+    lines = 1 + 2 * int(requests.split()[0][1:]) if requests.startswith(b"*") else 1
+    return requests.split(b"\r\n", lines)[-1]
 
 
-def play(steps: Sequence[tuple], recording: Path | None, rng: random.Random, rewrites: bool) -> str:
+def server_messages(steps: Sequence[tuple], received: bytes, silent: bool) -> tuple[str, bool]:
+    """Return the messages of `steps` with the replies to the probes among the `received` requests.
+
+    `silent` and the second result are whether CLIENT REPLY OFF is in effect.
+    """
+    messages = ""
+    for request, *sent in [*steps, ("END",)]:
+        while request is not None and (probe := POSITION_PROBE.match(received)):
+            received = received[probe.end() :]
+            messages += "" if silent else POSITION
+        if request not in (None, "END"):
+            received = without_first_request(received)
+        if request in ("CLIENT REPLY OFF", "CLIENT REPLY ON", "RESET"):
+            silent = not sent
+        messages += "".join(sent)
+    assert not received
+    return messages, silent
+
+
+def play(
+    steps: Sequence[tuple],
+    recording: Path | None,
+    rng: random.Random,
+    rewrites: bool,
+    probes: bool = False,
+) -> str:
     """Send a transcript with random pipelining and splits; return what the client receives."""
     server, other = socket.socketpair()
-    with server, proxied(recording, other) as (traffic, client):
+    with server, proxied(recording, other, probes) as (traffic, client):
         if rewrites:
             traffic.rename(rewrite)
 
         def send(sender: socket.socket, data: bytes) -> None:
             while data:
                 data = data[sender.send(data[: rng.randint(1, rng.choice((4, 200)))]) :]
-                # After two rounds of its loop, the proxy has read this chunk on its own.
-                traffic.heard()
-                traffic.heard()
+                settle(traffic)
 
+        silent = False
         while steps:
             depth = rng.choice((1, 3, len(steps)))
             batch, steps = steps[:depth], steps[depth:]
-            lines = [step[0].encode() for step in batch if step[0] is not None]
+            # The lower case distinguishes the client's INFO from a probe.
+            lines = [x.replace("INFO", "info").encode() for x, *_ in batch if x is not None]
             rule = start_rejecting(traffic) if b"FAIL" in lines else 0
             send(client, b"".join(rng.choice((pack(x.split()), x + b"\r\n")) for x in lines))
             traffic.remove_rule(rule)
-            send(server, "".join(each for step in batch for each in step[1:]).encode())
+            messages, silent = server_messages(
+                batch, server.recv(1 << 20) if lines else b"", silent
+            )
+            send(server, messages.encode())
         server.shutdown(socket.SHUT_WR)
         return receive_all(client)
 
@@ -202,8 +218,11 @@ def check(steps: Sequence[tuple], recording: Path, rng: random.Random) -> None:
             replies.append(messages[-1].removeprefix(ATTRIBUTES) if messages else None)
     assert play(steps, None, rng, rewrites=False) == expected.replace("#addr", "@addr")
     assert play(steps, None, rng, rewrites=True) == expected
-    assert play(steps, recording, rng, rewrites=True) == expected
-    assert recorded_replies(recording) == replies
+    for probes in False, True:
+        assert play(steps, recording, rng, rewrites=True, probes=probes) == expected
+        assert recorded_replies(recording) == replies
+        positions = {each.data for each in frames.read(recording) if each.kind == frames.POSITION}
+        assert positions <= ({POSITION.encode()} if probes else set())
 
 
 @pytest.mark.parametrize("name", TRANSCRIPTS)

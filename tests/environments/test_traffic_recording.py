@@ -77,7 +77,14 @@ def test_reply_after_client_close_is_recorded_as_undelivered(tmp_path: Path) -> 
 
     traffic = record_application(tmp_path, Spec(target="redis", nodes=1), application)
     kinds = [frame.kind for frame in traffic if frame.kind != frames.PORT]
-    assert kinds == [frames.OPENED, frames.REQUEST, frames.CLOSING, frames.REPLY, frames.CLOSED]
+    assert kinds == [
+        frames.OPENED,
+        frames.REQUEST,
+        frames.CLOSING,
+        frames.REPLY,
+        frames.SERVER_CLOSED,
+        frames.CLOSED,
+    ]
 
 
 def test_the_primary_address_follows_the_current_primary(tmp_path: Path) -> None:

@@ -24,6 +24,7 @@ class CommandRow(NamedTuple):
     name: str
     category: str
     key_specs: list[dict[str, int | str]]
+    is_ordinary: bool
 
 
 class ProxyControl:

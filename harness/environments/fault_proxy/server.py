@@ -235,6 +235,9 @@ class Proxy:
     async def do_set_commands(self, rows: list[Sequence[object]]) -> None:
         self.traffic.set_commands(rows)
 
+    async def do_enable_probes(self) -> None:
+        self.traffic.enable_probes()
+
     async def do_add_rule(self, **rule: Any) -> int:
         """Start a `command` fault with the fields of `CommandRule`, and return its id."""
         return self.traffic.add_rule(**rule)

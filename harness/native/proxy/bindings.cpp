@@ -49,6 +49,7 @@ void set_commands(Traffic& self, const nb::list& rows) {
     auto name = to_lower(nb::cast<std::string>(row[0]));
     CommandFacts& facts = table.by_name[name];
     facts.category = nb::cast<std::string>(row[1]);
+    facts.is_ordinary = nb::cast<bool>(row[3]);
     facts.keys.clear();
     for (nb::handle spec : nb::object(row[2])) {
       auto number = [&](const char* field) { return nb::cast<int32_t>(spec[field]); };
@@ -80,6 +81,7 @@ void bind_proxy(nb::module_& m) {
            nb::arg("permanently"))
       .def("reset_dead", without_gil(&Traffic::reset_dead))
       .def("set_commands", &set_commands, nb::arg("rows"))
+      .def("enable_probes", without_gil(&Traffic::enable_probes))
       .def("add_rule", &add_rule, nb::arg("action"), nb::arg("node"), nb::arg("commands"),
            nb::arg("key"), nb::arg("error"), nb::arg("delay_ms"), nb::arg("count"),
            nb::arg("probability"))

@@ -443,6 +443,9 @@ class Connection final : private InterceptedConnection {
   void record_close(const ProxySocket& end) {
     std::string_view side = &end == &client_ ? "a" : "s";
     if (recorder_ && recorder_->on_closed(side[0])) recorder_->note(FrameKind::CLOSING, side);
+    // A TLS relay closes as soon as it gets the application's close, whatever the server does.
+    bool may_be_relay = tcp_fd_ >= 0 && upstream_.is_done();
+    if (recorder_ && &end == &server_ && !may_be_relay) recorder_->on_server_closed();
   }
 
   // Updates the events that the poller waits for on both sockets, or finishes the connection if

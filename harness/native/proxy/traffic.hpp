@@ -163,6 +163,11 @@ class Traffic {
     run_on_thread([&] { context_.commands = std::move(commands); });
   }
 
+  // Sends position probes on the recorded connections that are accepted from now on.
+  void enable_probes() {
+    run_on_thread([&] { context_.probes = true; });
+  }
+
   // Starts a `command` fault, and returns its id.
   uint64_t add_rule(CommandRule rule) {
     return run_on_thread([&] {

@@ -45,6 +45,7 @@ struct CommandFacts {
   std::string category = "@write";  // or "@read", "@connection", or empty
   std::vector<KeySpec> keys = {KeySpec{}};
   bool has_subcommands = false;
+  bool is_ordinary = false;  // a built-in read or write that neither blocks nor runs a script
 };
 
 struct CommandTable {

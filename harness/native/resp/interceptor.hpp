@@ -1,5 +1,5 @@
 // Splits the traffic of an application's connection into messages, in order to record them, to
-// rewrite the addresses of servers, and to apply `command` faults.
+// rewrite the addresses of servers, to apply `command` faults, and to insert position probes.
 //
 // Addresses are rewritten only in redirections, Sentinel events, and the replies to CLUSTER, ROLE,
 // INFO and SENTINEL. Searching every reply would corrupt values that applications have stored.
@@ -33,6 +33,7 @@
 
 #include "resp/command_rule.hpp"
 #include "resp/commands.hpp"
+#include "resp/prober.hpp"
 #include "resp/recorder.hpp"
 #include "resp/reply_matcher.hpp"
 #include "resp/splitter.hpp"
@@ -48,6 +49,7 @@ struct InterceptorSettings {
   CommandTable commands;
   CommandRules rules;
   AddressRewriteCallback rewrite_addresses;  // may be empty
+  bool probes = false;                       // whether new recorded connections get position probes
 };
 
 // The connection on which a `CommandInterceptor` acts.
@@ -73,11 +75,13 @@ class CommandInterceptor {
   // `recorder` may be null. It and `settings` must outlive this object.
   CommandInterceptor(InterceptedConnection& connection, InterceptorSettings& settings,
                      std::string node, ConnectionRecorder* recorder = nullptr)
-      : connection_(connection), settings_(settings), node_(std::move(node)), recorder_(recorder) {}
+      : connection_(connection), settings_(settings), node_(std::move(node)), recorder_(recorder) {
+    if (recorder && settings.probes) prober_.emplace();
+  }
 
   // Takes bytes that the client sent.
   void on_request(std::string_view chunk) {
-    split(requests_, chunk, has_rules() || dropped_by_);
+    split(requests_, chunk, may_change_requests() || dropped_by_);
     copies_ ? flush_requests() : connection_.forward_requests(chunk);
   }
 
@@ -110,6 +114,7 @@ class CommandInterceptor {
   std::string node_;
   ConnectionRecorder* recorder_;
   ReplyMatcher matcher_;
+  std::optional<Prober> prober_;
   Stream requests_{MessageSplitter(Sender::CLIENT)}, replies_{MessageSplitter(Sender::SERVER)};
   bool copies_ = false;  // whether the current call forwards `output_` instead of its input
   std::string output_;   // the bytes to forward, of the current call
@@ -141,6 +146,7 @@ class CommandInterceptor {
       chunk.remove_prefix(size);
     }
     if (!stream.is_opaque || !copies_) return;
+    if (&stream == &requests_) close_interval();
     if (stream.is_held) output_ += std::exchange(stream.part, {});
     output_ += chunk;
   }
@@ -149,7 +155,8 @@ class CommandInterceptor {
     bool is_request = &stream == &requests_;
     if (stream.part.empty())
       stream.is_held =
-          copies_ && (ends_message || (is_request ? has_rules() : may_change_reply(bytes[0])));
+          copies_ &&
+          (ends_message || (is_request ? may_change_requests() : may_change_reply(bytes[0])));
     if (copies_ && !stream.is_held) output_ += bytes;
     if (!stream.part.empty() || !ends_message) {
       std::string_view head =
@@ -173,6 +180,8 @@ class CommandInterceptor {
 
   bool has_rules() const { return !settings_.rules.active.empty(); }
 
+  bool may_change_requests() const { return has_rules() || prober_; }
+
   bool may_change_reply(char type) const {
     if (!matcher_.expects_only_ordinary_replies()) return true;
     return settings_.rewrite_addresses && (type == '-' || type == '|' || matcher_.is_subscribed());
@@ -184,6 +193,7 @@ class CommandInterceptor {
   }
 
   void flush_requests() {
+    close_interval();
     if (!output_.empty() && !dropped_by_) connection_.forward_requests(output_);
     clear(output_);
   }
@@ -200,39 +210,43 @@ class CommandInterceptor {
       if (requests_.is_held) output_ += request;
       return;
     }
-    if (recorder_)
-      recorder_->add_request(*name, request,
-                             is_one_of(settings_.commands.find(*name, request).category, "@write"));
+    // The table is only consulted if needed, to keep unrecorded connections fast.
+    const CommandFacts& facts = recorder_ || (requests_.is_held && has_rules())
+                                    ? settings_.commands.find(*name, request)
+                                    : settings_.commands.unknown;
+    if (recorder_) recorder_->add_request(*name, request, is_one_of(facts.category, "@write"));
     if (is_one_of(*name, "sync", "psync")) stop_inspecting("it follows the server as a replica");
     if (dropped_by_) return;
     if (is_one_of(*name, "multi", "exec", "discard", "reset")) sent_multi_ = *name == "multi";
     const CommandRule* rule = nullptr;
-    if (requests_.is_held && has_rules()) rule = select_rule(*name, request);
+    if (requests_.is_held && has_rules()) rule = select_rule(*name, request, facts);
     if (!sent_multi_) drop_at_exec_.reset();
-    rule ? apply(*rule, *name, request) : forward(*name, request);
+    rule ? apply(*rule, *name, request, facts) : forward(*name, request, facts);
   }
 
   // Returns the rule that acts on a request now, or nullptr.
-  const CommandRule* select_rule(const std::string& name, std::string_view request) {
+  const CommandRule* select_rule(const std::string& name, std::string_view request,
+                                 const CommandFacts& facts) {
     if (drop_at_exec_ && name == "exec")
       if (const CommandRule* rule = settings_.rules.count_deferred(*drop_at_exec_)) return rule;
     std::vector<std::string> args = split_args(request);
     args[0] = name;
-    const CommandFacts& facts = settings_.commands.find(name, request);
     const CommandRule* rule = settings_.rules.select(node_, args, facts, sent_multi_);
     if (!rule || rule->action != CommandAction::DROP_REPLY || !sent_multi_) return rule;
     drop_at_exec_ = rule->id;  // a queued command is executed only by EXEC
     return nullptr;
   }
 
-  void forward(std::string_view name, std::string_view request) {
+  void forward(std::string_view name, std::string_view request, const CommandFacts& facts) {
+    probe_before(name, request, facts);
     bool rewrites =
         settings_.rewrite_addresses && is_one_of(name, "cluster", "role", "info", "sentinel");
     matcher_.expect(name, request, {rewrites ? ReplyRole::ADDRESSES : ReplyRole::ORDINARY});
     if (requests_.is_held) output_ += request;
   }
 
-  void apply(const CommandRule& rule, const std::string& name, std::string_view request) {
+  void apply(const CommandRule& rule, const std::string& name, std::string_view request,
+             const CommandFacts& facts) {
     if (rule.action == CommandAction::ERROR) {
       if (name != "exec") return send_marker("-" + rule.error + "\r\n");
       // A server that rejects EXEC also discards the transaction.
@@ -243,9 +257,9 @@ class CommandInterceptor {
     if (rule.action == CommandAction::DELAY) {
       flush_requests();
       connection_.delay_requests(rule);
-      return forward(name, request);
+      return forward(name, request, facts);
     }
-    if (rule.action == CommandAction::DROP_REPLY) forward(name, request);
+    if (rule.action == CommandAction::DROP_REPLY) forward(name, request, facts);
     send_marker("");
     flush_requests();
     dropped_by_ = rule;
@@ -261,14 +275,36 @@ class CommandInterceptor {
   }
 
   void send_command(std::string_view name, ReplyMatcher::Match result) {
+    probe_before(to_lower(name), name, {"@connection", {}});
     matcher_.expect(to_lower(name), name, result);
     output_ += "*1\r\n";
     append_bulk_string(output_, name);
   }
 
+  void probe_before(std::string_view name, std::string_view request, const CommandFacts& facts) {
+    if (!prober_) return;
+    if (!matcher_.has_pending_requests()) prober_->on_idle(matcher_.is_in_multi());
+    send_probe(prober_->before(name, request, facts));
+  }
+
+  void close_interval() {
+    if (prober_) send_probe(prober_->before_flush());
+  }
+
+  void send_probe(Probe probe) {
+    if (probe == Probe::NONE) return;
+    matcher_.expect("info", {}, {ReplyRole::PROBE, static_cast<size_t>(probe)});
+    output_ += probe == Probe::FULL ? "*1\r\n$4\r\nINFO\r\n"
+                                    : "*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n";
+  }
+
   void handle_reply(std::string_view reply) {
     if (severed_) return;
     auto [role, marker] = matcher_.match(without_attributes(reply));
+    if (role == ReplyRole::PROBE) {
+      prober_->on_reply(static_cast<Probe>(marker), without_attributes(reply));
+      return recorder_->add_position(reply);
+    }
     if (replies_.is_held) {
       size_t from = output_.size();
       if (role == ReplyRole::MARKER)
@@ -298,15 +334,27 @@ class CommandInterceptor {
     std::string_view value = without_attributes(reply);
     size_t attributes = reply.size() - value.size();
     if (role == ReplyRole::TRANSACTION) {
-      output_ += reply.substr(0, attributes + args_offset(value));
-      for (std::string_view each : split_elements(value))
-        append_rewritten(each, matcher_.match(without_attributes(each)).role);
+      output_ += reply.substr(0, attributes);
+      append_transaction(value);
     } else if (settings_.rewrite_addresses && may_contain_addresses(value, role)) {
       output_ += reply.substr(0, attributes);
       output_ += settings_.rewrite_addresses(node_, std::string(value));
     } else {
       output_ += reply;
     }
+  }
+
+  // Appends the reply to EXEC, without the replies to probes that were queued after a refused
+  // DISCARD. They are not recorded either, because the offset advances only after the transaction.
+  void append_transaction(std::string_view reply) {
+    size_t header_at = output_.size(), count = 0;
+    for (std::string_view each : split_elements(reply)) {
+      ReplyRole role = matcher_.match(without_attributes(each)).role;
+      if (role == ReplyRole::PROBE) continue;
+      append_rewritten(each, role);
+      count++;
+    }
+    output_.insert(header_at, reply[0] + std::to_string(count) + "\r\n");
   }
 
   // Sentinels announce addresses on channels that begin with a sign, such as +switch-master.

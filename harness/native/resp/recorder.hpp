@@ -29,6 +29,7 @@
 #include <deque>
 #include <string>
 #include <string_view>
+#include <utility>
 #include <vector>
 
 #include "resp/commands.hpp"
@@ -60,7 +61,9 @@ enum class FrameKind : uint8_t {
   UNREACHED,
   INJECTED,
   HALF_OPEN,
-  CLOSING
+  CLOSING,
+  POSITION,
+  SERVER_CLOSED
 };
 
 // Running totals of a recording. `writes` counts the commands that may write.
@@ -189,6 +192,11 @@ class ConnectionRecorder {
     reply_ends_.push_back(reply_bytes_ += reply.size());
   }
 
+  // Records the reply to a position probe, which the application does not receive.
+  void add_position(std::string_view reply) {
+    if (!recording_stopped_) write(FrameKind::POSITION, reply);
+  }
+
   // Records why this connection's later requests and replies are missing.
   void stop_recording(std::string_view why) {
     if (!recording_stopped_) write(FrameKind::LOST, why);
@@ -218,6 +226,11 @@ class ConnectionRecorder {
     return true;
   }
 
+  // Records, once, that the server has closed or reset its side.
+  void on_server_closed() {
+    if (!std::exchange(server_closed_, true)) note(FrameKind::SERVER_CLOSED);
+  }
+
   // Records an event that is not part of the traffic.
   void note(FrameKind kind, std::string_view bytes = {}) {
     now_ = monotonic_ns();
@@ -238,6 +251,7 @@ class ConnectionRecorder {
   int64_t now_ = 0;  // the timestamp for the frames being written
   uint32_t delivered_replies_ = 0;
   char closed_by_ = 0;
+  bool server_closed_ = false;
   // After a CONFIG command, `sent_config_` causes all replies to be scanned for passwords.
   bool sent_config_ = false, recording_stopped_ = false;
 

@@ -25,6 +25,7 @@ enum class ReplyRole {
   ORDINARY,
   ADDRESSES,    // it may contain the addresses of servers
   MARKER,       // the error for an unknown command that the proxy sent
+  PROBE,        // the reply to a position probe
   HIDDEN,       // the reply to another command that the proxy sent
   PUSH,         // it belongs to no request
   TRANSACTION,  // the reply to EXEC, whose elements the caller must pass to `match` next
@@ -34,7 +35,7 @@ class ReplyMatcher {
  public:
   struct Match {
     ReplyRole role = ReplyRole::ORDINARY;
-    size_t marker = 0;  // the number of a MARKER
+    size_t marker = 0;  // the number of a MARKER, or the kind of a PROBE
   };
 
   static bool may_change_state(std::string_view name) {
@@ -81,6 +82,8 @@ class ReplyMatcher {
   bool expects_only_ordinary_replies() const {
     return pending_.empty() || (pending_.size() == 1 && pending_.front().is_ordinary());
   }
+  bool has_pending_requests() const { return !pending_.empty(); }
+  bool is_in_multi() const { return in_multi_; }
   bool is_subscribed() const { return channels_ + patterns_ + shard_channels_ > 0; }
 
  private:
@@ -152,6 +155,9 @@ class ReplyMatcher {
     ReplyRole role = pending_.front().result.role;
     if (after_sunsubscribe_ && role != ReplyRole::ORDINARY && reply.starts_with("-MOVED "))
       return false;
+    // A server sends these errors when it refuses a connection, before it reads any request.
+    if (role == ReplyRole::PROBE)
+      return !reply.starts_with("-ERR max number of clients") && !reply.starts_with("-DENIED ");
     return role != ReplyRole::MARKER || is_error(reply) || reply == "+QUEUED\r\n";
   }
 
@@ -185,8 +191,9 @@ class ReplyMatcher {
     if (change == "exec") return end_transaction(reply);
     if (in_multi_ && !is_one_of(change, "discard", "multi", "reset") &&
         is_one_of(reply, "", "+QUEUED\r\n")) {
+      bool is_probe = request.result.role == ReplyRole::PROBE;
       queued_.push_back(std::move(request));
-      return {};
+      return {is_probe ? ReplyRole::HIDDEN : ReplyRole::ORDINARY};
     }
     bool refused = reply.empty() ? in_subscriber_mode() && change != "reset" : is_error(reply);
     if (!change.empty() && !refused) apply(change);

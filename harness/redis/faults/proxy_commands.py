@@ -15,7 +15,7 @@ from harness.environments.application_faults import ProxiesApplications
 from harness.environments.fault_proxy.control import CommandRow
 from harness.redis.client import ConnectFailed
 from harness.redis.client.connection import configured_for
-from harness.redis.command_table import COMMANDS, CommandFacts, CommandTable, KeySpec
+from harness.redis.command_table import COMMANDS, SCRIPTS, CommandFacts, CommandTable, KeySpec
 from harness.redis.database import RedisDatabase
 
 TIMEOUT_S: Final = 2.0
@@ -28,8 +28,14 @@ CONNECTION_COMMANDS: Final = frozenset(
 )  # fmt: skip
 
 
-async def send_command_table(target: Database, nodes: Sequence[str]) -> CommandTable:
-    """Send and return the table of the first of `nodes`, or else the bundled table."""
+async def send_command_table(
+    target: Database, nodes: Sequence[str], *, probes: bool = False
+) -> CommandTable:
+    """Send and return the table of the first of `nodes`, or else the bundled table.
+
+    With `probes`, the proxy sends position probes on all recorded connections that it accepts
+    afterwards (see `prober.hpp`). A later call without `probes` leaves them enabled.
+    """
     env, reply = target.env, None
     if nodes and isinstance(target, RedisDatabase):
         connection = configured_for(target, target.open_to(nodes[0], env.client_hosts[0]))
@@ -44,13 +50,20 @@ async def send_command_table(target: Database, nodes: Sequence[str]) -> CommandT
     if isinstance(env, ProxiesApplications):
         await env.proxy.send_command("set_commands", rows=rows_of(table))
         env.proxy.has_server_commands = reply is not None
+        if probes:
+            await env.proxy.send_command("enable_probes")
     return table
 
 
 def rows_of(table: CommandTable) -> list[CommandRow]:
     commands = {**dict.fromkeys(CONNECTION_COMMANDS, CommandFacts()), **table}
     return [
-        CommandRow(name, _category(name, facts), [*map(structs.asdict, _keys(name, facts))])
+        CommandRow(
+            name,
+            _category(name, facts),
+            [*map(structs.asdict, _keys(name, facts))],
+            _is_ordinary(name, facts),
+        )
         for name, facts in commands.items()
     ]
 
@@ -61,6 +74,16 @@ def _category(name: str, facts: CommandFacts) -> str:
     if name.partition("|")[0] in CONNECTION_COMMANDS:
         return "@connection"
     return "@read" if "readonly" in facts.flags else ""
+
+
+def _is_ordinary(name: str, facts: CommandFacts) -> bool:
+    """Return whether a command may share a pair of position probes with its neighbours."""
+    return (
+        _category(name, facts) in ("@read", "@write")
+        and name in COMMANDS
+        and name not in SCRIPTS
+        and "blocking" not in facts.flags
+    )
 
 
 def _keys(name: str, facts: CommandFacts) -> Sequence[KeySpec]:
