@@ -2,26 +2,22 @@
 
 A primary cannot renew its lease while it executes a command, so it takes a longer lease before long
 work. When in doubt the estimate is high: an overestimate costs a renewal, but an underestimate
-costs the lease. A script that may loop therefore counts as unbounded.
+costs the lease. A script is not estimated as a whole, because it pauses regularly; the server
+estimates each command that the script calls.
 
 Most commands are known by name to be cheap (`cheap_command_names`), and are not estimated at all.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
-from functools import lru_cache
 from typing import Any, Final
 
 from harness.redis.resp import Command
-from targets.engine.lua.functions import find_library_with_function
-from targets.engine.lua.interpreter import MAX_SOURCE_BYTES
 from targets.engine.state import State
-from targets.engine.table import FUNCTIONS, CommandSpec
+from targets.engine.table import CommandSpec
 from targets.engine.values import Stream
 
-UNBOUNDED: Final = 100_000  # Stands for an unknown cost. Scripts are stopped after some seconds.
 BYTES_PER_ELEMENT: Final = 256  # string bytes that cost as much as one element
 MAX_DIGITS: Final = 20  # the most digits that a 64-bit number has
 _KEYSPACE_COMMANDS: Final = ("KEYS", "FLUSHALL", "FLUSHDB")
@@ -29,18 +25,6 @@ _KEYSPACE_COMMANDS: Final = ("KEYS", "FLUSHALL", "FLUSHDB")
 _COUNTED_POPS: Final = ("LPOP", "RPOP", "SPOP", "ZPOPMIN", "ZPOPMAX")
 # Commands that Redis flags as fast, although they may visit or free many elements.
 _NOT_BRIEF: Final = frozenset({*_COUNTED_POPS, "XADD", "XCLAIM", "XAUTOCLAIM", "UNLINK", "GETDEL"})
-_STRING_FUNCTIONS: Final = (
-    rb"rep|find|match|gmatch|gsub|sort|concat|byte|format|insert|remove|encode|decode|pack|sha1hex"
-)
-# Lua library calls that may run for long without letting the server interrupt a Redis function.
-# Loops are not matched: every function library contains something that looks like a loop, so the
-# primary would always take a long lease, and every failover would wait for it.
-_SLOW_IN_FUNCTION: Final = re.compile(rb"\b(%b|(?<=\.)unpack)\b" % _STRING_FUNCTIONS)
-# Constructs that may loop or process long strings. Other scripts cost as much as their commands.
-_SLOW_IN_SCRIPT: Final = re.compile(
-    rb"\b(for|while|repeat|function|goto|load|loadstring|(?<!redis\.)(?<!server\.)pcall|xpcall"
-    rb"|unpack|__\w+|%b)\b" % _STRING_FUNCTIONS
-)
 
 
 def cheap_command_names(commands: Mapping[bytes, CommandSpec[Any]]) -> frozenset[str]:
@@ -52,7 +36,7 @@ def cheap_command_names(commands: Mapping[bytes, CommandSpec[Any]]) -> frozenset
 def estimate_work(state: State, command: Command, spec: CommandSpec[Any]) -> int:
     """Return roughly how many elements a command may visit."""
     if spec.nested:
-        return _script_work(state, command, spec)
+        return 1
     if spec.name in _KEYSPACE_COMMANDS:
         return len(state)
     if spec.name == "SCAN":
@@ -114,26 +98,3 @@ def _total_elements(state: State, keys: Sequence[bytes]) -> int:
         if value is not None:
             size += len(value) // BYTES_PER_ELEMENT if type(value) is bytes else len(value)
     return size
-
-
-@lru_cache(maxsize=100)
-def _may_take_long(text: bytes, *, is_function: bool) -> bool:
-    return (_SLOW_IN_FUNCTION if is_function else _SLOW_IN_SCRIPT).search(text) is not None
-
-
-def _script_work(state: State, command: Command, spec: CommandSpec[Any]) -> int:
-    """Estimate the cost of a script or function from its source and the sizes of its keys."""
-    text = command[1]
-    if spec.name.startswith("EVALSHA"):
-        text = state.scripts.get(text.lower(), b"")
-    elif spec.name in FUNCTIONS:
-        library = find_library_with_function(state.libraries, text)
-        text = b"" if library is None else library.code
-    if len(text) > MAX_SOURCE_BYTES:
-        return 0  # the script will be rejected
-    if _may_take_long(text, is_function=spec.name in FUNCTIONS):
-        return UNBOUNDED
-    calls, keys = text.count(b"call"), spec.keys_of(command)
-    if calls and not keys:
-        return UNBOUNDED  # the script may access any key, since it declares none
-    return 1 + calls * (1 + _total_elements(state, keys))

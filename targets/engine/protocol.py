@@ -61,17 +61,37 @@ def no_subscribers(sharded: bool, channel: bytes) -> int:
     return 0
 
 
+class ScriptAborted(Exception):
+    """The server ends a paused script with the reply `error`, which the script cannot catch."""
+
+    def __init__(self, error: Error) -> None:
+        super().__init__(error)
+        self.error = error
+
+
 class ScriptHost(Protocol):
-    """The server's side of a running script: it checks the script's commands, and can pause it."""
+    """The server's side of a running script: it checks the script's commands, and can pause it.
+
+    A script with a host calls `pause` periodically instead of having work and time limits.
+    """
 
     def call(
-        self, command: Command, run: Callable[[Command], Any], *, one_slot: bool, may_grow: bool
+        self,
+        command: Command,
+        run: Callable[[Command], Any],
+        *,
+        one_slot: bool,
+        may_grow: bool,
+        wrote: bool,
     ) -> Any:
         """Execute a script's command through `run`, unless the server rejects or handles it.
+
+        The server may pause the script first, and raise `ScriptAborted`.
 
         Args:
             one_slot: Whether all of the script's keys must be in one slot.
             may_grow: Whether the command may run even when the server is out of memory.
+            wrote: Whether the script has changed data.
         """
         ...
 
@@ -79,13 +99,14 @@ class ScriptHost(Protocol):
         """Return whether the client may run a command. Raises `Error` for an unknown command."""
         ...
 
-    @property
-    def pauses(self) -> bool:
-        """Whether the script calls `pause` periodically instead of having work and time limits."""
-        ...
+    def pause(self, *, wrote: bool, before_long_call: bool = False) -> None:
+        """Let the server do other work briefly. Raises `ScriptAborted`.
 
-    def pause(self, *, wrote: bool) -> None:
-        """Let the server do other work briefly. Raises `Error` to abort the script."""
+        Args:
+            wrote: Whether the script has changed data.
+            before_long_call: Whether the script is about to process a large value, and may be
+                unable to pause for a few seconds.
+        """
         ...
 
 

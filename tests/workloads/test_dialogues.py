@@ -193,10 +193,10 @@ def test_slow_reply_to_time_does_not_skew_the_clock_offset() -> None:
 
 
 @pytest.mark.system
-def test_no_long_lease_is_requested_before_the_looping_scripts(
+def test_looping_scripts_request_no_long_lease(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A looping script extends the primary's lease, which prevents failovers in a short run."""
+    """A long lease would prevent failovers in a short run."""
     # the numbers of the generated scenarios, and the names of the coverage marks that were reached
     events: list[int | str] = []
     generate_steps = Dialogues._generate_steps
@@ -208,7 +208,8 @@ def test_no_long_lease_is_requested_before_the_looping_scripts(
     monkeypatch.setattr(Dialogues, "_generate_steps", recording)
     with subscribe_to_marks(events.append):
         run_dialogues(tmp_path, **SIMULATED | {"time_limit_s": 2.1})
-    assert events.index("long work waited for a longer lease") > events.index(LOOP_WINDOW.start)
+    assert LOOP_WINDOW.start in events
+    assert "long work waited for a longer lease" not in events
 
 
 @pytest.mark.parametrize("given", [{"timeout_s": 1.0}, {"write_concern": "wait=1"}], ids=str)

@@ -1,4 +1,4 @@
-"""Tests that the reference MemoryDB classifies the workloads' Lua scripts as short-running."""
+"""Tests that the reference MemoryDB runs the workloads' Lua scripts under its normal lease."""
 
 from __future__ import annotations
 
@@ -6,28 +6,21 @@ from pathlib import Path
 
 import pytest
 
-from targets.engine import cost_estimate
+from harness.points import subscribe_to_marks
 from tests.support.scripted_runs import simulate
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("workload", ["bank", "list-append", "lock", "register", "rw-register"])
-def test_no_workload_script_triggers_a_long_lease(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, workload: str
-) -> None:
-    """A primary that expects a script to run long requests a lease of several seconds.
+def test_no_workload_script_triggers_a_long_lease(tmp_path: Path, workload: str) -> None:
+    """Before a slow step of a script, a primary requests a lease of several seconds.
 
     If that primary is then killed, no node serves until the lease ends, and the run tests very
     little.
     """
-    sizes, original = [], cost_estimate._script_work
-
-    def script_work(*arguments) -> int:
-        sizes.append(original(*arguments))
-        return sizes[-1]
-
-    monkeypatch.setattr(cost_estimate, "_script_work", script_work)
-    results = simulate(tmp_path, workload=workload, time_limit_s=0.5).results
+    marks: list[str] = []
+    with subscribe_to_marks(marks.append):
+        results = simulate(tmp_path, workload=workload, time_limit_s=0.5).results
     assert results.claims["replies"].valid is True
-    assert len(sizes) > 5
-    assert max(sizes) < cost_estimate.UNBOUNDED / 10
+    assert marks
+    assert "long work waited for a longer lease" not in marks

@@ -45,9 +45,9 @@ end)
 def build_script(commands: Sequence[Sequence[Any]], how: str | None = None) -> str:
     """Return a Lua script that executes the commands, taking their arguments from ARGV.
 
-    The script has no loop, because a server that renews a lease cannot bound a loop's duration and
-    assumes the worst. There is therefore one script for each sequence of command lengths, and
-    servers cache them all.
+    The script has no loop, because earlier releases of the reference MemoryDB take a long lease for
+    any loop. There is therefore one script for each sequence of command lengths, and servers cache
+    them all.
 
     Args:
         how: One of `VARIANTS`. Unless it is None, the first command must be a write.

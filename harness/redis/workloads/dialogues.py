@@ -6,8 +6,8 @@ Independent clients rarely do so by chance. This workload generates such scenari
 (`scenario_generator`), executes them (`scenario_executor`), and checks each on its own.
 
 Two features disturb all concurrent dialogues, so each is limited to a window of consecutive
-dialogues. FLUSHALL deletes the data that the final audit compares. A script with a loop may give
-the primary a long lease, which prevents failovers for seconds.
+dialogues. FLUSHALL deletes the data that the final audit compares. A script with a loop gives
+primaries of earlier releases a long lease, which prevents failovers for seconds.
 """
 
 from __future__ import annotations

@@ -2,13 +2,15 @@
 --
 -- Arguments of this chunk:
 -- - memory_max: the memory limit in bytes.
+-- - long_units: the work from which a call of a C function counts as long.
 -- - is_late: returns whether the script must stop.
 -- - more: grants more units of work.
+-- - before_long_call: called before a long call, which cannot be interrupted.
 -- - lift, set: disable and enable the memory limit.
 --
 -- It returns the functions begin, finish, outside and spend.
 
-local memory_max, is_late, more, lift, set = ...
+local memory_max, long_units, is_late, more, before_long_call, lift, set = ...
 local sethook, getinfo, error, collectgarbage = debug.sethook, debug.getinfo, error, collectgarbage
 local STEP = 100  -- instructions from one check to the next
 local left = 0
@@ -63,6 +65,7 @@ end
 
 -- Charge for the work of a C function that needs `bytes` of memory.
 local function spend(units, bytes)
+  if units >= long_units then outside(before_long_call) end
   left = left - units
   if left < 0 then use(0) end
   if bytes and bytes > 1048576 then

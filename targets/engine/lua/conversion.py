@@ -6,6 +6,7 @@ The rules are those of https://redis.io/docs/latest/develop/programmability/lua-
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Any
 
 from harness.redis.resp import (
@@ -51,12 +52,17 @@ def to_lua(lua: Any, reply: Any, protocol: int) -> Any:
 
 
 class ReplyConverter:
-    """Converts a script's return value to a reply, in the RESP version that the script set."""
+    """Converts a script's return value to a reply, in the RESP version that the script set.
 
-    def __init__(self, interpreter: Interpreter, protocol: int) -> None:
+    `on_large` is called if the reply turns out to be large.
+    """
+
+    def __init__(
+        self, interpreter: Interpreter, protocol: int, on_large: Callable[[], None] | None = None
+    ) -> None:
         self._field, self._tables = interpreter.field, interpreter.tables
         self._protocol = protocol
-        self._size = SizeLimiter("ERR reply")
+        self._size = SizeLimiter("ERR reply", on_large)
 
     def convert(self, value: Any, depth: int = MAX_DEPTH) -> Any:
         """Convert a Lua value to a reply. Raises `Error` if it is too large."""

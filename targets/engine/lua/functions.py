@@ -92,6 +92,9 @@ class _LibraryLoad:
         self._limit_exceeded = True
         return 0
 
+    def before_long_call(self) -> None:
+        """Do nothing: loading never pauses, and its limits keep it short."""
+
     def is_exceeded(self) -> bool:
         self._limit_exceeded = self._limit_exceeded or (
             self._is_late is not None and self._is_late()

@@ -27,7 +27,12 @@ from lupa import lua51
 
 from harness.redis.resp import Error
 from harness.redis.version import Version
-from targets.engine.lua.libraries import MAX_ELEMENTS, TableOperations, build_lua_libraries
+from targets.engine.lua.libraries import (
+    LARGE_BYTES,
+    MAX_ELEMENTS,
+    TableOperations,
+    build_lua_libraries,
+)
 from targets.engine.values import Library
 from targets.engine.version import reported_redis_version
 
@@ -35,6 +40,7 @@ MAX_MEMORY_BYTES = 128 << 20  # per interpreter
 MAX_GARBAGE_BYTES = MAX_MEMORY_BYTES // 4  # an interpreter that uses more is not reused
 MAX_SOURCE_BYTES = 1 << 20
 MAX_PATTERN_STEPS = 1e8  # a pattern that may take more steps is matched in Lua, not in C
+LONG_CALL_UNITS = LARGE_BYTES // 16  # a call of a C function with this much work is long
 _SOURCES = {
     name: resources.files("targets.engine").joinpath(f"lua/{name}.lua").read_bytes()
     for name in ("bounds", "patterns", "environment", "functions")
@@ -54,6 +60,10 @@ class Budget(Protocol):
         ...
 
     def is_exceeded(self) -> bool: ...
+
+    def before_long_call(self) -> None:
+        """Prepare for a call that processes a large value and cannot be interrupted."""
+        ...
 
 
 def _deny_attribute_access(thing: Any, name: Any, setting: bool) -> Any:
@@ -103,11 +113,14 @@ class Interpreter:
             (
                 self._should_stop,
                 self._next_allowance,
+                self._before_long_call,
                 self._lift_memory_limit,
                 self._set_memory_limit,
             ),
         )
-        begin, finish, outside, spend = self._run_sandbox_chunk("bounds", memory_bytes, *python)
+        begin, finish, outside, spend = self._run_sandbox_chunk(
+            "bounds", memory_bytes, LONG_CALL_UNITS, *python
+        )
         self._run_sandbox_chunk(
             "functions", MAX_PATTERN_STEPS, spend, *self._run_sandbox_chunk("patterns")
         )
@@ -128,6 +141,7 @@ class Interpreter:
             pairs=self._table_pairs,
             null=null,
             is_null=lambda value: lua51.lua_type(value) == "userdata",
+            on_large_value=self._before_long_call,
         )
         self._libraries = build_lua_libraries(self.tables)
 
@@ -240,6 +254,8 @@ class Interpreter:
 
         Returns (True, results…) or (False, error).
         """
+        if sum(len(arg) for arg in args if type(arg) is bytes) >= LARGE_BYTES:
+            self._before_long_call()
         try:
             found = self._libraries[library.decode()][name.decode()](*args)
         except Error as e:
@@ -253,6 +269,10 @@ class Interpreter:
 
     def _next_allowance(self) -> int:
         return 0 if self._interrupted is not None else self._budget.next_allowance()
+
+    def _before_long_call(self) -> None:
+        if self._interrupted is None:
+            self._budget.before_long_call()
 
     # The memory limit applies only while a script runs. At other times Lua cannot raise an error,
     # and would abort the process.

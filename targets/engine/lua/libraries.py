@@ -23,6 +23,8 @@ from harness.redis.resp import Error, number_text
 MAX_ELEMENTS = 500_000  # in an encoded or decoded value
 TABLE_COST = 8  # a table counts as this many elements
 MAX_BYTES = 64 << 20
+# Processing a value of this size takes long enough to endanger a server's lease.
+LARGE_ELEMENTS, LARGE_BYTES = 50_000, 4 << 20
 MAX_FORMAT_BYTES = 1 << 16
 MAX_DEPTH = 1000
 MAX_MSGPACK_DEPTH = 16
@@ -41,10 +43,14 @@ _UNESCAPED_BYTES = bytes(code for code in range(256) if bytes([code]) not in _ES
 
 
 class SizeLimiter:
-    """Tracks and limits the size of a result. A table that occurs twice counts twice."""
+    """Tracks and limits the size of a result. A table that occurs twice counts twice.
 
-    def __init__(self, what: str) -> None:
+    `on_large` is called once, when the result reaches LARGE_ELEMENTS or LARGE_BYTES.
+    """
+
+    def __init__(self, what: str, on_large: Callable[[], None] | None = None) -> None:
         self._what = what
+        self._on_large = on_large
         self._elements = self._bytes = 0
 
     def add_element(self, length: int = 0) -> None:
@@ -55,8 +61,13 @@ class SizeLimiter:
     def add_bytes(self, length: int) -> None:
         """Count `length` bytes. Raises `Error` if the result is too large."""
         self._bytes += length
+        if self._elements < LARGE_ELEMENTS and self._bytes < LARGE_BYTES:
+            return
         if self._elements > MAX_ELEMENTS or self._bytes > MAX_BYTES:
             raise Error(f"{self._what} too big")
+        on_large, self._on_large = self._on_large, None
+        if on_large is not None:
+            on_large()
 
     def add_table(self, elements: int) -> None:
         """Count a table. Raises `Error` if its `elements` would make the result too large."""
@@ -72,6 +83,7 @@ class TableOperations:
         make: Builds a table from (key, value) pairs.
         pairs: Lists up to MAX_ELEMENTS + 1 pairs of a table, ignoring its metatable.
         null: The value of JSON's null.
+        on_large_value: Called when a library function finds that it processes a large value.
         options: The cjson options that the script has set.
     """
 
@@ -82,7 +94,9 @@ class TableOperations:
         pairs: Callable[[Any], Sequence[tuple[Any, Any]]],
         null: Any,
         is_null: Callable[[Any], bool],
+        on_large_value: Callable[[], None] = lambda: None,
     ) -> None:
+        self.on_large_value = on_large_value
         self.make, self.is_table, self.pairs = make, is_table, pairs
         self.null, self.is_null = null, is_null
         self.options: dict[str, int] = {}
@@ -125,7 +139,7 @@ def build_lua_libraries(tables: TableOperations) -> dict[str, dict[str, Callable
         },
         "cjson": {
             "encode": lambda value=None, *_: _json_encode(
-                tables, value, 1, SizeLimiter("JSON text")
+                tables, value, 1, SizeLimiter("JSON text", tables.on_large_value)
             ),
             "decode": lambda text=None, *_: _json_decode(tables, text),
             **{name: _make_cjson_option_accessor(tables, name) for name in CJSON_DEFAULTS},
@@ -210,8 +224,11 @@ def _json_string(value: bytes, size: SizeLimiter) -> bytes:
 
 def _json_decode(tables: TableOperations, text: Any) -> Any:
     data = _string_argument(text, "decode")
-    if _max_json_values(data) > MAX_ELEMENTS:
+    values = _max_json_values(data)
+    if values > MAX_ELEMENTS:
         raise Error(f"JSON text has more than {MAX_ELEMENTS} elements")
+    if values >= LARGE_ELEMENTS:
+        tables.on_large_value()
     try:
         value = json.loads(
             data.decode("utf-8", "surrogateescape"), object_pairs_hook=_JsonObject, strict=False
@@ -223,8 +240,8 @@ def _json_decode(tables: TableOperations, text: Any) -> Any:
 
 def _max_json_values(data: bytes) -> int:
     """Return an upper bound of the number of values in a JSON text."""
-    # Strings may contain delimiters too. Strip them only if the quick count is over the limit.
-    if sum(map(data.count, _DELIMITERS)) > MAX_ELEMENTS:
+    # Strings may contain delimiters too. Strip them only if the quick count is large.
+    if sum(map(data.count, _DELIMITERS)) >= LARGE_ELEMENTS:
         data = _STRING.sub(b"", data)
     return sum(map(data.count, _DELIMITERS))
 
@@ -424,7 +441,7 @@ def _struct_size(form: Any = None, *_: Any) -> int:
 
 
 def _msgpack_encode_all(tables: TableOperations, values: Sequence[Any]) -> bytes:
-    size = SizeLimiter("packed string")
+    size = SizeLimiter("packed string", tables.on_large_value)
     return b"".join(_msgpack_encode(tables, value, 0, size) for value in values)
 
 
@@ -502,7 +519,7 @@ def _msgpack_decode_values(
     data, at, found = _string_argument(text, "unpack"), int(start), list[Any]()
     if not 0 <= at <= len(data) or limit < 0:
         raise Error(f"Invalid request to unpack with offset of {at} and limit of {int(limit)}.")
-    size = SizeLimiter("unpacked value")
+    size = SizeLimiter("unpacked value", tables.on_large_value)
     try:
         while at < len(data) and (not limit or len(found) < limit):
             value, at = _msgpack_decode(tables, data, at, 0, size)

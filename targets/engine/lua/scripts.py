@@ -2,7 +2,8 @@
 
 A script fails after MAX_UNITS units of work (about one Lua instruction each) or MAX_SECONDS
 seconds, unless its server supports pausing. In that case it pauses every PAUSE_UNITS, and the
-server decides when to stop it. Random numbers come from the generator in the command's `Context`.
+server decides when to stop it. It also pauses before a call that processes a large value, so that
+the server can extend its lease. Random numbers come from the generator in the command's `Context`.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from harness.redis.resp import Command, Error, to_resp2
 from targets.engine.execution import Call
 from targets.engine.lua.conversion import ReplyConverter, to_lua
 from targets.engine.lua.interpreter import Interpreter
+from targets.engine.protocol import ScriptAborted, ScriptHost
 from targets.engine.table import UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, find
 
 MAX_UNITS = 10_000_000
@@ -70,7 +72,7 @@ class Run:
     def __init__(self, call: Call, interpreter: Interpreter, script: Script) -> None:
         self._call, self._interpreter, self._script = call, interpreter, script
         self._caller = caller = call.context.caller
-        self._pauses = caller is not None and caller.pauses
+        self._pauses = caller is not None
         self.units = PAUSE_UNITS if self._pauses else MAX_UNITS
         self._clock = clock = call.state.clock
         self._since_ns = 0 if clock is None else clock()  # the start, or the last pause
@@ -100,7 +102,11 @@ class Run:
             )
             if not done or self._abort_error is not None:
                 raise self._failure_error(result)
-            return ReplyConverter(self._interpreter, self._protocol).convert(result)
+            converter = ReplyConverter(self._interpreter, self._protocol, self.before_long_call)
+            reply = converter.convert(result)
+            if self._abort_error is not None:  # killed during the conversion
+                raise self._abort_error
+            return reply
         finally:
             call.deny, call.in_script, call.context.may_block = deny, False, may_block
             effects = call.effects[self._first_effect_index :]
@@ -133,15 +139,22 @@ class Run:
     def next_allowance(self) -> int:
         if self._abort_error is not None:
             return 0
-        if self._caller is None or not self._pauses:
+        if self._caller is None:
             self._abort_error = Error("ERR script ran for too long")
             return 0
-        try:
-            self._caller.pause(wrote=self._wrote)
-        except Error as e:
-            self._abort_error = e
-        self._since_ns = 0 if self._clock is None else self._clock()
+        self._pause(self._caller, before_long_call=False)
         return PAUSE_UNITS
+
+    def before_long_call(self) -> None:
+        if self._caller is not None and self._abort_error is None:
+            self._pause(self._caller, before_long_call=True)
+
+    def _pause(self, caller: ScriptHost, *, before_long_call: bool) -> None:
+        try:
+            caller.pause(wrote=self._wrote, before_long_call=before_long_call)
+        except ScriptAborted as e:
+            self._abort_error = e.error
+        self._since_ns = 0 if self._clock is None else self._clock()
 
     def is_exceeded(self) -> bool:
         limit_ns = PAUSE_NS if self._pauses else MAX_SECONDS * 1e9
@@ -164,7 +177,11 @@ class Run:
                 # As in Redis, a script that has already written is not stopped by a lack of memory,
                 # since it would be left half done.
                 grows = self._wrote or b"allow-oom" in (flags or ())
-                reply = self._caller.call(args, self._execute, one_slot=one_slot, may_grow=grows)
+                reply = self._caller.call(
+                    args, self._execute, one_slot=one_slot, may_grow=grows, wrote=self._wrote
+                )
+        except ScriptAborted as e:
+            reply = self._abort_error = e.error
         except Error as e:
             reply = e
         if isinstance(reply, Error) and call.version.since(valkey=(8, 0)):

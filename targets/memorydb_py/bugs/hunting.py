@@ -19,8 +19,8 @@ CONTINUOUS_FAULTS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
 LONG_FAULTS = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 9.0, "rate": 30.0}
 # With such long leases, a disk can be delayed for longer than a reconnect takes.
 LONG_LEASES = {"lease-ms": "4000", "backoff-ms": "7000"}
-# A rate so low that the multi-connection scenarios of the `dialogues` workload that need an
-# extended lease span several fault cycles.
+# A rate so low that the multi-connection scenarios of the `dialogues` workload that run scripts
+# with loops span several fault cycles.
 SPARSE_DIALOGUES = {
     "rate": 9.0,
     "concurrency": 20,

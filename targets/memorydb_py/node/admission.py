@@ -20,7 +20,6 @@ from harness.redis.resp import Command, Error
 from harness.topology import slot_of
 from targets.engine.protocol import CostEstimatingEngine, Engine, ScriptingEngine
 from targets.engine.table import (
-    FUNCTIONS,
     ONE,
     CommandSpec,
     arity_error,
@@ -433,6 +432,12 @@ class AdmissionControl:
         session.postpone(command)
         return True
 
+    def estimate_script_command(self, command: Command, spec: CommandSpec[Any]) -> int:
+        """Estimate how many elements an engine command processes if a script calls it now."""
+        if self._estimating is None or spec.name in self.brief:
+            return 0
+        return self._estimating.work(command, spec)
+
     def _estimate_elements(
         self, session: Connection, command: Command, spec: CommandSpec[Any]
     ) -> int:
@@ -440,8 +445,6 @@ class AdmissionControl:
         if self._estimating is None or spec.name.encode() in self._node.own:
             return 0
         work = self._estimating.work(command, spec)
-        if spec.name in FUNCTIONS and self._shard.moves.has_open_migrations:
-            work += LONG_WORK_ELEMENTS  # a script cannot yield during a slot migration
         if session.largest > LARGE_REQUEST_BYTES:
             work += sum(map(len, command)) // BYTES_PER_ELEMENT
         return work

@@ -154,13 +154,21 @@ class Execution:
             self._node.blocking.schedule_ready_keys()
 
     def run_in_engine(
-        self, session: Connection, command: Command, spec: CommandSpec[Any], context: Context
+        self,
+        session: Connection,
+        command: Command,
+        spec: CommandSpec[Any],
+        context: Context,
+        *,
+        pause_first: bool = False,
     ) -> Outcome | Awaitable[Outcome]:
-        """Pass a client's command to the engine."""
+        """Pass a client's command to the engine. `pause_first` applies only to a script."""
         if self._monitors:
             self._node.activity.feed_monitors(session.address(), spec, command)
         if spec.nested:
-            return self._node.scripts.execute(session, command, spec, context)
+            return self._node.scripts.execute(
+                session, command, spec, context, pause_first=pause_first
+            )
         return self._engine.execute(command, context)
 
     def record_command(

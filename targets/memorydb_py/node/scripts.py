@@ -5,12 +5,18 @@ Lua 5.1 cannot yield from a hook, and a thread would not work in a simulation. A
 runs in a greenlet, from which the hook switches back; to the node, this looks like an asynchronous
 engine. While the script is paused, the lease is renewed and other commands wait or receive BUSY.
 
+A script therefore needs a long lease only for a step that cannot pause: a command on many elements,
+a library call on a large value, or sending a large reply or log entry. It pauses before that step
+until the long lease is committed, and keeps the long lease until it ends, because it may still hold
+large values. A step that is underestimated costs a failover, but not consistency: the script's
+writes are committed only if no other primary has been elected.
+
 A script that has written cannot be killed, because its partial writes would remain. After
 `script-limit-ms` the primary steps down instead and rebuilds its data from the log, which contains
 none of the script's writes.
 
-During a slot migration a script does not pause, and is subject to the engine's own limits. The
-migration copies keys between commands and would otherwise copy partial writes.
+A slot migration waits while a script is paused (`wait_until_finished`), because it would otherwise
+copy partial writes, or move a slot that the script is using.
 """
 
 from __future__ import annotations
@@ -28,12 +34,13 @@ from harness.redis.resp import OK, Command, Error, Map
 from harness.topology import slot_of
 from targets.engine.lua.functions import function_stats_reply
 from targets.engine.lua.scripts import READ_ONLY
-from targets.engine.protocol import Context, Engine, Outcome, ScriptingEngine
+from targets.engine.protocol import Context, Engine, Outcome, ScriptAborted, ScriptingEngine
 from targets.engine.table import FORBIDDEN, FUNCTIONS, WRONG_NUMBER_IN_SCRIPT, CommandSpec, find
 from targets.memorydb_py.node.access.enforcement import AclEnforcer
-from targets.memorydb_py.node.admission import AdmissionControl
+from targets.memorydb_py.node.admission import BYTES_PER_ELEMENT, AdmissionControl
 from targets.memorydb_py.node.client_tracking import TrackingTable
 from targets.memorydb_py.node.connection import Connection
+from targets.memorydb_py.node.lease import LONG_WORK_ELEMENTS
 from targets.memorydb_py.node.monitoring import CommandMonitoring
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
@@ -71,6 +78,13 @@ class ScriptNode(Protocol):
     statistics: Statistics
 
 
+def _switch_to_node() -> None:
+    """Suspend the current script until `ScriptRunner` resumes it."""
+    parent = getcurrent().parent
+    assert parent is not None, "a script has a greenlet of its own"
+    parent.switch()
+
+
 class RunningScript:
     """A running script; implements the engine's `ScriptHost`.
 
@@ -78,6 +92,7 @@ class RunningScript:
         ended: The error with which the script must abort, or None.
         position: The log position that the script's reply must wait for because the script called
             commands that the node implements itself, outside the engine.
+        long_work: The elements of the script's largest step that needs a long lease; 0 if none.
     """
 
     def __init__(
@@ -86,22 +101,22 @@ class RunningScript:
         self.command = command
         self.is_function = spec.name in FUNCTIONS
         self.began_ns = node.host.spent_ns()
-        self.pauses = not node.shard.moves.has_open_migrations
         self.wrote = False
         self.ended: Error | None = None
-        self.position = 0
+        self.position = self.long_work = 0
+        self._entry_work = 0  # the size of the script's log entry so far, in elements
         self._node = node
         self._session = session
         self._keys = spec.keys_of(command)
         self._first_key = self._keys[0] if self._keys else None
 
-    def pause(self, *, wrote: bool) -> None:
+    def pause(self, *, wrote: bool, before_long_call: bool = False) -> None:
         self.wrote = wrote
-        parent = getcurrent().parent
-        assert parent is not None, "a script has a greenlet of its own"
-        parent.switch()
+        if before_long_call:
+            self.long_work = max(self.long_work, LONG_WORK_ELEMENTS)
+        _switch_to_node()
         if self.ended is not None:
-            raise self.ended
+            raise ScriptAborted(self.ended)
 
     def may(self, command: Command) -> bool:
         spec = find(self._node.table, command)
@@ -113,7 +128,13 @@ class RunningScript:
         )
 
     def call(
-        self, command: Command, run: Callable[[Command], Any], *, one_slot: bool, may_grow: bool
+        self,
+        command: Command,
+        run: Callable[[Command], Any],
+        *,
+        one_slot: bool,
+        may_grow: bool,
+        wrote: bool,
     ) -> Any:
         node, session = self._node, self._session
         spec = find(node.table, command)
@@ -124,8 +145,10 @@ class RunningScript:
         if error is not None:
             node.statistics.by_name[spec.name].rejected += 1
             return error
-        began = node.host.spent_ns()
         own = node.own.get(spec.name.encode())
+        if own is None:
+            self._extend_lease_if_slow(command, spec, wrote=wrote)
+        began = node.host.spent_ns()
         if own is None:
             reply = run(command)
         else:
@@ -140,6 +163,19 @@ class RunningScript:
             declared = () if node.settings.version.since((7, 2), (7, 2)) else self._keys
             node.caches.record_read(session, (*declared, *spec.keys_of(command)))
         return reply
+
+    def _extend_lease_if_slow(
+        self, command: Command, spec: CommandSpec[Any], *, wrote: bool
+    ) -> None:
+        """Pause for a long lease if a command is slow, or makes the script's log entry large."""
+        if spec.write:
+            self._entry_work += 1 + sum(map(len, command)) // BYTES_PER_ELEMENT
+        work = max(self._node.admission.estimate_script_command(command, spec), self._entry_work)
+        # The lease is extended for twice the work, so that a loop over a growing key need not pause
+        # before each command.
+        if work >= max(LONG_WORK_ELEMENTS, 2 * self.long_work):
+            self.long_work = work
+            self.pause(wrote=wrote)
 
     def _validation_error(
         self, command: Command, spec: CommandSpec[Any], *, one_slot: bool
@@ -175,25 +211,40 @@ class ScriptRunner:
         self.busy = False
         self._node = node
         self._waiting: list[Connection] = []
+        self._finished = asyncio.Event()
 
     def execute(
-        self, session: Connection, command: Command, spec: CommandSpec[Any], context: Context
+        self,
+        session: Connection,
+        command: Command,
+        spec: CommandSpec[Any],
+        context: Context,
+        *,
+        pause_first: bool = False,
     ) -> Outcome | Awaitable[Outcome]:
-        """Execute a script command, with the same contract as `Engine.execute`."""
+        """Execute a script command, with the same contract as `Engine.execute`.
+
+        With `pause_first`, the script lets the node do other work before it starts.
+        """
         # Copy the context, because the shared object changes while the script is paused.
         script_context = copy(context)
         script_context.caller = running = RunningScript(self._node, session, command, spec)
         script = greenlet(self._run_in_greenlet)
-        outcome: Outcome | Awaitable[Outcome] = script.switch(running, script_context, context)
+        outcome: Outcome | Awaitable[Outcome] = script.switch(
+            running, script_context, context, pause_first
+        )
         if script.dead:
             return outcome
         sometimes("a script paused")
         self.running = running
+        self._finished.clear()
         return self._resume_until_done(script, running, self._node.shard.progress.generation)
 
     def _run_in_greenlet(
-        self, running: RunningScript, script_context: Context, shared: Context
+        self, running: RunningScript, script_context: Context, shared: Context, pause_first: bool
     ) -> Outcome | Awaitable[Outcome]:
+        if pause_first:
+            _switch_to_node()
         outcome = self._node.engine.execute(running.command, script_context)
         shared.room = script_context.room  # the remaining size budget of an enclosing transaction
         if isinstance(outcome, Outcome) and running.position > self._node.shard.tracker.committed:
@@ -212,13 +263,24 @@ class ScriptRunner:
                 # Resume by a timer, as `SessionScheduler` does, so that other work runs first.
                 loop.call_later(0, turn.set_result, None)
                 await turn
+                await self._wait_for_long_lease(running)
                 self._enforce_time_limits(running, generation)
                 outcome: Outcome = script.switch()
                 if script.dead:
                     return outcome
         finally:
             self.running, self.busy = None, False
+            # Wake slot migrations before clients, whose next scripts would otherwise starve them.
+            self._finished.set()
             self._unblock_waiting_clients()
+
+    async def _wait_for_long_lease(self, running: RunningScript) -> None:
+        """Wait until the lease outlasts the script's slowest step, or this node has no lease."""
+        shard = self._node.shard
+        if running.long_work and running.ended is None and shard.role == "primary":
+            renewed = asyncio.Event()
+            if not shard.lease.covers_work_or_extend(2 * running.long_work, renewed.set):
+                await renewed.wait()
 
     def _enforce_time_limits(self, running: RunningScript, generation: int) -> None:
         node = self._node
@@ -237,6 +299,11 @@ class ScriptRunner:
     def duration_ms(self) -> int:
         assert self.running is not None
         return (self._node.host.spent_ns() - self.running.began_ns) // 1_000_000
+
+    async def wait_until_finished(self) -> None:
+        """Wait until no script is paused, so that every write in the engine has a log entry."""
+        while self.running is not None:
+            await self._finished.wait()
 
     # --- other clients
 

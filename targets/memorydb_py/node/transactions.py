@@ -8,6 +8,7 @@ from typing import Any, Protocol
 from harness.host import Host
 from harness.points import sometimes
 from harness.redis.resp import NIL_ARRAY, OK, Command
+from targets.engine.lua.scripts import PAUSE_NS
 from targets.engine.protocol import NEVER_MS, Engine, Outcome
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py.node.access.enforcement import AclEnforcer
@@ -100,6 +101,7 @@ class TransactionExecutor:
         generation = progress.generation
         combined, replies = Outcome(), []
         session.diverted_position = 0
+        last_pause_ns = node.host.spent_ns()
         for command in commands:
             spec = find(node.table, command)
             assert spec is not None, "only known commands are queued"
@@ -113,7 +115,13 @@ class TransactionExecutor:
                 replies.append(session.capture_reply(type(node).run_node_command, node, command))
                 continue
             began = node.host.spent_ns()
-            outcome = yield node.execution.run_in_engine(session, command, spec, context)
+            # Many scripts that are each too short to pause would together block lease renewals.
+            pause_first = spec.nested and began - last_pause_ns > PAUSE_NS
+            if pause_first:
+                last_pause_ns = began
+            outcome = yield node.execution.run_in_engine(
+                session, command, spec, context, pause_first=pause_first
+            )
             if progress.generation != generation:
                 session.abort()  # the data is being rebuilt, so the transaction's writes are lost
                 return

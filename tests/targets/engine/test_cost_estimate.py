@@ -6,8 +6,6 @@ import random
 
 import pytest
 
-from targets.engine.cost_estimate import UNBOUNDED
-from targets.engine.lua.interpreter import MAX_SOURCE_BYTES
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.engine.table import find
@@ -81,24 +79,6 @@ def test_commands_on_single_elements_need_no_estimate(engine: PythonEngine) -> N
     assert {"GET", "SET", "INCR", "HSET", "SADD", "LPUSH", "ZADD", "EXPIRE"} <= engine.brief
 
 
-@pytest.mark.parametrize(
-    ("script", "work"),
-    [
-        ("return redis.call('GET', KEYS[1])", 2),
-        ("local v = redis.pcall('GET', KEYS[1]) return server.pcall('GET', KEYS[1])", 3),
-        ("return pcall(redis.call, 'GET', KEYS[1])", UNBOUNDED),
-        ("for i = 1, 9 do redis.pcall('GET', KEYS[1]) end", UNBOUNDED),
-    ],
-)
-def test_cost_of_a_script_without_loops_is_that_of_its_commands(
-    engine: PythonEngine, script: str, work: int
-) -> None:
-    command = (b"EVAL", script.encode(), b"1", b"k1")
-    assert engine.work(command, engine.commands[b"EVAL"]) == work
-
-
-def test_oversized_script_is_not_analyzed(engine: PythonEngine) -> None:
-    spec = engine.commands[b"EVAL"]
-    assert engine.work((b"EVAL", b"return 1 -- for", b"0"), spec) == UNBOUNDED
-    assert engine.work((b"EVAL", b"return 1", b"0"), spec) == 1
-    assert engine.work((b"EVAL", b"t[1]=1 " * MAX_SOURCE_BYTES, b"0"), spec) == 0
+def test_source_of_a_script_does_not_affect_its_estimate(engine: PythonEngine) -> None:
+    command = (b"EVAL", b"for i = 1, 9 do redis.call('SMEMBERS', KEYS[1]) end", b"1", b"c")
+    assert engine.work(command, engine.commands[b"EVAL"]) == 1

@@ -17,6 +17,7 @@ from targets.memorydb_py import entries
 from targets.memorydb_py.entries import InapplicableEntry
 from targets.memorydb_py.node.cluster import ClusterView
 from targets.memorydb_py.node.lease import LONG_WORK_ELEMENTS
+from targets.memorydb_py.node.scripts import ScriptRunner
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import Range
 
@@ -89,6 +90,7 @@ class MigrationTaskNode(Protocol):
     host: Host
     shard: Shard
     cluster: ClusterView
+    scripts: ScriptRunner
     committed: int
 
     def wait_for(self, position: int, then: Callable[[int], None]) -> None: ...
@@ -139,11 +141,15 @@ class MigrationTasks:
         return self._node.shard.appends.append_migration_entry(entry)
 
     async def wait_until_committed(self, n: int) -> None:
-        """Wait until entry `n` is committed. If the commit fails, demotion cancels the wait."""
+        """Wait until entry `n` is committed and no script is paused.
+
+        If the commit fails, demotion cancels the wait.
+        """
         if self._node.committed < n:
             done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
             self._node.wait_for(n, lambda _: None if done.done() else done.set_result(None))
             await done
+        await self._node.scripts.wait_until_finished()
 
     async def wait_for_backpressure(self) -> None:
         """Wait once for the log's backlog to shrink. A loop could be starved by client writes."""
@@ -154,13 +160,19 @@ class MigrationTasks:
             await window_opened.wait()
 
     async def wait_for_lease(self, size: int) -> None:
-        """Wait for a lease that outlasts work on `size` elements, if that work is slow."""
+        """Wait until no script is paused, and the lease outlasts work on `size` elements.
+
+        Every step that reads or changes the data, or freezes slots, directly follows this method or
+        `wait_until_committed`.
+        """
         renewed = asyncio.Event()
+        await self._node.scripts.wait_until_finished()
         while size >= LONG_WORK_ELEMENTS and not self._node.shard.lease.covers_work_or_extend(
             size, renewed.set
         ):
             await renewed.wait()
             renewed.clear()
+            await self._node.scripts.wait_until_finished()
 
     async def wait_for_new_owner(self, slots: Sequence[Range], within_s: float) -> bool:
         """Wait until another shard announces that it owns `slots`; return False on timeout."""

@@ -327,9 +327,9 @@ MUTANTS = {
         f"{SCRIPTS}::test_writes_of_a_script_that_exceeds_its_time_limit_are_discarded",
     ),
     "pauses-in-a-move": Mutant(
-        "RunningScript.__init__",
-        "not node.shard.moves.has_open_migrations",
-        "True",
+        "ScriptRunner.wait_until_finished",
+        "self.running is not None",
+        "False",
         f"{SCRIPTS}::test_slot_migration_never_copies_partial_effects_of_a_script",
     ),
     "impatient": Mutant(

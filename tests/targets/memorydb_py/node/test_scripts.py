@@ -6,6 +6,8 @@ import asyncio
 
 import pytest
 
+from targets.memorydb_py import entries
+from targets.memorydb_py.node.lease import MIN_LONG_WORK_MS
 from targets.memorydb_py.snapshots import snapshot
 from tests.targets.memorydb_py.clusters import Cluster, keys_in_slots
 from tests.targets.memorydb_py.memory_store import MemoryStore
@@ -186,3 +188,128 @@ def test_disconnect_during_transaction_leaves_no_client_state():
         assert b"tracking_clients:0" in await client.ask("INFO clients")
 
     Shards(9, options=LONG | LOW_BUSY_THRESHOLD).run(scenario)
+
+
+async def longest_lease_ms(shards):
+    found = [e for batch in await shards.log() for e in entries.decode(batch.payload)]
+    return max(e.lease_ms for e in found if isinstance(e, entries.Renew))
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    "script",
+    [
+        "return 1 -- counter for visits",
+        "for i = 1, 2 do redis.call('INCR', 'n') end return 1",
+        "return #cjson.decode(cjson.encode({string.format('%d', 1)}))",
+        "return redis.call('SISMEMBER', KEYS[1], 1)",
+        "for i = 1, 2e7 do end return 1",
+    ],
+)
+def test_script_without_a_slow_step_keeps_the_normal_lease(script):
+    async def scenario(shards):
+        client = await shards.to_primary()
+        await client.ask(("SADD", "big", *range(12_000)))
+        assert await client.ask(("EVAL", script, 1, "big")) == 1
+        await asyncio.sleep(0.3)
+        assert await longest_lease_ms(shards) == int(SHORT["lease-ms"])
+        assert len(shards.roles("primary from")) == 1
+
+    Shards(10, options=SHORT).run(scenario)
+
+
+TABLE = "local t = {} for i = 1, 60000 do t[i] = i end "
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    "script",
+    [
+        "redis.call('SMEMBERS', 'big')",
+        "for i = 1, 11 do redis.call('SET', 'k', string.rep('0123456789', 10000)) end",
+        "local s = 'x' for i = 1, 23 do s = s .. s end s:upper()",
+        "local s = 'x' for i = 1, 23 do s = s .. s end redis.sha1hex(s)",
+        "cjson.decode('[' .. string.rep('1,', 60000) .. '1]')",
+        "cmsgpack.unpack('\\220\\234\\96' .. string.rep('\\1', 60000))",
+        TABLE + "table.sort(t)",
+        TABLE + "cjson.encode(t)",
+        TABLE + "cmsgpack.pack(t)",
+        TABLE + "return t",
+    ],
+)
+def test_slow_step_of_a_script_waits_for_a_long_lease(script):
+    async def scenario(shards):
+        primary = await shards.primary()
+        client = await shards.connect(primary)
+        await client.ask(("SADD", "big", *range(12_000)))
+        await asyncio.sleep(0.5)
+        shards.hold(primary)
+        assert await client.ask(("EVAL", script, 0), within=0.3) is TIMED_OUT
+        assert shards.nodes[primary].scripts.running is not None
+        shards.release()
+        reply = await client.reply()
+        assert reply is None or len(reply) == 60_000
+        assert await longest_lease_ms(shards) > MIN_LONG_WORK_MS
+
+    Shards(11, options={"lease-ms": "2000", "backoff-ms": "3100"}).run(scenario)
+
+
+@pytest.mark.system
+def test_script_that_waits_for_a_long_lease_is_undone_by_a_failover():
+    script = "redis.call('SET', 'a', 'half') redis.pcall('SMEMBERS', 'big') while true do end"
+
+    async def scenario(shards):
+        primary = await shards.primary()
+        client = await shards.connect(primary)
+        await client.ask(("SADD", "big", *range(12_000)))
+        shards.cut_from_log(primary)
+        assert await client.ask(("EVAL", script, 0)) is CLOSED
+        shards.release()
+        await shards.settled()
+        assert not any(b"a" in node.engine.keys for node in shards.nodes.values())
+
+    Shards(12, options=SHORT).run(scenario)
+
+
+@pytest.mark.system
+def test_transaction_of_many_short_scripts_keeps_the_lease(monkeypatch):
+    async def scenario(shards):
+        client, node = await shards.to_primary(), shards.nodes[await shards.primary()]
+        execute = node.engine.execute
+
+        def execute_slowly(command, context):
+            node.host.charge(1000)
+            return execute(command, context)
+
+        monkeypatch.setattr(node.engine, "execute", execute_slowly)
+        began = shards.now_ms()
+        script = ("EVAL", "return redis.call('INCR', 'a')", 0)
+        *_, replies = await client.asks("MULTI", *[script] * 500, "EXEC")
+        assert replies == list(range(1, 501))
+        assert shards.now_ms() - began > 2 * int(SHORT["backoff-ms"])
+        assert len(shards.roles("primary from")) == 1
+
+    Shards(13, options=SHORT).run(scenario)
+
+
+@pytest.mark.system
+def test_slot_migration_ends_between_long_scripts_under_the_normal_lease():
+    (key,) = keys_in_slots(0, 99, 1)
+    script = "redis.call('INCR', KEYS[1]) for i = 1, 1e6 do end return redis.call('INCR', KEYS[1])"
+
+    async def scenario(cluster):
+        source = await cluster.primary_of("s1")
+        clients = [await cluster.connect(source) for _ in range(2)]
+        for client in clients:
+            client.send(*[("EVAL", script, 1, key)] * 100)
+        await cluster.move(0, 99, "s2")
+        replies = [await client.reply() for client in clients for _ in range(100)]
+        counts = sorted(reply for reply in replies if isinstance(reply, int))
+        assert 0 < len(counts) < len(replies), "the scripts must not starve the migration"
+        assert counts == list(range(2, 2 * len(counts) + 1, 2))
+        await cluster.moved(0, 99, "s2")
+        other = await cluster.connect(await cluster.primary_of("s2"))
+        assert int(await other.ask(("GET", key))) == counts[-1]
+        assert cluster.nodes[source].shard.lease.long_until == 0
+
+    Cluster(14).run(scenario)

@@ -27,8 +27,8 @@ from tests.targets.memorydb_py.shards import ROUNDS, SHORT, NodeConnection, Shar
 pytestmark = pytest.mark.system
 
 CONSTANT_DELAYS = Delays(low_ns=100_000, high_ns=100_001, slow_per_1024=0)
-# The loop makes this script potentially long-running, so the primary first extends its lease.
-LONG_LEASE_SCRIPT = ("EVAL", "for i = 1, 10 do end return 1", 0)
+# The script builds a large string in one call, so the primary first extends its lease.
+LONG_LEASE_SCRIPT = ("EVAL", "string.rep(string.rep('x', 1024), 5000) return 1", 0)
 
 
 async def read_replies(client: NodeConnection, count: int) -> list[Any]:
