@@ -119,7 +119,7 @@ class ReplyConverter:
         return None
 
     def _size_checked_pairs(self, table: Any) -> Any:
-        pairs = self._tables.pairs(table)
+        pairs = self._tables.pairs(table, self._size.report_large)
         self._size.add_table(len(pairs))
         return pairs
 

@@ -1,8 +1,8 @@
 -- Wraps the Lua functions that can run for long in C, so that they charge for their work first. The
 -- arguments of this chunk are the most steps that a pattern may take in C, `spend` from bounds.lua,
--- and the functions that patterns.lua returns.
+-- a function that returns whether the script pauses, and the functions that patterns.lua returns.
 
-local steps_max, spend, find_pattern, match_pattern, find_long, foreach, foreachi = ...
+local steps_max, spend, pauses, find_pattern, match_pattern, find_long, foreach, foreachi = ...
 local string, table, type, error, pcall, unpack = string, table, type, error, pcall, unpack
 local select, tostring, tonumber, getinfo = select, tostring, tonumber, debug.getinfo
 local byte, sub, find, gsub, rep, format = string.byte, string.sub, string.find, string.gsub,
@@ -115,20 +115,26 @@ end
 
 table.foreach, table.foreachi = foreach, foreachi
 
--- Return whether a pattern may take more than steps_max steps in C. Each repetition may try every
+-- Return whether a number of steps is too high for C. A script that pauses has a lower limit, since
+-- its server cannot renew its lease during the call.
+local function too_many(steps)
+  return steps > steps_max or (steps > steps_max / 10 and pauses())
+end
+
+-- Return whether a pattern may take too many steps in C. Each repetition may try every
 -- length, each option both branches, and an unanchored pattern every position. A greedy repetition
 -- at the end, or the only repetition in an anchored pattern, never backtracks. Each step may scan
 -- the whole pattern: one long class, or literals up to the first mismatch.
 local function may_take_long(text, pattern, anchors)
   local size = #text
   local simple = find(pattern, '^[^*+?%-]*[*+]$') and not find(pattern, '%%b')
-  if simple then return (size + 1) * #pattern > steps_max end
+  if simple then return too_many((size + 1) * #pattern) end
   local _, repeated = gsub(pattern, '[*+-]', '')
   local _, balanced = gsub(pattern, '%%b', '')
   local _, optional = gsub(pattern, '?', '')
   local anchored = anchors and byte(pattern, 1) == 94
   local tries = (size + 1) ^ (repeated + balanced + (anchored and 0 or 1)) * 2 ^ optional
-  return tries * math.max(#pattern, 1) > steps_max
+  return too_many(tries * math.max(#pattern, 1))
 end
 
 -- Convert the `init` argument of string.find, which may be negative, to a start position.

@@ -72,7 +72,7 @@ class _LibraryLoad:
         self.bodies: dict[bytes, Any] = {}
         self._interpreter = interpreter
         self._is_late = is_late
-        self._limit_exceeded = False
+        self._limit_exceeded = self.pauses = False
         try:
             body = interpreter.compiled(code[code.index(b"\n") :], b"user_function")
         except Error as e:

@@ -29,6 +29,7 @@ from harness.redis.resp import Error
 from harness.redis.version import Version
 from targets.engine.lua.libraries import (
     LARGE_BYTES,
+    LARGE_ELEMENTS,
     MAX_ELEMENTS,
     TableOperations,
     build_lua_libraries,
@@ -50,10 +51,11 @@ _SOURCES = {
 class Budget(Protocol):
     """Limits the work of one script execution, in units of about one Lua instruction.
 
-    `units` is the initial allowance.
+    `units` is the initial allowance, and `pauses` is whether the server may pause the script.
     """
 
     units: int
+    pauses: bool
 
     def next_allowance(self) -> int:
         """Return how many more units of work a script may do, once it has used up the last ones."""
@@ -121,8 +123,9 @@ class Interpreter:
         begin, finish, outside, spend = self._run_sandbox_chunk(
             "bounds", memory_bytes, LONG_CALL_UNITS, *python
         )
+        pauses = self._wrap_callback(lambda: self._budget.pauses)
         self._run_sandbox_chunk(
-            "functions", MAX_PATTERN_STEPS, spend, *self._run_sandbox_chunk("patterns")
+            "functions", MAX_PATTERN_STEPS, spend, pauses, *self._run_sandbox_chunk("patterns")
         )
         report = self._wrap_callback(self._report_unspecified) if reports_unspecified else None
         self._compile, self._run, self._register, self.field, null, self._upvalues = (
@@ -145,8 +148,14 @@ class Interpreter:
         )
         self._libraries = build_lua_libraries(self.tables)
 
-    def _table_pairs(self, table: Any) -> list[tuple[Any, Any]]:
-        pairs = list(islice(table.items(), MAX_ELEMENTS + 1))
+    def _table_pairs(
+        self, table: Any, on_large: Callable[[], None] = lambda: None
+    ) -> list[tuple[Any, Any]]:
+        items = table.items()
+        pairs = list(islice(items, LARGE_ELEMENTS))
+        if len(pairs) == LARGE_ELEMENTS:
+            on_large()
+            pairs += islice(items, MAX_ELEMENTS + 1 - LARGE_ELEMENTS)
         is_watched = self.on_unspecified is not None and len(pairs) > 1
         # Lua specifies the iteration order only for sequences.
         if is_watched and self.tables.array_of(pairs) is None:

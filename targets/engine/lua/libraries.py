@@ -65,6 +65,10 @@ class SizeLimiter:
             return
         if self._elements > MAX_ELEMENTS or self._bytes > MAX_BYTES:
             raise Error(f"{self._what} too big")
+        self.report_large()
+
+    def report_large(self) -> None:
+        """Call `on_large`, unless it has already been called."""
         on_large, self._on_large = self._on_large, None
         if on_large is not None:
             on_large()
@@ -81,7 +85,8 @@ class TableOperations:
 
     Attributes:
         make: Builds a table from (key, value) pairs.
-        pairs: Lists up to MAX_ELEMENTS + 1 pairs of a table, ignoring its metatable.
+        pairs: Lists up to MAX_ELEMENTS + 1 pairs of a table, ignoring its metatable. It calls its
+            optional second argument as soon as it has listed LARGE_ELEMENTS pairs.
         null: The value of JSON's null.
         on_large_value: Called when a library function finds that it processes a large value.
         options: The cjson options that the script has set.
@@ -91,7 +96,7 @@ class TableOperations:
         self,
         make: Callable[[Sequence[tuple[Any, Any]]], Any],
         is_table: Callable[[Any], bool],
-        pairs: Callable[[Any], Sequence[tuple[Any, Any]]],
+        pairs: Callable[..., Sequence[tuple[Any, Any]]],
         null: Any,
         is_null: Callable[[Any], bool],
         on_large_value: Callable[[], None] = lambda: None,
@@ -182,7 +187,7 @@ def _json_encode(tables: TableOperations, value: Any, depth: int, size: SizeLimi
         raise Error("Cannot serialise function: type not supported")
     if depth > tables.option("encode_max_depth"):
         raise Error(f"Cannot serialise, excessive nesting ({depth})")
-    pairs = tables.pairs(value)
+    pairs = tables.pairs(value, size.report_large)
     size.add_table(len(pairs))
     keys = [k for k, _ in pairs]
     if pairs and all(type(k) in (int, float) and k >= 1 and k == int(k) for k in keys):
@@ -459,7 +464,7 @@ def _msgpack_encode(tables: TableOperations, value: Any, depth: int, size: SizeL
         return _msgpack_length_header(len(value), 0xA0, 32, (0xD9, 0xDA, 0xDB)) + value
     if not tables.is_table(value) or depth == MAX_MSGPACK_DEPTH:
         return b"\xc0"
-    pairs = tables.pairs(value)
+    pairs = tables.pairs(value, size.report_large)
     size.add_table(len(pairs))
     array = tables.array_of(pairs)
     if array is not None and pairs:

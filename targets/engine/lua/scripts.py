@@ -72,8 +72,8 @@ class Run:
     def __init__(self, call: Call, interpreter: Interpreter, script: Script) -> None:
         self._call, self._interpreter, self._script = call, interpreter, script
         self._caller = caller = call.context.caller
-        self._pauses = caller is not None
-        self.units = PAUSE_UNITS if self._pauses else MAX_UNITS
+        self.pauses = caller is not None
+        self.units = PAUSE_UNITS if self.pauses else MAX_UNITS
         self._clock = clock = call.state.clock
         self._since_ns = 0 if clock is None else clock()  # the start, or the last pause
         self._first_effect_index = len(call.effects)
@@ -157,7 +157,7 @@ class Run:
         self._since_ns = 0 if self._clock is None else self._clock()
 
     def is_exceeded(self) -> bool:
-        limit_ns = PAUSE_NS if self._pauses else MAX_SECONDS * 1e9
+        limit_ns = PAUSE_NS if self.pauses else MAX_SECONDS * 1e9
         if self._clock is not None and self._clock() - self._since_ns > limit_ns:
             self.next_allowance()
         return self._abort_error is not None

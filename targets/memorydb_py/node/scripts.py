@@ -277,10 +277,17 @@ class ScriptRunner:
     async def _wait_for_long_lease(self, running: RunningScript) -> None:
         """Wait until the lease outlasts the script's slowest step, or this node has no lease."""
         shard = self._node.shard
-        if running.long_work and running.ended is None and shard.role == "primary":
+        # Check again after each renewal, because a shorter renewal may have been sent after it.
+        while (
+            running.long_work
+            and running.ended is None
+            and shard.role == "primary"
+            and self.duration_ms() < self._node.settings.script_limit_ms
+        ):
             renewed = asyncio.Event()
-            if not shard.lease.covers_work_or_extend(2 * running.long_work, renewed.set):
-                await renewed.wait()
+            if shard.lease.covers_work_or_extend(2 * running.long_work, renewed.set):
+                return
+            await renewed.wait()
 
     def _enforce_time_limits(self, running: RunningScript, generation: int) -> None:
         node = self._node

@@ -6,6 +6,8 @@ import asyncio
 
 import pytest
 
+from targets.engine.lua.interpreter import Interpreter
+from targets.engine.lua.libraries import LARGE_ELEMENTS
 from targets.memorydb_py import entries
 from targets.memorydb_py.node.lease import MIN_LONG_WORK_MS
 from targets.memorydb_py.snapshots import snapshot
@@ -252,6 +254,30 @@ def test_slow_step_of_a_script_waits_for_a_long_lease(script):
         assert await longest_lease_ms(shards) > MIN_LONG_WORK_MS
 
     Shards(11, options={"lease-ms": "2000", "backoff-ms": "3100"}).run(scenario)
+
+
+def test_large_table_is_reported_before_it_is_listed_in_full():
+    interpreter = Interpreter()
+    table = interpreter.lua.table(*range(LARGE_ELEMENTS + 1))
+
+    def change_last_element():
+        table[LARGE_ELEMENTS + 1] = -1
+
+    pairs = interpreter.tables.pairs(table, change_last_element)
+    assert [value for _, value in pairs] == [*range(LARGE_ELEMENTS), -1]
+
+
+@pytest.mark.system
+def test_backtracking_pattern_pauses_under_the_normal_lease():
+    async def scenario(shards):
+        caller, client = await shards.to_primary(), await shards.to_primary()
+        caller.send(("EVAL", "return string.find(string.rep('a', 5000), '.-x')", 0))
+        await asyncio.sleep(0.05)
+        assert await client.ask("SCRIPT KILL") == b"OK"
+        assert "killed" in str(await caller.reply())
+        assert shards.nodes[await shards.primary()].shard.lease.long_until == 0
+
+    Shards(15, options=SHORT | LOW_BUSY_THRESHOLD).run(scenario)
 
 
 @pytest.mark.system
