@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -56,6 +57,24 @@ def test_only_an_endpoint_without_discovery_follows_other_failovers(
         asyncio.run(update_endpoint(env, target))
     assert env.followed == followed
     assert leads_to(env, target, "n3") == (followed == "n3")
+
+
+@pytest.mark.parametrize(("shards", "followed"), [(1, ["n1", "n3"]), (2, ["n1"])])
+def test_memorydb_endpoint_follows_one_shard_without_resets(
+    shards: int, followed: list[str], tmp_path: Path
+) -> None:
+    spec = Spec(target="memorydb", nodes=4, options={"shards": str(shards)}, **APPLICATION)
+    parts = assemble(spec, tmp_path)
+    env, target = parts.env, parts.target
+    assert isinstance(env, LocalEnvironment)
+    env.proxy = proxy = AsyncMock()
+    topology = SimpleNamespace(shards=[None] * shards)
+    target.topology = lambda: topology  # type: ignore[method-assign, assignment, return-value]
+    for primary in ("n1", "n3"):
+        topology.primaries = [primary]
+        asyncio.run(update_endpoint(env, target))
+    calls = [(call.args[1], call.kwargs["reset"]) for call in proxy.follow.call_args_list]
+    assert calls == [(node, False) for node in followed]
 
 
 @pytest.mark.real

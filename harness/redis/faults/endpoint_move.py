@@ -2,7 +2,8 @@
 
 These services fail over by changing a DNS record. New connections reach the new primary, but
 nothing closes the open connections, so a client that does not reconnect on READONLY or MOVED stays
-on a replica. Other failovers reset the connections to the old primary, which hides that bug.
+on a replica. With plain replication, other failovers reset the connections to the old primary,
+which hides that bug.
 """
 
 from __future__ import annotations
@@ -100,8 +101,10 @@ class EndpointMove(Definition):
         # The endpoint is also moved by a poll, which may notice the failover first.
         async with env.keeping_connections():
             promotion = await failover.inject(system, {"to": arguments["to"]})
-            new = primary if (primary := _primary(target)) != old else None
-            if new is not None:
+        new = primary if (primary := _primary(target)) != old else None
+        if new is not None:
+            # Enter the context again, because a poll that uses it too may have ended it.
+            async with env.keeping_connections():
                 await env.follow(new)
         sent_before = await _bytes_sent_to(old, system)
 

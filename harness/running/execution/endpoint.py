@@ -1,9 +1,13 @@
 """Points the applications' endpoint, the address in REDIS_URL, at the primary.
 
-With plain replication, the endpoint follows every failover. Cluster clients are expected to follow
-MOVED, so a cluster's endpoint stays with the initial primary until the fault `endpoint-move` moves
-it. Like a DNS name, it still leads to a node that has a new address. With Sentinel, REDIS_URL is
-the address of a node.
+With plain replication, the endpoint follows every failover, and connections to the old primary are
+reset. Cluster clients are expected to follow MOVED, so a cluster's endpoint stays with the initial
+primary until the fault `endpoint-move` moves it. Like a DNS name, it still leads to a node that has
+a new address. With Sentinel, REDIS_URL is the address of a node.
+
+The reference MemoryDB with one shard also serves clients without cluster support, so its endpoint
+follows every failover. No connection is reset, because a reset would also hit cluster clients. It
+would hide both their handling of MOVED and any incorrect reply of the old primary.
 """
 
 from __future__ import annotations
@@ -32,12 +36,18 @@ def has_endpoint(target: Database) -> bool:
     return not target.features.sentinels and len(target.topology().shards) == 1
 
 
+def _follows_without_reset(target: Database) -> bool:
+    """Return whether the target is a one-shard cluster whose old primary stops serving itself."""
+    is_fenced = "fenced" in target.features.promises
+    return is_fenced and isinstance(target, MovesSlots) and has_endpoint(target)
+
+
 def leads_to(env: ServesApplications, target: Database, primary: str) -> bool:
     """Return whether the endpoint leads to `primary`, or will after the next `update_endpoint`."""
     return needs_fixed_address(target) or (
         not target.features.sentinels
         and isinstance(env, CanMoveEndpoint)
-        and env.followed in (None, primary)
+        and (env.followed in (None, primary) or _follows_without_reset(target))
     )
 
 
@@ -45,7 +55,12 @@ async def update_endpoint(env: ServesApplications, target: Database) -> None:
     """Point the endpoint at the primary, if it should follow. Raises `EnvironmentFailed`."""
     primary = next(iter(target.topology().primaries), None)
     followed = env.followed if isinstance(env, CanMoveEndpoint) else None
-    if primary is not None and primary != followed and leads_to(env, target, primary):
+    if primary is None or primary == followed or not leads_to(env, target, primary):
+        return
+    if isinstance(env, CanMoveEndpoint) and _follows_without_reset(target):
+        async with env.keeping_connections():
+            await env.follow(primary)
+    else:
         await env.follow(primary)
 
 
