@@ -13,6 +13,35 @@ import msgspec
 from harness.history.wait_outcomes import WaitOutcomes
 
 VERIFIED: Final = "verified"
+# The `how` of an unanswered command whose connection the server closed. The command cannot take
+# effect after its completion.
+SERVER_CLOSED: Final = "closed"
+
+
+class Epoch(msgspec.Struct, kw_only=True, omit_defaults=True):
+    """A period in which one server process was a primary with one replication id.
+
+    Attributes:
+        process: The `run_id` of the process; empty if the server has none.
+        history: The replication id.
+        since: When the epoch was first observed, in ns.
+        until: When the epoch was last observed, in ns.
+        parent: The replication id of the history that this epoch continues, if it reported one.
+        fork: The last offset of the parent's history that this epoch contains.
+        began_empty: Whether the node had no data before the epoch's first write.
+        is_final: Whether the final read went to this epoch.
+    """
+
+    node: str
+    shard: str
+    process: str = ""
+    history: str
+    since: int
+    until: int
+    parent: str | None = None
+    fork: int | None = None
+    began_empty: bool = False
+    is_final: bool = False
 
 
 class Verified(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,6 +91,8 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
             operations in `verified`.
         unmodelled_reads: The commands that the server flags as read-only and the model lacks. The
             history omits them, except in the traces of scripts.
+        epochs: The epochs to which the positions of writes refer; None in earlier releases.
+        unmeasured: Why the positions of writes could not be measured, if they could not.
     """
 
     NAME: ClassVar[str] = "traffic"
@@ -80,6 +111,8 @@ class TrafficSeen(msgspec.Struct, frozen=True, kw_only=True):
     waits: WaitOutcomes | None = None
     verified_patterns: list[str] = []
     unmodelled_reads: list[str] = []
+    epochs: list[Epoch] | None = None
+    unmeasured: str | None = None
 
 
 class UnrecordedTrafficSeen(msgspec.Struct, frozen=True, kw_only=True):

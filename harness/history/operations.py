@@ -16,6 +16,22 @@ OpType = Literal["invoke", "ok", "fail", "info"]
 NO_REPLY: Final = "the connection ended before the reply"
 
 
+class Position(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
+    """Where an application's write lies in the replication history of its node.
+
+    Attributes:
+        epoch: An index into `TrafficSeen.epochs`.
+        before: The replication offset just before the write; None if it was not measured.
+        after: The replication offset just after the write; None if it was not measured.
+        executed: Without offsets, the time at which MONITOR showed the write, in ns.
+    """
+
+    epoch: int
+    before: int | None = None
+    after: int | None = None
+    executed: int | None = None
+
+
 class Op(msgspec.Struct, omit_defaults=True, gc=False):
     """One line of a history: the invocation or the completion of an operation.
 
@@ -33,6 +49,7 @@ class Op(msgspec.Struct, omit_defaults=True, gc=False):
         how: The variant of the operation that the workload chose, such as the command.
         created_state: What the client found missing and created for this operation, such as a
             function library.
+        position: In the completion of an application's write, its measured position.
     """
 
     index: int
@@ -48,6 +65,7 @@ class Op(msgspec.Struct, omit_defaults=True, gc=False):
     redirected: Literal["ASK", "MOVED"] | None = None
     how: str | None = None
     created_state: tuple[str, ...] = ()
+    position: Position | None = None
 
     @property
     def is_unclassified(self) -> bool:

@@ -107,6 +107,15 @@ def _missed_terms(terms: Terms, replica: str, until: int) -> Iterator[tuple[str,
         until = since
 
 
+def slot_migrations(recorded: Recorded) -> Iterator[tuple[int, int]]:
+    """Yield the times at which each fault that migrates slots began and was healed, in ns."""
+    record = recorded.record
+    harms = record.asked.harms if record is not None and record.asked is not None else {}
+    for began, ended in recorded.events.faults():
+        if began.happened and "slots" in harms.get(began.what.fault, ()):
+            yield began.time, recorded.ended_at if ended is None else ended.ended or ended.time
+
+
 def _data_reload_windows(recorded: Recorded) -> Iterator[RiskWindow]:
     """Yield the at-risk intervals for faults that reload data from disk or another shard.
 

@@ -47,10 +47,8 @@ def modelled_commands(version: Version) -> Commands:
     for name, arity, flags, since in _UNIMPLEMENTED_COMMANDS:
         if version.since(since):
             declared.command(name, arity, flags, ONE)(_reject_unimplemented)
-    # These three commands move values between databases, and are executed by `Transfers`.
+    # `ScriptedKeyspace` executes MOVE.
     declared.command("MOVE", 3, "write", ONE)(_reject_unimplemented)
-    declared.command("(RECEIVE)", 3, "write", (2, 2, 1))(_reject_unimplemented)
-    declared.command("(EXCHANGE)", -3, "write", (3, -1, 1))(_reject_unimplemented)
     types = ((vectors.COMMANDS, (8, 0)), (arrays.COMMANDS, (8, 8)))
     return merged([commands_of(version), declared, *(c for c, v in types if version.since(v))])
 

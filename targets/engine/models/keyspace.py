@@ -30,7 +30,6 @@ from targets.engine.history_encoding import argument_bytes, command_bytes
 from targets.engine.models.base import UNUSED_RNG, WATCH, recorded_reply
 from targets.engine.models.commands import COMMAND_RULES, modelled_commands
 from targets.engine.models.expiry import may_have_expired_fields, run_with_expiring_fields
-from targets.engine.models.guesses import Guesses
 from targets.engine.models.key_listings import listing_differences
 from targets.engine.models.nondeterminism import (
     destination_keys_of,
@@ -130,12 +129,6 @@ class Keyspace:
         self.reasons: dict[bytes, str] = {}
         self.skipped: set[str] = set()  # names of commands with at least one unchecked reply
         self.script_runs: dict[tuple[Any, Times], ScriptRun] = {}  # by arguments and times
-        # If set to a list, it collects a `PartialScript` for each script call that the model could
-        # not interpret to its end.
-        self.partial_scripts: list[Any] | None = None
-        self.guesses: Guesses | None = None
-        # the replies to the nondeterministic writes whose result the model guessed
-        self.guessed: list[Any] = []
         # The last command whose reply was compared, and the reply that the model predicted.
         self.expected: tuple[Any, Any] | None = None
         self.lapsed = 0
@@ -155,15 +148,6 @@ class Keyspace:
         After an incorrect reply, the values of the keys that it wrote are unreliable.
         """
         words, seen, called, returned = value
-        if f == OTHER and self.guesses is not None and words[0] == "PFCOUNT":
-            self.apply(command_bytes(words), (called, returned))
-            return True
-        if (
-            f == OTHER
-            and returned is None
-            and self.rules_out(map(argument_bytes, value.changed_keys))
-        ):
-            return False
         if f == OTHER:
             self.forget(map(argument_bytes, value.changed_keys), str(words[0]).upper())
             self.has_unnamed_keys = True
@@ -191,24 +175,6 @@ class Keyspace:
         return all(
             self.run(command, reply, known, times)
             for command, reply in zip(commands, replies, strict=True)
-        )
-
-    def rules_out(self, keys: Iterable[bytes]) -> bool:
-        """Return whether to reject a possible but uninformative execution of an operation.
-
-        That happens only while the results of nondeterministic writes are guessed; see
-        `Guesses.rules_out`.
-        """
-        return self.guesses is not None and self.guesses.rules_out(keys)
-
-    def counts_records(self) -> bool:
-        """Return whether the model counts the records with which streams deduplicate XADDs.
-
-        The count is a guess, which assumes that no record is a duplicate. It applies to all keys or
-        to none, because a copied stream takes its count along.
-        """
-        return (
-            self.guesses is not None and self.guesses.choose_variant("XIDMPRECORD", b"") is not None
         )
 
     def maybe_expired_keys(
@@ -314,6 +280,11 @@ class Keyspace:
         value_copy = None if value is None else copy_value(value)
         return KeySnapshot(value_copy, self.state.expires.get(key), key in self.unknown)
 
+    def size(self, key: bytes) -> int:
+        """Return the number of elements that `copy` must copy."""
+        value = self.state.values.get(key)
+        return 0 if value is None or type(value) is bytes else len(value)
+
     def until(self, key: bytes) -> int:
         """Return the earliest time at which a key can expire."""
         end = self.state.expires.get(key, NEVER_MS)
@@ -399,11 +370,7 @@ class Keyspace:
             # PFCOUNT caches its result in the key, except in a read-only script and on a node that
             # has just become a replica.
             strings = [key for key in command[1:] if isinstance(self.state.values.get(key), bytes)]
-            variant = self.guesses and self.guesses.choose_variant(entry.name, command[1])
-            if variant is None:
-                self.forget(strings, "PFCOUNT in a script")
-            elif variant == 0:
-                self.run(to_history_args(command), None, False, times)
+            self.forget(strings, "PFCOUNT in a script")
 
     def accept_unchecked(self, sent: SentCommand) -> bool:
         """Accept a command that cannot be checked; the keys that it may write become unknown."""
@@ -415,13 +382,9 @@ class Keyspace:
     def forget_effect(self, sent: SentCommand, why: str) -> None:
         """Mark the keys that a write may have changed as unknown.
 
-        The keys stay known if the model guesses the write's result, or if its reply shows that it
-        deleted its destination.
+        The keys stay known if the reply shows that the write deleted its destination.
         """
         name = sent.entry.name
-        if self.guesses is not None and (reply := self.guesses.execute(self, sent)):
-            self.guessed += reply
-            return
         keys = destination_keys_of(name, sent.keys)
         self.forget(keys, why)
         if sent.known and sent.seen == 0 and (name.endswith("STORE") or name == "SORT"):

@@ -7,8 +7,7 @@ key may have expired, both states are possible.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Container, Hashable, Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
@@ -36,12 +35,10 @@ from targets.engine.frozen_state import (
 )
 from targets.engine.history_encoding import argument_bytes, command_bytes
 from targets.engine.lua import functions
-from targets.engine.models.base import WATCH, AnyOf, EngineModel, alternatives, any_of
+from targets.engine.models.base import WATCH, AnyOf, EngineModel, any_of
 from targets.engine.models.blocking_commands import single_key_variants, variant_for_reply
 from targets.engine.models.commands import modelled_commands
-from targets.engine.models.database_transfers import Transfers
 from targets.engine.models.fast_path import FastPath
-from targets.engine.models.guesses import Guesses
 from targets.engine.models.keyspace import (
     OTHER,
     KeySnapshot,
@@ -62,7 +59,7 @@ from targets.engine.models.stored_values import StoredValues, values_in_reply, v
 from targets.engine.models.value_diff import Differences, differences
 from targets.engine.state import State
 from targets.engine.table import find, merged
-from targets.engine.values import Hash, Library, SortedSet, Stream, Value
+from targets.engine.values import Library
 from targets.engine.version import REFERENCE, model_coverage_warnings
 
 # Limits the possibly expired keys whose combinations an operation tries.
@@ -103,8 +100,6 @@ class RecordedCommands(EngineModel):
         self.command_table = COMMANDS
         self._commands = merged([modelled_commands(version), functions.COMMANDS])
         self._programs = RecordedScripts(self._commands, {})
-        self._transfers = Transfers()
-        self._guesses: Guesses | None = None
 
     @property
     def unjudged(self) -> list[str]:
@@ -129,34 +124,6 @@ class RecordedCommands(EngineModel):
         """Return whether the model lacks a command that is flagged as read-only."""
         is_unmodelled = find(self._commands, tuple(command)) is None
         return is_unmodelled and "readonly" in self.command_table.find(command).flags
-
-    def new_transfers(self) -> Transfers:
-        """Reset and return the state of MOVE, COPY and SWAPDB, before checking another history."""
-        self._transfers = Transfers()
-        self.forget_steps()
-        return self._transfers
-
-    @contextmanager
-    def guessing(self) -> Iterator[Guesses]:
-        """Return a context in which the results of nondeterministic writes are guessed.
-
-        It applies to new keyspaces, which would otherwise mark the written keys as unknown.
-        """
-        self._guesses = Guesses()
-        try:
-            yield self._guesses
-        finally:
-            self._guesses = None
-            # The values moved between databases and the cached results of operations depend on the
-            # guesses.
-            self.new_transfers()
-
-    def forget_steps(self) -> None:
-        """Clear the cached results of operations.
-
-        They depend on the values that MOVE, COPY and SWAPDB carry between databases.
-        """
-        self.step.cache_clear()
 
     def trace_of(self, args: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
         """Return the commands that a call of a script executed; None if they were not observed."""
@@ -319,11 +286,7 @@ class RecordedCommands(EngineModel):
         """Return an empty mutable keyspace, in which the keys in `unknown` may have any value."""
         keyspace = ScriptedKeyspace(self.version, self.slack_ms, unknown)
         keyspace.clustered, keyspace.shared = self.clustered, self.shared
-        keyspace.programs, keyspace.transfers, keyspace.guesses = (
-            self._programs,
-            self._transfers,
-            self._guesses,
-        )
+        keyspace.programs = self._programs
         return keyspace
 
     def direct(self, keyspace: Keyspace) -> FastPath:
@@ -379,24 +342,13 @@ class RecordedCommands(EngineModel):
             return None
         return differences(before.value, after.value, (before.end, after.end))
 
-    def values_differ(self, first: KeySnapshot, second: KeySnapshot) -> bool:
-        """Return whether a read of the value alone distinguishes two copies of a key."""
-        return _comparable_content(first.value) != _comparable_content(second.value)
-
-    def totals_differ(self, first: KeySnapshot, second: KeySnapshot) -> bool:
-        """Return whether two snapshots of a key still differ after the same increments and appends.
-
-        Such commands treat an absent key, field or member as zero or empty.
-        """
-        return _without_zeros(first.value) != _without_zeros(second.value)
-
     def encoded(self, args: Sequence[Any]) -> tuple[bytes, ...]:
         """Return a command of a history as the server received it."""
         return command_bytes(args)
 
-    def is_open(self, state: Any) -> bool:
-        """Return whether any key has an unknown value in a state."""
-        return any(each.unknown for each in alternatives(state))
+    def either(self, first: Any, second: Any) -> Any:
+        """Return a state that stands for two states, either of which may be INCONSISTENT."""
+        return any_of((first, second))
 
     def width(self, state: Any) -> int:
         """Return the number of possible states that a model state stands for."""
@@ -460,11 +412,7 @@ class RecordedCommands(EngineModel):
         keyspace = ScriptedKeyspace(
             self.version, self.slack_ms, state.unknown, state.watches, state.broken
         )
-        keyspace.programs, keyspace.transfers, keyspace.guesses = (
-            self._programs,
-            self._transfers,
-            self._guesses,
-        )
+        keyspace.programs = self._programs
         thaw(keyspace.state, items, changing=changing)
         return keyspace
 
@@ -480,28 +428,6 @@ class RecordedCommands(EngineModel):
             tuple(sorted(keyspace.watches.items(), key=lambda its: its[0])),
             tuple(sorted(keyspace.broken)),
         )
-
-
-def _comparable_content(value: Value | None) -> object:
-    """Return a value without its field TTLs and consumer groups, for comparison."""
-    if isinstance(value, Hash):
-        return Hash, dict(value)
-    if isinstance(value, Stream):
-        return Stream, list(value.entries)
-    return None if value is None else FrozenValue(value)
-
-
-def _without_zeros(value: Value | None) -> object:
-    """Return a value without its zeros and empty strings, for comparison."""
-    if isinstance(value, Hash):
-        return {
-            field: total for field, text in value.items() if (total := _without_zeros(text))
-        } or None
-    if isinstance(value, SortedSet):
-        return [(score, member) for score, member in value.order if score] or None
-    if isinstance(value, bytes):
-        return value if value.strip(b"-0.") else None
-    return _comparable_content(value)
 
 
 def _normalize_reply_leniently(args: Sequence[Any], reply: Any) -> Any:

@@ -288,11 +288,7 @@ class ScriptInterpretation(Call):
             self._stop(f"{name} in a script")
             return _STOPPED
         if name in _UNORDERED and not discarded and _flat_length(reply) > _UNORDERED[name]:
-            # Nothing recorded contradicts any order if the script has neither a reply nor a trace,
-            # so a replay with guesses assumes the model's order.
-            is_unobserved = self._trace is None and self._times[1] is None
-            is_guessed = is_unobserved and keyspace.guesses is not None
-            if not (site.returned or is_guessed) or b"setresp" in self._program.text:
+            if not site.returned or b"setresp" in self._program.text:
                 self._stop(f"{name} in a script")
                 return _STOPPED
             self.unordered = command

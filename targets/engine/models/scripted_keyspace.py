@@ -25,11 +25,9 @@ from harness.redis.command_table import FLUSHES, SCRIPTS
 from harness.redis.resp import Command
 from targets.engine.history_encoding import argument_bytes, command_bytes
 from targets.engine.lua.static_analysis import analyse_script
-from targets.engine.models.database_transfers import TRANSFERRING, Transfers
 from targets.engine.models.keyspace import Keyspace, ScriptRun, Times, to_history_args
-from targets.engine.models.replies import is_error, renormalize_reply
+from targets.engine.models.replies import is_error, renormalize_reply, uppercase_args
 from targets.engine.models.script_interpretation import (
-    OFF_TRACE,
     Program,
     ScriptInterpretation,
     Table,
@@ -37,7 +35,6 @@ from targets.engine.models.script_interpretation import (
     command_keys_or_none,
     writable_keys,
 )
-from targets.engine.models.script_results import PartialScript
 from targets.engine.table import find
 from targets.engine.values import Hash
 
@@ -118,12 +115,10 @@ class ScriptedKeyspace(Keyspace):
 
     Attributes:
         programs: The recorded scripts. Set by the model that creates the keyspace.
-        transfers: The values that move between databases. Also set by that model.
         unbounded: A script may have written any key, including keys that this keyspace lacks.
     """
 
     programs: RecordedScripts
-    transfers: Transfers
     unbounded = False
     # The keys that the running script's recorded commands name, or else the keys that it declares.
     _operation_keys: Sequence[bytes] = ()
@@ -132,9 +127,10 @@ class ScriptedKeyspace(Keyspace):
         name = words[0].upper() if type(words[0]) is str else ""
         if name == FUNCTION:
             return self._run_function_command(words, seen)
-        if name in TRANSFERRING:
-            is_correct = self.transfers.run(self, words, seen, known, times)
-            return super().run(words, seen, known, times) if is_correct is None else is_correct
+        if name == "MOVE" and len(words) == 3:
+            return self._run_move(argument_bytes(words[1]), seen, known, times)
+        if name == "COPY" and "DB" in uppercase_args(words[3:]):
+            return True  # the recorder adds an operation that makes the destination unknown
         if name not in SCRIPTS:
             return super().run(words, seen, known, times)
         command = command_bytes(words)
@@ -145,15 +141,18 @@ class ScriptedKeyspace(Keyspace):
         self._operation_keys = declared if trace is None else trace.keys
         return self._run_script(RecordedCommand(words, seen, *times), known, program, trace)
 
+    def _run_move(self, key: bytes, seen: Any, known: bool, times: Times) -> bool:
+        """Execute MOVE in its source database. Only the reply shows whether the key has left."""
+        if not known:
+            self.forget([key], "MOVE")
+        return seen != 1 or self.run(to_history_args((b"DEL", key)), 1, True, times)
+
     def _run_script(
         self, value: RecordedCommand, known: bool, program: Program | None, trace: Trace | None
     ) -> bool:
         """Execute a script that the server has started; return whether the data explains it."""
         words, seen, times = value.args, value.reply, value.times
         command = command_bytes(words)
-        needs_snapshots = self.partial_scripts is not None or self.guesses is not None
-        before = {key: self.copy(key) for key in self._operation_keys} if needs_snapshots else {}
-        guessed_before = len(self.guessed)
         interpretation = None
         if program is not None and not (trace and trace.shortened):
             interpretation = ScriptInterpretation(
@@ -171,23 +170,6 @@ class ScriptedKeyspace(Keyspace):
             interpretation, words, seen, known, traced=trace is not None
         ):
             return False
-        script = None
-        if is_partial and needs_snapshots:
-            script = PartialScript(self, value, program, trace, before, known=known)
-            if self.partial_scripts is not None:
-                self.partial_scripts.append(script)
-        # When the model guesses the server's choices, reject two executions that explain nothing. A
-        # script without a reply may not have run at all. A script that departs from the commands
-        # that MONITOR showed after `pcall` has more likely read different data than caught a
-        # refusal.
-        is_unfollowed = is_partial and trace is None and times[1] is None
-        is_off_trace = (
-            interpretation is not None
-            and interpretation.stopped == OFF_TRACE
-            and not is_error(seen)
-        )
-        if (is_unfollowed or is_off_trace) and self.rules_out(self._operation_keys):
-            return False
         if trace is not None:
             self._apply_trace(trace, len(interpretation.executed) if interpretation else 0, times)
         elif command[0].upper().endswith(b"_RO"):
@@ -200,9 +182,7 @@ class ScriptedKeyspace(Keyspace):
             self._forget_writable_keys(
                 interpretation.remaining_writable_keys(self._operation_keys), interpretation.stopped
             )
-        # If the model guessed a write's result, as for SPOP, the guess must also explain what the
-        # script did with that result.
-        return script is None or len(self.guessed) == guessed_before or script.is_reproducible
+        return True
 
     def _was_refused(
         self, command: Command, seen: Any, trace: Trace | None, program: Program | None

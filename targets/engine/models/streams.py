@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import suppress
 from typing import Any, Final, NamedTuple
 
 from harness.redis.resp import Command, Error, RefusedInScript
@@ -60,7 +59,6 @@ _STREAM_FIELDS: Final = (
 )  # fmt: skip
 # The options of XCFGSET, as XINFO STREAM names them, with their largest values.
 _MAX_SETTING_VALUES: Final = {"idmp-duration": 86_400, "idmp-maxsize": 10_000}
-_RECORD_COUNT_FIELD: Final = "iids-added"  # the field that counts idempotency records
 
 
 class _ContradictionError(Exception):
@@ -260,8 +258,6 @@ def _check_xadd(keyspace: Keyspace, sent: SentCommand) -> bool:
     is_correct = keyspace.check(sent._replace(command=exact), time_ms=0)
     stream = _stream_or_empty(keyspace, key)
     if stream.added > added:
-        if parsed.idempotent:
-            _count_idempotency_record(keyspace, key)
         if is_unseen:
             stream.unseen.add(stream.last_id)
             if stream.last_id not in stream.entries:
@@ -688,30 +684,8 @@ def _check_xcfgset(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _check_xidmprecord(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Execute XIDMPRECORD, which changes only the idempotency records."""
-    stream = keyspace.state.values.get(sent.keys[0])
-    if type(stream) is not Stream:
-        return not sent.known
-    with suppress(Error):  # a malformed id
-        if sent.known or stream.unseen or parse_stream_id(sent.command[4]) in stream.entries:
-            _count_idempotency_record(keyspace, sent.keys[0])
-    return True
-
-
-def _count_idempotency_record(keyspace: Keyspace, key: bytes) -> None:
-    """Count the record that a stream may have stored to deduplicate an idempotent XADD.
-
-    No command reads the records, but XINFO STREAM counts them. The model's count is an upper bound,
-    so it serves only as a guess.
-    """
-    stream = _stream_or_empty(keyspace, key)
-    settings = dict(stream.settings)
-    count = settings.pop(_RECORD_COUNT_FIELD, 0)
-    if keyspace.counts_records():
-        settings[_RECORD_COUNT_FIELD] = count + 1
-    if settings != dict(stream.settings):
-        stream.settings = tuple(sorted(settings.items()))
-        keyspace.written.add(key)
+    """Check XIDMPRECORD. It changes only the idempotency records, which the model lacks."""
+    return type(keyspace.state.values.get(sent.keys[0])) is Stream or not sent.known
 
 
 def _check_group_create_or_setid(keyspace: Keyspace, sent: SentCommand) -> bool:

@@ -9,7 +9,6 @@ from harness.history import events
 from harness.history.events import Primaries
 from harness.history.operations import History
 from harness.history.recorded import Recorded
-from harness.redis.application.recording import frames
 from targets.engine.frozen_state import copy_value
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.recording.recording_builder import MS
@@ -24,8 +23,8 @@ CONSUMER_GROUP_SETUP = [("XADD", "k", "1-1", "f", "v"), ("XGROUP", "CREATE", "k"
 
 
 def check_failover(
-    folder, setup, at_risk, later, *, lost, observed=True, only_values=False, empty=True,
-    version="redis 7.0.15",
+    folder, setup, at_risk, later, *, lost, measured, observed=True, only_values=False,
+    empty=True, version="redis 7.0.15",
 ):  # fmt: skip
     """Run commands around a failover from n1 to n2, and return the verdict of each property.
 
@@ -35,17 +34,18 @@ def check_failover(
             called with the server.
         later: Commands or functions that run after the failover, before the final reads.
         lost: Whether the failover loses the effects of `at_risk`.
+        measured: Whether the recording has position probes.
         observed: Whether MONITOR traces the commands that scripts execute.
         only_values: Whether the final reads omit TTLs and consumer groups.
         empty: Whether the database is known to have been empty at the start.
     """
     folder.mkdir(exist_ok=True)
-    server = Server(folder, observed=observed)
+    server = Server(folder, observed=observed, measured=measured)
     for command in [*[("INCR", "filler")] * 12, *setup]:
         server(*command)
     server.tape.time += 5000 * MS
     values = {key: copy_value(value) for key, value in server.state.values.items()}
-    expires = dict(server.state.expires)
+    expires, offset = dict(server.state.expires), server.tape.offset("n1")
     for step in at_risk:
         step(server) if callable(step) else server(*step)
     keys = {b"k", b"j", *server.state}
@@ -55,6 +55,7 @@ def check_failover(
             server.state.put(key, value)
         server.state.expires.update(expires)
     failover = server.tape.time = server.tape.time + 10 * MS
+    server.fail_over(offset if lost else server.tape.offset("n1"))
     for step in later:
         step(server) if callable(step) else server(*step)
     for key in sorted({*keys, *values, *server.state}):
@@ -65,14 +66,11 @@ def check_failover(
             if not only_values and kind == b"stream":
                 server("XINFO", "GROUPS", key)
                 server("XINFO", "CONSUMERS", key, "g")
-    server.tape.add(frames.CLOSED, 1, frames.BY_APPLICATION)
+    server.tape.close(server.connection)
     recording = server.tape.recording(RecordedCommands.of(version), monitor=server.monitor)
     history = History()
     primaries = Primaries(changes=[(0, "s1", "n1"), (failover, "s1", "n2")])
-    operations = [
-        replace(op, node="n2") if op.time > failover and op.node else op
-        for op in recording.operations
-    ]
+    operations = list(recording.operations)
     for event in (replace(recording.seen, empty=empty), primaries):
         operations += events.operations(event, None, 0, server.tape.time + 1)
     for op in operations:

@@ -1,11 +1,16 @@
-"""Finds the writes that a series of primaries has lost."""
+"""Runs a series of primaries that may lose writes, and analyzes their history."""
 
 from __future__ import annotations
 
 import random
+from typing import NamedTuple
 
-from harness.redis.application.checking.failovers import FailoverExplainer
-from harness.redis.application.checking.operations import by_database
+from harness.history import events
+from harness.history.application_events import Epoch, TrafficSeen
+from harness.history.events import Primaries
+from harness.history.operations import Position
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.checks import Analysis, Analyzer
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.state import State
 from tests.support.server_histories import ServerWithClients
@@ -13,21 +18,81 @@ from tests.support.server_histories import ServerWithClients
 MS = 10**6
 
 
-def lost_writes_across_terms(*terms: tuple[State | None, list[list[str]]]) -> list[list[str]]:
-    """Run a series of primaries, and return the commands reported as lost.
+class Snapshot(NamedTuple):
+    """The data that a replica has, and its position."""
 
-    Each primary is given as (initial state, commands).
+    state: State
+    history: str
+    offset: int
 
-    An initial state of None means that the primary continues with the state of its predecessor.
-    """
-    served = ServerWithClients(random.Random(1), clients=1, late=2)
-    changes: list[tuple[int, str, str | None]] = []
-    for number, (state, commands) in enumerate(terms):
-        served.now_ms += 3000
-        changes.append((served.now_ms * MS, "s1", f"n{number}"))
-        served.roll_back(served.state if state is None else state, f"n{number}")
-        served.run(len(commands), lambda rng, i, term_commands=commands: term_commands[i])
-    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
-    explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
-    assert not explained.unexplained
-    return sorted([*each.write.value[0]] for each in explained.lost)
+
+class ReplicatedServer(ServerWithClients):
+    """One shard with a series of primaries. If `measured`, the writes have positions."""
+
+    def __init__(self, seed=1, *, measured, clients=1):
+        super().__init__(random.Random(seed), clients=clients, late=2)
+        self._measured, self._offset = measured, 0
+        self._epochs = [Epoch(node="n1", shard="s1", process="p0", history="h0", since=0, until=0)]
+
+    def send(self, commands):
+        self.run(len(commands), lambda rng, i: commands[i])
+
+    def pause(self, ms):
+        self.now_ms += ms
+        self.roll_back(self.state, self.node)
+
+    def snapshot(self):
+        return Snapshot(self.saved(), self._epochs[-1].history, self._offset)
+
+    def promote(self, node, snapshot=None):
+        """Promote a replica that has the data of a snapshot, or else all data."""
+        state, parent, self._offset = snapshot or self.snapshot()
+        self._begin_epoch(node, state, parent=parent, fork=self._offset)
+
+    def restart_empty(self, node):
+        self._offset = 0
+        self._begin_epoch(node, State(sharded=True), began_empty=True)
+
+    def _begin_epoch(self, node, state, **ancestry):
+        number, now = len(self._epochs), self.now_ms * MS
+        names = {"process": f"p{number}", "history": f"h{number}"}
+        self._epochs.append(Epoch(node=node, shard="s1", since=now, until=now, **names, **ancestry))
+        self.roll_back(state, node)
+
+    def _execute(self, client, called, executed, returned, command):
+        before, writes = self._offset, sum(self._write_counts.values())
+        super()._execute(client, called, executed, returned, command)
+        self._offset += sum(self._write_counts.values()) - writes
+        done, epoch = self.history[-1], self._epochs[-1]
+        epoch.until = max(epoch.until, done.time)
+        if self._measured and done.type == "ok" and done.f != "read":
+            done.position = Position(len(self._epochs) - 1, before, self._offset)
+
+    def analysis(self) -> Analysis:
+        history = self.recorded().history
+        for epoch in self._epochs:
+            epoch.is_final = epoch is self._epochs[-1]
+        seen = TrafficSeen(empty=True, epochs=self._epochs if self._measured else None)
+        changes = Primaries(changes=[(each.since, "s1", each.node) for each in self._epochs])
+        for event in seen, changes:
+            history += events.operations(event, None, len(history), history[-1].time + 1)
+        return Analyzer(RecordedCommands()).of(Recorded(history))
+
+
+def commands_of(writes) -> list[list[str]]:
+    return [[*write.value.args] for write in writes]
+
+
+def analyze_failover(retained, lost, later, *, measured) -> Analysis:
+    """Analyze a failover that loses the commands `lost`, and that takes 3 s."""
+    served = ReplicatedServer(measured=measured)
+    served.send(retained)
+    replica = served.snapshot()
+    served.send(lost)
+    served.pause(3000)
+    served.promote("n2", replica)
+    served.send(later)
+    analysis = served.analysis()
+    assert not analysis.found.wrong
+    assert not analysis.found.undecided
+    return analysis

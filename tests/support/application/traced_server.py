@@ -15,7 +15,8 @@ from targets.engine.lua import functions
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.table import merged
-from tests.redis.application.recording.recording_builder import MS, Tape
+from tests.redis.application.recording.recording_builder import MS
+from tests.support.application.probed_tape import ProbedTape
 from tests.support.application.recordings import check_recording
 
 
@@ -36,30 +37,47 @@ class Server:
     Attributes:
         observed: Whether the MONITOR output is available to the checker.
         denied: The names of the commands that fail with an ACL error.
+        node: The primary.
+        connection: The connection on which a call of the server sends its command.
     """
 
-    def __init__(self, folder, *, observed=True):
-        self.tape, self.state, self.observed = Tape(folder / "traffic.bin"), State(), observed
-        self._lines, self.denied = [], ()
-        self.tape.open()
-        self.tape.add(frames.PORT, 1, b"7")
+    def __init__(self, folder, *, observed=True, measured=False):
+        self.tape = ProbedTape(folder / "traffic.bin", measured=measured)
+        self.state, self.observed = State(), observed
+        self._lines, self.denied = {}, ()
+        self._connect(1, "n1")
         self("SET", "plain", "1")
         self("GET", "plain")
+
+    def _connect(self, connection, node):
+        self.connection, self.node, self._lines[node] = connection, node, []
+        self.tape.open(connection, node)
+        self.tape.add(frames.PORT, connection, b"7")
+
+    def fail_over(self, fork):
+        """Continue on n2, which has the history up to the offset `fork`. `state` is unchanged."""
+        self._add_monitor_line("127.0.0.1:9", [b"PING"], MS)
+        self.tape.promote("n2", fork)
+        self.tape.close(self.connection, frames.BY_SERVER)
+        self._connect(3, "n2")
 
     def execute_unrecorded(self, *arguments):
         """Execute a command without recording it, and return its reply and trace."""
         context = Context(self.tape.time // MS, random.Random(self.tape.time))
         call = TracingCall(self.state, merged([COMMANDS, functions.COMMANDS]), context)
         call.trace, call.denied = [], self.denied
-        return call.run(_encode_arguments(arguments)), call.trace
+        reply = call.run(_encode_arguments(arguments))
+        if call.writes:
+            self.tape.advance(self.node)
+        return reply, call.trace
 
     def __call__(self, *arguments):
-        self.tape.request(list(_encode_arguments(arguments)))
+        self.tape.request(list(_encode_arguments(arguments)), self.connection)
         reply, trace = self.execute_unrecorded(*arguments)
         self._add_monitor_line("127.0.0.1:7", _encode_arguments(arguments))
         for command in trace:
             self._add_monitor_line("lua", command)
-        self.tape.reply(encode(reply, 2))
+        self.tape.reply(encode(reply, 2), self.connection)
         return reply
 
     def execute_without_reply(self, *commands, durable):
@@ -68,7 +86,7 @@ class Server:
         Args:
             durable: Whether the server keeps the effects of the commands.
         """
-        self.tape.open(2)
+        self.tape.open(2, self.node)
         self.tape.add(frames.PORT, 2, b"8")
         for arguments in commands:
             self.tape.request(list(_encode_arguments(arguments)), 2)
@@ -83,7 +101,7 @@ class Server:
     def _add_monitor_line(self, origin, command, later_ns=MS // 2):
         quoted = " ".join(json.dumps(argument.decode()) for argument in command)
         time = (self.tape.time + later_ns) / 1e9
-        self._lines.append(f"+{time:.6f} [0 {origin}] {quoted}\r\n".encode())
+        self._lines[self.node].append(f"+{time:.6f} [0 {origin}] {quoted}\r\n".encode())
 
     def read_all(self, keys):
         for key in keys:
@@ -96,7 +114,8 @@ class Server:
 
     def monitor(self):
         self._add_monitor_line("127.0.0.1:9", [b"PING"], MS)
-        return Monitor({"n1": io.BytesIO(b"".join(self._lines))}, 0) if self.observed else None
+        output = {node: io.BytesIO(b"".join(lines)) for node, lines in self._lines.items()}
+        return Monitor(output, 0) if self.observed else None
 
     def verdicts(self):
         found = check_recording(self.tape, monitor=self.monitor)

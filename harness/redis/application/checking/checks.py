@@ -1,7 +1,6 @@
 """The checks `kept-writes` and `linearizable` of an application's recorded commands.
 
-Both checks use one analysis: a replay of the commands on a model of the server, and a search
-wherever the replay cannot explain a reply. `kept-writes` reports lost acknowledged writes, and
+Both checks use one analysis; see `diagnosis`. `kept-writes` reports lost acknowledged writes, and
 `linearizable` reports the wrong replies that no lost write explains.
 
 The two are separate because a user may accept data loss as a known failure, in a baseline. If a
@@ -13,7 +12,6 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -21,9 +19,8 @@ from msgspec.structs import replace
 
 from harness.checkers.datatypes.expiry import ClockErrors
 from harness.checkers.durability.loss_groups import describe_groups
-from harness.checkers.durability.promotions import Promotions, promotion_clause, terms_of_primaries
-from harness.checkers.durability.write_risk import risk_windows
-from harness.checkers.findings import MAX_DETAILED_FINDINGS, Findings
+from harness.checkers.durability.promotions import Promotions, promotion_clause
+from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.operations import Pair
@@ -31,10 +28,9 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.blocking import narrow_blocking
-from harness.redis.application.checking.confirmation_results import without_model_defects
-from harness.redis.application.checking.diagnosis import Diagnosis
-from harness.redis.application.checking.expectations import Expectation, expectations
-from harness.redis.application.checking.failovers import FailoverExplainer, fault_start_times
+from harness.redis.application.checking.confirmation_results import MEASURED, without_model_defects
+from harness.redis.application.checking.diagnosis import Diagnosis, Outcomes
+from harness.redis.application.checking.expectations import Expectation
 from harness.redis.application.checking.formatting import (
     command_name,
     connection_label,
@@ -42,7 +38,7 @@ from harness.redis.application.checking.formatting import (
     describe_reply,
     key_text,
 )
-from harness.redis.application.checking.guessing import improved_coverage
+from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.loss_summary import (
@@ -55,12 +51,8 @@ from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, by_database
 from harness.redis.application.checking.search import SearchViolations
 from harness.redis.application.checking.tolerated_losses import Losses, classify_losses
-from harness.redis.application.checking.transfers import follow_transfers
 from harness.redis.application.checking.unnamed_keys import mark_unbounded_scripts
-from harness.redis.application.checking.write_coverage import (
-    TrackingReplay,
-    WriteCoverage,
-)
+from harness.redis.application.checking.write_coverage import WriteCoverage
 from harness.violations import TYPES
 
 WRITE_LOST: Final = TYPES["application-write-lost"]
@@ -77,6 +69,8 @@ class Analysis(msgspec.Struct):
 
     Attributes:
         found: The violations.
+        outcomes: The acknowledged writes that are not known to be kept.
+        lineage: The epochs of the primaries.
         coverage: Which acknowledged writes were checked.
         verified: The totals of the operations that a first, streaming pass over the recording
             already found correct.
@@ -91,6 +85,8 @@ class Analysis(msgspec.Struct):
     """
 
     found: SearchViolations
+    outcomes: Outcomes
+    lineage: Lineage
     coverage: WriteCoverage
     verified: Verified
     policy: LossPolicy
@@ -145,61 +141,37 @@ class Analyzer:
         traffic = [event.what for event in recorded.events.of(TrafficSeen)]
         model.learn({sha: text for each in traffic for sha, text in each.scripts.items()})
         model.learn_reads(name for each in traffic for name in each.unmodelled_reads)
-        changes = terms_of_primaries(recorded)
+        lineage = Lineage(recorded)
         verified = next((each.verified for each in traffic if each.verified is not None), None)
         has_existing_data = not all(each.empty for each in traffic)
         # Replies to commands such as KEYS may include keys that the history lacks: pre-existing
         # keys, and keys that a first, streaming pass over the recording verified and omitted.
         model.shared = has_existing_data or verified is not None
-        model.clustered = len({shard for _, shard, _ in changes}) > 1
-        faults = fault_start_times(recorded.history.nemesis_pairs())
+        model.clustered = len({epoch.shard for epoch in lineage.epochs}) > 1
         policy = LossPolicy(recorded, model)
-        may_be_lost = policy.may_be_lost if policy.allows_loss else None
-        failovers = FailoverExplainer(model, changes, faults, may_be_lost)
-        diagnosis = Diagnosis(model, failovers, policy)
-        found, windows = diagnosis.found, risk_windows(recorded, {"read"})
-        coverage = WriteCoverage(model, windows)
-        streamed = verified or Verified()
-        analysis = Analysis(found, coverage, streamed, policy, streamed.commands, streamed.observed)
+        diagnosis, coverage = Diagnosis(model, lineage, policy), WriteCoverage(model, lineage)
+        found, outcomes, streamed = diagnosis.found, diagnosis.outcomes, verified or Verified()
+        analysis = Analysis(
+            found, outcomes, lineage, coverage, streamed, policy, streamed.commands,
+            streamed.observed, diagnosis.expected,
+        )  # fmt: skip
         databases = _prepare_databases(recorded, model, traffic)
         analysis.warnings = [*policy.warnings(op for ops, _ in databases for op in ops)]
         while databases:
             operations, unknown = databases.pop(0)
-            replay = TrackingReplay(model, model.keyspace(unknown))
-            replay.run(operations)
             # Servers that were already running may have replicas that the run does not know.
             if not has_existing_data:
                 found.wrong += _impossible_waits(recorded, operations)
-            diagnosis.add(operations, replay, unknown)
-            coverage.add(operations, replay)
-            self._add_expected_replies(analysis, operations, unknown)
+            replay = diagnosis.add(operations, unknown)
+            lost_writes = {*outcomes.lost, *outcomes.superseded}
+            coverage.add(operations, replay, lost_writes, set(outcomes.undetermined))
             analysis.operations += len(operations)
             analysis.observed = analysis.observed or _any_reply_depends_on_data(operations, model)
-        if not found.count:
-            # Guessing the server's nondeterministic choices lets more writes be checked, but only
-            # if the guesses explain every reply. That is impossible after a violation.
-            prepare = partial(_prepare_databases, recorded, model, traffic)
-            size = len(recorded.primary_pairs)
-            analysis.coverage = improved_coverage(coverage, model, prepare, windows, size)
         lost = _merge_duplicate_losses(found.lost)
         analysis.losses, tolerated = classify_losses(policy, lost, diagnosis.observed)
         found.stale = [read for read in found.stale if read not in tolerated]
         analysis.tolerated_reads = len(tolerated)
         return analysis
-
-    def _add_expected_replies(
-        self, analysis: Analysis, operations: list[AppOperation], unknown: set[bytes]
-    ) -> None:
-        """Compute the expected replies for the violations in one database that are reported in
-        detail."""
-        found = analysis.found
-        if wrong := [*found.wrong[:MAX_DETAILED_FINDINGS], *found.stale[:MAX_DETAILED_FINDINGS]]:
-            calls = {op.call for op in operations}
-            if wrong_in_database := [op for op in wrong if op.call in calls]:
-                lost = {each.write.call for each in found.lost}
-                analysis.expected |= expectations(
-                    self._model, operations, unknown, wrong_in_database, lost
-                )
 
 
 def _prepare_databases(
@@ -213,8 +185,7 @@ def _prepare_databases(
         keys = {key for op in operations for key in op.keys}
         unknown[database] = _initially_unknown_keys(keys, database, traffic)
         mark_unbounded_scripts(operations, model, unknown[database])
-    follow_transfers(databases, model)
-    return [(operations, unknown.get(name, set())) for name, operations in databases.items()]
+    return [(operations, unknown[name]) for name, operations in databases.items()]
 
 
 def _impossible_waits(
@@ -266,16 +237,26 @@ class AcknowledgedWritesChecker:
     def check(self, recorded: Recorded, /) -> Verdict:
         analysis = self._analyzer.of(recorded)
         losses, policy = analysis.losses, analysis.policy
-        undelivered = len(losses.undelivered)
+        undelivered, outcomes = len(losses.undelivered), analysis.outcomes
         evidence: dict[str, Any] = {
             "written_keys": analysis.written_keys, "lost_unheard": undelivered, **losses.evidence(),
+             "superseded_writes": len(outcomes.superseded),
+            "undetermined_writes": len(outcomes.undetermined),
         }  # fmt: skip
         if policy.waits is not None:
             evidence["waits"] = msgspec.to_builtins(policy.waits)
         if analysis.warnings:
             evidence["warnings"] = analysis.warnings
         tolerated = "".join(f"; {clause}" for clause in losses.clauses(policy))
+        if outcomes.superseded:
+            tolerated += (
+                f"; {format_count(len(outcomes.superseded), 'lost write')} expired or "
+                f"{'was' if len(outcomes.superseded) == 1 else 'were'} replaced before any reply "
+                "showed the loss"
+            )
         if losses.violations:
+            if analysis.found.measured:
+                evidence["confirmation"] = MEASURED
             verdict = self._loss_verdict(recorded, losses.violations, evidence)
             if unwaited := sum(each.write.is_unwaited for each in losses.violations):
                 tolerated += (
@@ -287,7 +268,7 @@ class AcknowledgedWritesChecker:
             return Verdict(valid=UNKNOWN, why=why_unknown + tolerated, evidence=evidence)
         keys = format_count(analysis.written_keys, "written key")
         why = f"no lost acknowledged write was found on {keys}"
-        if "tolerated" in evidence:
+        if "tolerated" in evidence or outcomes.superseded:
             why = f"no write that had to be retained was lost on {keys}"
         if undelivered:
             why += (
@@ -304,13 +285,11 @@ class AcknowledgedWritesChecker:
         effects = describe_groups(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
         for each in sorted(lost, key=key_lifetime_rank, reverse=True):
             write, revealing_read = each.write.pair, each.shown.pair
-            rows = [
-                (write, describe(write)),
-                (revealing_read, _describe_with_reply(revealing_read, describe, recorded)),
-            ]
+            rows = [(write, describe(write))]
+            if each.shown is not each.write:
+                rows += [(revealing_read, _describe_with_reply(revealing_read, describe, recorded))]
             node = (write.done or write.invoke).node or ""
-            revealed_at = (revealing_read.done or revealing_read.invoke).time
-            promotion = next_primary(promotions, node, write.invoke.time, revealed_at)
+            promotion = next_primary(promotions, node, write.invoke.time, each.shown_at)
             # If a stale primary acknowledged the write, the counterexample begins at the earlier
             # promotion of its successor.
             start = (
@@ -327,6 +306,7 @@ class AcknowledgedWritesChecker:
                 if promotion is None
                 else promotion_clause(node, promotion[1], promotion[0] / 1e9),
                 time=start,
+                is_contradicted=each.is_contradicted,
                 effects=effects,
                 total=len(lost),
                 keys=_counterexample_keys(each.keys),
@@ -437,12 +417,26 @@ def _merge_duplicate_losses(lost: Iterable[LostWrite]) -> list[LostWrite]:
         if first is not each:
             write = replace(first.write, keys=first.write.keys.union(first.keys, each.keys))
             losses = {**each.losses, **first.losses} if first.losses and each.losses else {}
-            by_invocation[write.call] = LostWrite(write, first.shown, losses)
+            by_invocation[write.call] = first._replace(write=write, losses=losses)
     return [by_invocation[call] for call in sorted(by_invocation)]
 
 
 def _why_unknown(analysis: Analysis) -> str | None:
     """Return why a history without violations still has an unknown verdict; None if it is valid."""
+    if disputed := analysis.outcomes.disputed:
+        return (
+            "the servers' replication offsets disagree with their replies: "
+            f"{describe_command(disputed[0].pair)} returned {describe_reply(disputed[0].pair)}, "
+            "which only a write that seems to be lost explains"
+        )
+    if unexplained := analysis.outcomes.unexplained:
+        unmeasured = analysis.lineage.unmeasured
+        return (
+            f"{describe_command(unexplained[0].pair)} returned "
+            f"{describe_reply(unexplained[0].pair)}, which is either wrong or shows lost writes; "
+            "no replication offset shows which writes survived"
+            + (f", because {unmeasured}" if unmeasured else "")
+        )
     if undecided := analysis.found.undecided:
         why = (
             "the check is incomplete, so more writes may be lost than it reports"

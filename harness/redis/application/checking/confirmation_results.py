@@ -7,6 +7,7 @@ real violation from a defect in the model.
 from __future__ import annotations
 
 from collections import Counter
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -17,6 +18,8 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.redis.application.checking.formatting import describe_command, describe_reply
 from harness.redis.application.checking.operations import AppOperation
+
+MEASURED: Final = "measured"  # the `confirmation` of a loss that does not rest on the model
 
 
 def model_defects(recorded: Recorded) -> list[int]:
@@ -65,6 +68,10 @@ class WithConfirmation:
         defects = model_defects(recorded)
         if defects:
             verdict = replace(verdict, evidence={**verdict.evidence, "model_defects": defects})
+        if verdict.evidence.get("confirmation") == MEASURED:
+            return replace(
+                verdict, why=f"{verdict.why}; the positions of the writes prove the loss"
+            )
         if verdict.valid is False:
             outcome, text = _confirmation_outcome(recorded)
             evidence = {**verdict.evidence, "confirmation": outcome}

@@ -17,8 +17,8 @@ from harness.redis.application.checking.write_coverage import UncheckedWrites, W
 from harness.violations.wording import MAX_NAME_CHARS, brief_name
 
 PUBSUB: Final = frozenset({"PSUBSCRIBE", "PUBLISH", "SPUBLISH", "SSUBSCRIBE", "SUBSCRIBE"})
-# A valid verdict requires that at least this fraction of the acknowledged writes was checked or
-# overwritten.
+# Without positions, a valid verdict requires that at least this fraction of the acknowledged writes
+# was checked or overwritten.
 MIN_CHECKED_FRACTION: Final = 0.5
 # The maximum number of commands, keys or reasons that one message lists.
 MAX_LISTED_NAMES: Final = 3
@@ -27,9 +27,9 @@ MAX_LISTED_NAMES: Final = 3
 class EnoughWritesChecked:
     """Checks that a lost write would have been noticed.
 
-    Every acknowledged write that a fault put at risk, and at least half of all acknowledged writes,
-    must have been checked or overwritten. Otherwise the verdict is unknown. Unchecked writes that
-    `--may-lose` or `--write-concern` allows to be lost do not count.
+    No acknowledged write may be undetermined, unless `--may-lose` or `--write-concern` allows its
+    loss. Without positions, the model must also have checked at least half of all acknowledged
+    writes. Otherwise the verdict is unknown.
     """
 
     def __init__(self, analyzer: Analyzer) -> None:
@@ -37,14 +37,12 @@ class EnoughWritesChecked:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         analysis = self._analyzer.of(recorded)
-        coverage, lost, policy = analysis.coverage, analysis.found.lost, analysis.policy
-        unchecked = coverage.unchecked(lost, policy.is_exempt)
-        exempt = 0  # the unchecked writes that may be lost anyway
-        if policy.allows_loss:
-            exempt = _count_writes(coverage.unchecked(lost)) - _count_writes(unchecked)
-        at_risk = [each for each in unchecked if each.at_risk]
-        total = coverage.writes + analysis.verified.writes - exempt
+        coverage, lineage = analysis.coverage, analysis.lineage
+        unchecked = coverage.unchecked(analysis.policy.is_exempt)
         missed = _count_writes(unchecked)
+        exempt = _count_writes(coverage.unchecked()) - missed
+        undetermined = [each for each in unchecked if each.at_risk]
+        total = coverage.writes + analysis.verified.writes - exempt
         not_checked = [*_unchecked_features(recorded, coverage)]
         if exempt:
             not_checked.append(f"{format_count(exempt, 'further write')} that may be lost")
@@ -52,36 +50,41 @@ class EnoughWritesChecked:
             "acknowledged_writes": total,
             "at_risk_writes": coverage.writes_at_risk,
             "unchecked_writes": missed,
-            "unchecked_at_risk": _count_writes(at_risk),
+            "unchecked_at_risk": _count_writes(undetermined),
             "unchecked": msgspec.to_builtins(unchecked),
             "not_checked": not_checked,
             "written_keys": analysis.written_keys,
             "unjudged": coverage.unchecked_keys,
         }
         all_writes = format_count(total, "acknowledged write")
-        if at_risk:
-            writes = format_count(_count_writes(at_risk), "acknowledged write")
+        has_enough = lineage.is_measured or total - missed >= MIN_CHECKED_FRACTION * total
+        if undetermined:
+            writes = format_count(_count_writes(undetermined), "acknowledged write")
             why = (
                 f"a fault may have lost {writes} that could not be checked: "
-                f"{_describe_unchecked(at_risk)}"
+                f"{_describe_unchecked(undetermined)}"
             )
-        elif total - missed < MIN_CHECKED_FRACTION * total:
+        elif not has_enough:
             why = (
                 f"{missed:,} of {all_writes} could not be checked: {_describe_unchecked(unchecked)}"
             )
         else:
             why = f"{total - missed:,} of {all_writes} were checked or later overwritten"
-            if coverage.writes_at_risk:
+            if coverage.writes_at_risk and not (unchecked and lineage.is_measured):
                 why += ", including every write that a fault could have lost"
             if unchecked:
-                why += (
-                    f"; no fault could have lost the other {missed:,}: "
-                    f"{_describe_unchecked(unchecked)}"
+                others = (
+                    "only their positions show that the servers retained"
+                    if lineage.is_measured
+                    else "no fault could have lost"
                 )
+                why += f"; {others} the other {missed:,}: {_describe_unchecked(unchecked)}"
         if not_checked:
             why += f"; not checked: {'; '.join(not_checked)}"
-        enough = not at_risk and total - missed >= MIN_CHECKED_FRACTION * total
-        return Verdict(valid=True if enough else UNKNOWN, why=why, evidence=evidence)
+        if lineage.unmeasured is not None:
+            why += f"; the positions of writes were not measured, because {lineage.unmeasured}"
+        is_valid = has_enough and not undetermined
+        return Verdict(valid=True if is_valid else UNKNOWN, why=why, evidence=evidence)
 
 
 def _count_writes(groups: Iterable[UncheckedWrites]) -> int:

@@ -1,26 +1,57 @@
-"""Finds the lost writes and wrong replies behind the replies that a replay could not explain.
+"""Decides which writes of a history were lost, and which replies are wrong.
 
-One explanation covers all keys of a failover, and treats a remaining wrong reply as undecided. That
-suffices if any loss makes the run invalid. If the run allows some loss, the keys that are unrelated
-to the allowed loss are diagnosed again on their own, so that it neither hides nor proves a
-violation on those keys.
+Positions place each write on a branch of the lineage (`branches`), and the model decides the forks
+that they leave open (`cuts`). The model then cross-checks each branch in one pass, and follows the
+lost writes to separate those that matter from those that were superseded (`loss_effects`).
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from bisect import bisect_left
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from itertools import accumulate
+from typing import Any, Final
 
-from harness.redis.application.checking.failovers import (
-    FailoverExplainer,
-    FailoverExplanation,
-    connected_key_groups,
-)
+import msgspec
+
+from harness.checkers.findings import MAX_DETAILED_FINDINGS
+from harness.history.columns import OPEN
+from harness.redis.application.checking.branches import Assignment, BranchReplay, replay_branches
+from harness.redis.application.checking.change_evidence import ChangeEvidence
+from harness.redis.application.checking.cuts import CutFinder
+from harness.redis.application.checking.execution import try_execute
+from harness.redis.application.checking.expectations import Expectation, expectations
+from harness.redis.application.checking.lineage import Branch, Lineage
+from harness.redis.application.checking.loss_effects import EffectTracker
 from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.model import ServerModel
-from harness.redis.application.checking.operations import AppOperation, as_delivered
-from harness.redis.application.checking.replay import Replay
+from harness.redis.application.checking.operations import AppOperation, key_groups
 from harness.redis.application.checking.search import Search
-from harness.redis.application.checking.write_coverage import TrackingReplay
+
+# After a lost write, the search for wrong replies is limited to groups of this many operations.
+MAX_OPS_AFTER_LOSS: Final = 200
+
+
+class Outcomes(msgspec.Struct):
+    """The acknowledged writes that are not known to be kept.
+
+    Attributes:
+        lost: The lost writes that were not superseded.
+        superseded: The lost writes whose effect disappeared before a reply contradicted it.
+        undetermined: The writes that may be lost, and whose loss would matter.
+        unexplained: The replies that may be wrong, or may show a loss at an unmeasured fork.
+        disputed: The replies that show the effects of writes that are lost according to positions.
+    """
+
+    lost: list[AppOperation] = []
+    superseded: list[AppOperation] = []
+    undetermined: list[AppOperation] = []
+    unexplained: list[AppOperation] = []
+    disputed: list[AppOperation] = []
+
+    @property
+    def discarded(self) -> list[AppOperation]:
+        return [*self.lost, *self.superseded, *self.undetermined]
 
 
 class Diagnosis:
@@ -28,156 +59,260 @@ class Diagnosis:
 
     Attributes:
         found: The violations, including the lost writes that the policy may tolerate.
-        observed: For each stale read that saw an undone write, the undone writes on its keys.
+        observed: For each stale read that saw a lost write, the lost writes on its keys.
+        expected: The reply that the model expected, for the wrong replies that are shown in detail.
     """
 
-    def __init__(
-        self, model: ServerModel, failovers: FailoverExplainer, policy: LossPolicy
-    ) -> None:
-        self._model, self._failovers, self._policy = model, failovers, policy
+    def __init__(self, model: ServerModel, lineage: Lineage, policy: LossPolicy) -> None:
+        self._model, self._lineage, self._policy = model, lineage, policy
         self._search = Search(model)
         self.found = self._search.found
+        self.outcomes = Outcomes()
         self.observed: dict[AppOperation, list[list[AppOperation]]] = {}
-        self._undone: list[AppOperation] = []  # the writes that failovers undid in this database
+        self.expected: dict[AppOperation, Expectation] = {}
 
-    def add(
-        self, operations: list[AppOperation], replay: TrackingReplay, unknown: Collection[bytes]
-    ) -> None:
-        """Add the violations in one database, given the finished replay of its operations."""
-        found, self._undone = self.found, []
-        found.wrong += replay.miscounts
-        before = len(found.lost), len(found.stale), len(found.wrong), len(found.undecided)
-        self._diagnose(operations, replay, unknown)
-        lost = [*self._undone, *(each.write for each in found.lost[before[0] :])]
-        exempt = [op for op in lost if self._policy.exemption(op)]
-        if not exempt:
-            if found.lost:
-                replay.ignore_scripts_after_loss(operations)
-            return
-        groups = connected_key_groups([*operations, *replay.listing_reads])
+    def add(self, operations: list[AppOperation], unknown: Collection[bytes]) -> BranchReplay:
+        """Add the violations in one database, and return the replay of its surviving branch.
 
-        def related_keys(ops: Iterable[AppOperation]) -> set[bytes]:
-            members = {id(groups[key]): groups[key][0] for op in ops for key in op.keys}
-            return set[bytes]().union(*members.values())
+        `unknown` are the keys whose initial value is unknown.
+        """
+        model, lineage, surviving = self._model, self._lineage, self._lineage.surviving
+        lineage.assign_epochs(operations)
+        assignment = Assignment(lineage, operations, self._is_accounted_for)
+        placed = set(assignment.abandoned)
+        measured = placed - assignment.undetermined
+        branches = assignment.distribute()
+        replays = replay_branches(model, lineage, branches, unknown)
+        _, replay = next(replays)
+        if len(lineage.epochs) > 1 and (assignment.undetermined or replay.unexplained):
+            cuts = CutFinder(
+                model, lineage, assignment, lambda ops, bad: self._search.refutes(ops, bad, unknown)
+            )
+            cuts.resolve(branches[surviving], replay, unknown)
+            if len(assignment.abandoned) > len(placed):
+                branches = assignment.distribute()
+                replays = replay_branches(model, lineage, branches, unknown)
+                _, replay = next(replays)
+        guessed = assignment.undetermined | (assignment.abandoned.keys() - measured)
+        disputed = self._add_losses(operations, assignment, measured, replay, unknown)
+        self._add_stale_reads(branches[surviving], assignment, replay, unknown)
+        if not guessed:
+            self.found.wrong += replay.miscounts
+        # A reply that does not fit may only show that a guess is wrong.
+        if not self._policy.allows_loss and guessed.isdisjoint(assignment.abandoned):
+            guessed = set()
+        replay.unexplained = [op for op in replay.unexplained if op not in disputed]
+        self._search_branch(surviving, branches, replay, unknown, guessed)
+        for branch, other in replays:
+            self._search_branch(branch, branches, other, unknown, guessed)
+        return replay
 
-        suspects = related_keys([*replay.unexplained, *replay.bound])
-        replay.ignore_scripts_after_loss(op for op in operations if op.keys & suspects)
-        if not any(op.whole for op in exempt):
-            protected = groups.keys() - related_keys(exempt)
-            again = self._diagnose_alone(operations, replay, unknown, suspects & protected).found
+    def _is_accounted_for(self, write: AppOperation) -> bool:
+        return (write.known and not write.is_undelivered) or self._policy.may_be_lost(write)
 
-            # The replay explained every reply on the keys outside `suspects`. A finding on such a
-            # key only shows that the explanation undid more writes than necessary.
-            related = suspects - protected
+    # --- lost writes
 
-            def is_related(keys: Iterable[bytes]) -> bool:
-                return not related.isdisjoint(keys)
-
-            lost_at, stale_at, wrong_at, undecided_at = before
-            found.lost[lost_at:] = [e for e in found.lost[lost_at:] if is_related(e.keys)]
-            found.stale[stale_at:] = [e for e in found.stale[stale_at:] if is_related(e.keys)]
-            found.wrong[wrong_at:] = [e for e in found.wrong[wrong_at:] if is_related(e.keys)]
-            found.undecided[undecided_at:] = filter(is_related, found.undecided[undecided_at:])
-            found.lost += again.lost
-            found.stale += again.stale
-            found.wrong += again.wrong
-            found.undecided += again.undecided
-        # The replay counted the keys of the lost writes, so it cannot check a later DBSIZE.
-        first = min(op.call for op in exempt)
-        if unchecked := {op for op in replay.miscounts if op.ret > first}:
-            found.wrong[:] = [op for op in found.wrong if op not in unchecked]
-            replay.skipped.add("DBSIZE")
-
-    def _diagnose_alone(
+    def _add_losses(
         self,
         operations: Sequence[AppOperation],
-        replay: Replay,
+        assignment: Assignment,
+        measured: Collection[AppOperation],
+        replay: BranchReplay,
         unknown: Collection[bytes],
-        keys: set[bytes],
-    ) -> Diagnosis:
-        """Return the diagnosis of only the operations on `keys`."""
-        alone = Diagnosis(self._model, self._failovers, self._policy)
-        if keys:
-            subset = [op for op in operations if op.whole or op.keys & keys]
-            again = Replay(self._model, self._model.keyspace(unknown))
-            again.run(subset)
-            # The subset has no listings, such as KEYS, so their findings come from the full replay.
-            again.listing_reads += [op for op in replay.listing_reads if op.keys & keys]
-            listed = set(again.listing_reads)
-            again.unexplained += [op for op in replay.unexplained if op in listed]
-            alone._diagnose(subset, again, unknown)
-        return alone
+    ) -> Collection[AppOperation]:
+        """Classify the abandoned and undetermined writes; return the disputed replies."""
+        abandoned, undetermined = assignment.abandoned, assignment.undetermined
+        if not abandoned and not undetermined:
+            return ()
+        tracker = EffectTracker(
+            self._model, unknown, abandoned, undetermined, set(replay.unexplained)
+        )
+        history = self._believed_history(replay.order(), assignment)
+        tracker.run(history, replay.keyspace, self._lineage.is_final)
+        lost, doubtful, changes = [], [], ChangeEvidence(self._model, operations)
+        for write, each in tracker.remaining.items():
+            is_placed = write not in undetermined and not tracker.disputed
+            is_missing = write in abandoned and (is_placed or each.is_contradicted)
+            if is_missing and (write not in tracker.untracked or changes.has_changed_data(write)):
+                lost.append(each)
+            else:
+                doubtful.append(each)
+        # Only guesses placed these writes, so a search must show that no order retains them.
+        if lost and all(each.write in undetermined for each in lost):
+            shown = [each.shown for each in lost]
+            if not self._search.refutes(operations, shown, unknown):
+                lost, doubtful = [], doubtful + lost
+        superseded = abandoned.keys() - tracker.remaining.keys() - tracker.unchanged
+        self.found.lost += lost
+        self.found.measured |= any(each.write in measured for each in lost)
+        outcomes = self.outcomes
+        outcomes.lost += _delivered(each.write for each in lost)
+        outcomes.superseded += _delivered(superseded)
+        outcomes.undetermined += _delivered(each.write for each in doubtful)
+        outcomes.disputed += tracker.disputed
+        return set(tracker.disputed)
 
-    def _diagnose(
-        self, operations: list[AppOperation], replay: Replay, unknown: Collection[bytes]
-    ) -> None:
-        found = self.found
-        if replay.unexplained or replay.bound:
-            self._search_unexplained(operations, replay, unknown)
-        if (
-            found.lost
-            and sum(each.write.is_undelivered for each in found.lost) == found.count
-            and not any(self._policy.exemption(each.write) for each in found.lost)
-        ):
-            # The application received no acknowledgement for any of the lost writes. Such losses
-            # are harmless only if no delivered reply depends on the writes, so check again with
-            # only the delivered replies.
-            delivered = list(as_delivered(operations))
-            delivered_replay = Replay(self._model, self._model.keyspace(unknown))
-            delivered_replay.run(delivered)
-            self._search_unexplained(delivered, delivered_replay, unknown)
+    def _believed_history(
+        self, surviving: Sequence[AppOperation], assignment: Assignment
+    ) -> list[AppOperation]:
+        """Insert the abandoned writes into the execution order of the surviving branch.
 
-    def _search_unexplained(
-        self, operations: list[AppOperation], replay: Replay, unknown: Collection[bytes]
+        Operations on unrelated keys are omitted.
+        """
+        returns = [min(op.ret, op.closed) for op in surviving]
+        times = list(accumulate(reversed(returns), min))[::-1]
+        timed = [(time, 0, op) for time, op in zip(times, surviving, strict=True)]
+        executed = {op.call for op in surviving}
+        by_branch: dict[Branch, list[AppOperation]] = {}
+        for write, branch in assignment.abandoned.items():
+            if write.call not in executed:
+                by_branch.setdefault(branch, []).append(write)
+        for branch, writes in by_branch.items():
+            writes.sort(key=lambda op: op.ret)
+            if all(op.rank is not None for op in writes):
+                writes.sort(key=lambda op: (self._lineage.epochs[op.epoch].since, op.rank))
+            inherited = (
+                time
+                for time, op in zip(times, surviving, strict=True)
+                if op.known and op.may_change_data and op.epoch in branch.inherited
+                if self._lineage.inherits(branch, op, writes[0])
+            )
+            # A write precedes the surviving operations that overlap it, which may then replace it.
+            calls = accumulate((op.call for op in writes), max, initial=max(inherited, default=0))
+            timed += [(time, 1, op) for time, op in zip(list(calls)[1:], writes, strict=True)]
+        history = [op for *_, op in sorted(timed, key=lambda each: each[:2])]
+        followed = {*assignment.abandoned, *assignment.undetermined}
+        if any(op.whole for op in assignment.abandoned):
+            return history
+        related = {
+            op for each in key_groups(history) if not followed.isdisjoint(each) for op in each
+        }
+        return [op for op in history if op in related or not op.keys or op.reads_other_keys]
+
+    # --- wrong replies
+
+    def _add_stale_reads(
+        self,
+        surviving: list[AppOperation],
+        assignment: Assignment,
+        replay: BranchReplay,
+        unknown: Collection[bytes],
     ) -> None:
-        """Search for an order, or for lost writes, that explains the unexplained replies."""
-        search = self._search
-        all_operations = sorted([*operations, *replay.listing_reads], key=lambda op: op.call)
-        unexplained, previous_count = replay.unexplained, search.found.count
-        if unexplained and not self._try_explain_by_failovers(all_operations, unexplained, unknown):
-            search.check(all_operations, unexplained, unknown)
-        if replay.bound and search.found.count == previous_count and not self._undone:
+        """Report the reads of replaced primaries that the lost writes alone do not explain."""
+        if not replay.stale:
+            return
+        lost = _by_key(filter(self._is_accounted_for, assignment.abandoned))
+        kept = _by_key(op for op in surviving if op.known and op.may_change_data)
+        for read in replay.stale:
+            seen = [lost[key] for key in (None, *read.keys) if key in lost]
+            seen = [writes for writes in seen if writes[0].call < read.ret]
+            # Of a key's surviving writes before the read, the last shows whether the read is stale.
+            missed = [
+                writes[at - 1]
+                for writes in (kept.get(key, []) for key in (None, *read.keys))
+                if (at := bisect_left(writes, read.call, key=lambda op: op.call))
+            ]
+            if any(not self._lineage.descends_from(read, op) for op in missed):
+                self.found.stale.append(read)
+                # A read whose reply fits the data at the fork did not see the lost writes.
+                branches = {assignment.abandoned[writes[0]] for writes in seen}
+                if not any(self._fits(read, replay.snapshots.get(b)) for b in branches):
+                    self.observed[read] = seen
+            elif not seen:
+                is_stale = any(op.epoch != read.epoch for op in missed)
+                (self.found.stale if is_stale else self.found.wrong).append(read)
+        reported = {*self.found.stale, *self.found.wrong}.intersection(replay.stale)
+        others = set(replay.stale)
+        for read in sorted(reported, key=lambda op: op.call)[:1]:
+            self._add_expected(
+                [op for op in surviving if op is read or op not in others], unknown, [read]
+            )
+
+    def _fits(self, read: AppOperation, snapshots: Mapping[bytes, Any] | None) -> bool:
+        if snapshots is None:
+            return False
+        keyspace = self._model.keyspace(read.keys)
+        keyspace.restore_keys({key: snapshots[key] for key in read.keys & snapshots.keys()})
+        return try_execute(keyspace, read)
+
+    def _search_branch(
+        self,
+        branch: Branch,
+        branches: Mapping[Branch, list[AppOperation]],
+        replay: BranchReplay,
+        unknown: Collection[bytes],
+        guessed: Collection[AppOperation],
+    ) -> None:
+        """Search for another order that explains the unexplained replies of a branch."""
+        if not (replay.unexplained or replay.bound):
+            return
+        found, lineage = self.found, self._lineage
+        operations = [
+            op
+            for op in self._with_inherited_writes(branch, branches)
+            if op.may_change_data or not lineage.is_after_replacement(op)
+        ]
+        searched = sorted([*operations, *replay.listing_reads], key=lambda op: op.call)
+        limit = MAX_OPS_AFTER_LOSS if any(map(self._is_violation, self.outcomes.lost)) else OPEN
+        count, lost, wrong = found.count, len(found.lost), len(found.wrong)
+        self._search.check(searched, replay.unexplained, unknown, limit)
+        if found.count == count:
             # The replay explained these replies without regard to the order within pipelines, so a
             # full search must confirm them.
-            search.check(all_operations, replay.bound, unknown)
+            self._search.check(searched, replay.bound, unknown, limit)
+        unsure = {
+            key
+            for group in key_groups([*searched, *guessed])
+            if (branch is not lineage.surviving and branch.has_unknown_fork)
+            or any(op in guessed for op in group)
+            for op in group
+            for key in op.keys
+        }
+        doubtful = [op for op in found.wrong[wrong:] if op.keys & unsure]
+        found.undecided += [op.keys for op in doubtful]
+        self.outcomes.unexplained += doubtful
+        found.wrong[wrong:] = [op for op in found.wrong[wrong:] if not op.keys & unsure]
+        self.outcomes.lost += _delivered(each.write for each in found.lost[lost:])
+        self._add_expected(operations, unknown, found.wrong[wrong:])
 
-    def _try_explain_by_failovers(
+    def _is_violation(self, write: AppOperation) -> bool:
+        return self._policy.exemption(write) is None
+
+    def _with_inherited_writes(
+        self, branch: Branch, branches: Mapping[Branch, list[AppOperation]]
+    ) -> list[AppOperation]:
+        """Return the operations of a branch, preceded by the writes that it inherits."""
+        own = branches[branch]
+        if branch.parent is None:
+            return own
+        parent = self._with_inherited_writes(branch.parent, branches)
+        inherited = [
+            op
+            for op in parent
+            if op.may_change_data and (not own or self._lineage.inherits(branch, op, own[0]))
+        ]
+        return sorted({op.call: op for op in (*inherited, *own)}.values(), key=lambda op: op.call)
+
+    def _add_expected(
         self,
-        operations: list[AppOperation],
-        unexplained: list[AppOperation],
+        operations: Sequence[AppOperation],
         unknown: Collection[bytes],
-    ) -> bool:
-        """Report the writes that failovers lost; return False if the general search must run."""
-        if not self._failovers.occurred(operations):
-            return False
-        explained = self._failovers.explain(operations, unknown)
-        if not explained.lost and not explained.stale:
-            if explained.unexplained:
-                return False
-            if explained.undone and all(map(self._policy.is_exempt, explained.undone)):
-                self._undone += explained.undone
-                return True
-            return len(explained.left) == len(operations)
-        # An explanation by failovers is not a proof. Losses are reported only if the search shows
-        # that some keys have no valid order without a loss.
-        proven = self._search.refutes(operations, unexplained, unknown)
-        if proven:
-            self.found.lost += explained.lost
-            self.found.stale += explained.stale
-            if self._policy.allows_loss:
-                self._note_undone_writes(explained)
-            self._search.check_after_losses(explained.left, explained.unexplained, unknown)
-        elif proven is None:
-            self.found.undecided.append(frozenset(key for op in unexplained for key in op.keys))
-        return proven is not False
+        wrong: Sequence[AppOperation],
+    ) -> None:
+        if wrong := wrong[: max(0, MAX_DETAILED_FINDINGS - len(self.expected))]:
+            lost = {each.write.call for each in self.found.lost}
+            self.expected |= expectations(self._model, operations, unknown, wrong, lost)
 
-    def _note_undone_writes(self, explained: FailoverExplanation) -> None:
-        """Record the undone writes, and which of them each stale read may have seen."""
-        self._undone += explained.undone
-        by_key: dict[tuple[str, bytes | None], list[AppOperation]] = {}
-        for op in explained.undone:
-            for key in [None] if op.whole else op.keys:
-                by_key.setdefault((op.node, key), []).append(op)
-        for read in explained.saw_undone:
-            names = [(read.node, key) for key in (None, *read.keys)]
-            self.observed[read] = [by_key[name] for name in names if name in by_key]
+
+def _delivered(writes: Iterable[AppOperation]) -> list[AppOperation]:
+    """Return the writes whose replies the application received, in order of invocation."""
+    return sorted((op for op in writes if not op.is_undelivered), key=lambda op: op.call)
+
+
+def _by_key(writes: Iterable[AppOperation]) -> dict[bytes | None, list[AppOperation]]:
+    """Return the writes on each key in order of invocation. The entry None has the flushes."""
+    found: dict[bytes | None, list[AppOperation]] = {}
+    for op in sorted(writes, key=lambda op: op.call):
+        for key in (None,) if op.whole else op.keys:
+            found.setdefault(key, []).append(op)
+    return found

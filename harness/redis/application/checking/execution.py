@@ -1,4 +1,4 @@
-"""Executes single operations in a keyspace, and undoes them."""
+"""Executes single operations in a keyspace, undoes them, and reports what they executed."""
 
 from __future__ import annotations
 
@@ -6,8 +6,12 @@ from collections.abc import Iterable
 from itertools import combinations
 from typing import Any, Final
 
-from harness.redis.application.checking.model import Keyspace
+from msgspec.structs import replace
+
+from harness.redis.application.checking.formatting import is_error
+from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.resp import Command
 
 # `try_execute` tries every subset of the keys that may have expired, which takes exponential time.
 # It therefore considers at most this many keys.
@@ -60,13 +64,20 @@ class UndoSpan(Savepoint):
 
     Attributes:
         done: The operations that were executed since the savepoint, in order.
+        elements: The number of elements in the keys that `save` has copied.
     """
 
-    __slots__ = ("done",)
+    __slots__ = ("done", "elements")
 
     def __init__(self, keyspace: Keyspace) -> None:
         super().__init__(keyspace)
         self.done: list[AppOperation] = []
+        self.elements = 0
+
+    def save(self, keys: Iterable[bytes]) -> None:
+        unsaved = [key for key in keys if key not in self.saved]
+        self.elements += sum(map(self._keyspace.size, unsaved))
+        super().save(unsaved)
 
     def add(self, later: UndoSpan) -> None:
         """Merge the directly following span into this span, so that `restore` undoes both."""
@@ -107,3 +118,56 @@ def try_execute(keyspace: Keyspace, op: AppOperation) -> bool:
                 return True
             savepoint.undo_last()
     return False
+
+
+def execute_or_forget(keyspace: Keyspace, op: AppOperation) -> bool:
+    """Execute an operation; return whether its reply is correct, and else forget its keys."""
+    may_have_expired = keyspace.maybe_expired_keys(op.keys, *op.value.times)
+    correct = (try_execute if may_have_expired else execute_and_check)(keyspace, op)
+    if not correct:
+        keyspace.forget(op.keys)
+    return correct
+
+
+def is_partial(keyspace: Keyspace, op: AppOperation) -> bool:
+    """Return whether an executed operation has a script that was not interpreted to its end."""
+    runs = (keyspace.script_runs.get((args, op.value.times)) for args in op.value.commands)
+    return op.is_scripted and any(run is not None and run.is_partial for run in runs)
+
+
+def executed_commands(model: ServerModel, keyspace: Keyspace, op: AppOperation) -> list[Command]:
+    """Return the commands of an executed operation, with a script's own commands if known."""
+    commands: list[Command] = []
+    for args in op.value.commands:
+        run = keyspace.script_runs.get((args, op.value.times)) if op.is_scripted else None
+        commands += [model.encoded(args)] if run is None else run.commands
+    return commands
+
+
+def overwritten_keys(model: ServerModel, op: AppOperation) -> frozenset[bytes]:
+    """Return the keys that an operation replaces regardless of their values."""
+    reply = op.value.reply
+    if op.f in ("read", "other") or (op.f == "exec" and reply is None) or is_error(reply):
+        return frozenset()
+    # Start with the keys unknown. A key becomes known only if the operation ignores its value.
+    keyspace = model.keyspace(op.keys)
+    keyspace.execute(op.f, op.value._replace(reply=None), False)
+    results = op.value.results if op.known else ()
+    replaced = {model.replaced_key(*each) for each in results}
+    return frozenset(key for key in op.keys if key not in keyspace.unknown or key in replaced)
+
+
+def overwritten_unread_keys(
+    model: ServerModel, op: AppOperation, keys: Iterable[bytes]
+) -> frozenset[bytes]:
+    """Return those of `keys` that a script's trace replaces before it uses them in another way."""
+    trace = model.trace_of(op.value.args) if op.f == "script" else None
+    unused, found = set(keys), set[bytes]()
+    for args in trace or ():
+        if used := unused.intersection(named := model.keys_of("write", args)):
+            command = replace(op, f="write", value=op.value._replace(args=args, reply=None))
+            command.keys, command.known = frozenset(named), False
+            is_blind = str(args[0]).upper() not in ("GETDEL", "GETSET") and "GET" not in args[3:]
+            found |= used & overwritten_keys(model, command) if is_blind else set()
+            unused -= used
+    return frozenset(found)

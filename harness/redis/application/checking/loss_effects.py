@@ -1,32 +1,41 @@
 """Finds the lost writes that matter to the application, and how their loss changed each key.
 
-A lost write is harmless if its effect would have vanished anyway: an element that was pushed and
-then popped, a field that was overwritten, or a key that expired. To exclude such writes, the lost
-operations are re-executed while tracking which writes determine each field, element, value and TTL.
+The model executes the history as the application saw it: the surviving operations, and the lost
+writes among them. A lost write is *superseded*, and harmless, if its effect disappears before any
+reply contradicts it: the key expires, a surviving write replaces it, or other lost writes undo it.
+A flush supersedes nothing, because a test suite's teardown would then hide every loss.
+
+For example, `SET a 1` and `SET b 1` are lost, and `SET a 2` and `GET b` follow. The first write is
+superseded, and the reply nil to the GET contradicts the second.
+
+Undetermined writes are followed in the same way. If such a write is superseded, or the model tracks
+it until a read, then it is either retained or harmless.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterable, Mapping
+from collections.abc import Callable, Collection, Container, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.durability.loss_groups import Change, Effect
-from harness.redis.application.checking.formatting import is_error
+from harness.history.columns import OPEN
+from harness.redis.application.checking.execution import (
+    execute_or_forget,
+    executed_commands,
+    is_partial,
+    overwritten_keys,
+    overwritten_unread_keys,
+)
+from harness.redis.application.checking.invisible_writes import InvisibleWrites, may_be_invisible
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.resp import Command
 
 # Tags with which `ServerModel.differences` says what changed in a key: its TTL, a consumer group or
 # a pending entry. A tag stands alone, or is the first item of a tuple.
 TTL_PART: Final = "deadline"
 GROUP_PART: Final = "group"
 PENDING_PART: Final = "pending"
-# Commands that add to the existing value, so that the earlier writes still matter. Commands that
-# change bytes or bits within a value are not listed, because they may replace exactly what an
-# earlier write set.
-ACCUMULATING_COMMANDS: Final = frozenset(
-    {"APPEND", "DECR", "DECRBY", "HINCRBY", "HINCRBYFLOAT", "INCR", "INCRBY", "INCRBYFLOAT",
-     "ZINCRBY"}
-)  # fmt: skip
 
 
 class KeyLoss(NamedTuple):
@@ -36,14 +45,11 @@ class KeyLoss(NamedTuple):
         expected_until: When the key would have expired with the writes; 0 if they deleted it.
         actual_until: When the key expires without the writes; 0 if it is absent.
         change: The kind of difference while the key exists both with and without the writes.
-        oldest: The first acknowledged write since which the key has differed, even if another lost
-            write replaced its effect.
     """
 
     expected_until: int
     actual_until: int
     change: Change
-    oldest: AppOperation | None = None
 
     def effect_at(self, time_ms: int) -> Effect | None:
         """Return how the loss appears to a read at `time_ms`; None if the key is absent by then
@@ -56,17 +62,24 @@ class KeyLoss(NamedTuple):
 
 
 class LostWrite(NamedTuple):
-    """An acknowledged write that was lost.
+    """A lost write that was not superseded.
 
     Attributes:
         write: The lost write.
-        shown: The first operation that reveals the loss.
+        shown: The first operation that met the loss; the write itself if there is none.
         losses: How each key still differed at that moment; empty if the write's effect is unknown.
+        is_contradicted: Whether the reply of `shown` proves the loss.
     """
 
     write: AppOperation
     shown: AppOperation
     losses: Mapping[bytes, KeyLoss] = {}
+    is_contradicted: bool = True
+
+    @property
+    def shown_at(self) -> int:
+        """A time in ns by which the write had been lost."""
+        return OPEN if self.shown is self.write else self.shown.completion_time
 
     @property
     def keys(self) -> Iterable[bytes]:
@@ -75,162 +88,267 @@ class LostWrite(NamedTuple):
         """
         return self.losses or self.write.keys or self.shown.keys
 
-    @property
-    def oldest(self) -> AppOperation:
-        """The earliest of this write and the lost writes whose effect it replaced."""
-        earlier = (loss.oldest for loss in self.losses.values() if loss.oldest is not None)
-        return min([self.write, *earlier], key=lambda op: op.ret)
 
-
-def visible_losses(losses: Mapping[bytes, KeyLoss], op: AppOperation) -> dict[bytes, KeyLoss]:
-    """Return the losses that were still observable when `op` completed, omitting keys that would
-    have expired regardless.
-    """
-    return {
-        key: loss for key, loss in losses.items() if loss.effect_at(op.value.ended_ms) is not None
-    }
-
-
-class _KeyPart:
-    """A field, member, element, value or TTL of a key, with the lost writes that determine it.
+class _Trail:
+    """The followed writes whose effect is still in a key.
 
     Attributes:
-        writes: The lost writes that make this part differ from its original value.
-        oldest: The first acknowledged write since the part last had its original value.
+        sources: The trails of the keys from which data has moved into this key.
+        before: The key's snapshot before the first write; None if its value was unknown.
+        is_compared: Whether `change` covers all lost writes so far.
+        is_invisible: Whether reads may miss the effect of one of the writes.
+        read_by: The latest read of the key, unless a write has followed it.
     """
 
-    def __init__(self, before: Any) -> None:
+    def __init__(self, keyspace: Keyspace, key: bytes, *, is_known: bool = True) -> None:
+        """Begin a trail. Unless `is_known`, the key has already changed."""
+        self.key = key
         self.writes: list[AppOperation] = []
-        self.oldest: AppOperation | None = None
-        # The original value. For a list element, this is instead the net change in its number of
-        # occurrences.
-        self._before = before
-        self._value = before
+        self.sources: dict[_Trail, None] = {}
+        self.before = keyspace.copy(key) if is_known and key not in keyspace.unknown else None
+        self.actual_until = self.expected_until = keyspace.lifetime(key)
+        self.change: Change = "reverted"
+        self.is_compared, self.is_invisible = True, False
+        self.read_by: AppOperation | None = None
 
-    def change(self, op: AppOperation, difference: Any, *, adds: bool) -> None:
-        """Record that a write changed this part of the key.
+    @property
+    def loss(self) -> KeyLoss:
+        return KeyLoss(self.expected_until, self.actual_until, self.change)
+
+    def add(self, write: AppOperation, lifetime: int, *, is_lost: bool) -> None:
+        """Follow a write, after which the key expires at `lifetime`."""
+        self.writes.append(write)
+        self.expected_until, self.read_by = lifetime, None
+        self.is_compared = self.is_compared and not is_lost
+
+    def note_surviving_write(self, write: AppOperation, lifetime: int) -> None:
+        """Record a surviving write, after which the key expires at `lifetime`."""
+        self.expected_until, self.read_by = lifetime, None
+        if self.actual_until <= write.value.called_ms:  # the write has created the key
+            self.actual_until = lifetime
+
+
+class EffectTracker:
+    """Follows the effects of lost and undetermined writes through the later operations.
+
+    Attributes:
+        remaining: The followed writes that were not superseded.
+        unchanged: The followed writes that changed no data.
+        untracked: The followed writes for which the model cannot tell whether they changed data.
+        disputed: The replies that only the supposedly lost writes explain.
+    """
+
+    def __init__(
+        self,
+        model: ServerModel,
+        unknown: Collection[bytes],
+        lost: Container[AppOperation],
+        undetermined: Container[AppOperation],
+        unexplained: Container[AppOperation],
+    ) -> None:
+        """Prepare to follow the writes in `lost` and `undetermined`.
 
         Args:
-            op: The write.
-            difference: (old value, new value), or the change in a list element's number of
-                occurrences.
-            adds: Whether the write adds to the value, as INCR does, so that earlier writes still
-                matter.
+            unknown: The keys whose initial value is unknown.
+            unexplained: The surviving operations whose replies do not fit the surviving writes.
         """
-        self._value = None if type(difference) is int else difference[1]
-        if type(difference) is int:
-            self._change_occurrences(op, difference)
-        elif difference[1] == self._before:
-            self.writes = []
-        # The loss of an unacknowledged write is not a violation, so such a write must not displace
-        # the earlier writes.
-        elif adds or not op.is_acknowledged:
-            self.writes.append(op)
-        else:
-            self.writes = [op]
-        if not self.writes:
-            self.oldest = None
-        elif self.oldest is None and op.is_acknowledged:
-            self.oldest = op
+        self.remaining: dict[AppOperation, LostWrite] = {}
+        self.unchanged: set[AppOperation] = set()
+        self.untracked: set[AppOperation] = set()
+        self.disputed: list[AppOperation] = []
+        self._model, self._keyspace = model, model.keyspace(unknown)
+        self._lost, self._undetermined, self._unexplained = lost, undetermined, unexplained
+        self._trails: dict[bytes, _Trail] = {}
 
-    def repeat(self, op: AppOperation, difference: Any) -> None:
-        """Attribute this part to `op` too, if `op` alone would have given it its current value."""
-        if type(difference) is not int and difference[1] == self._value and op not in self.writes:
-            self.change(op, difference, adds=True)
+    def run(
+        self,
+        operations: Sequence[AppOperation],
+        actual: Keyspace,
+        is_final: Callable[[AppOperation], bool],
+    ) -> None:
+        """Execute operations in order.
 
-    def _change_occurrences(self, op: AppOperation, delta: int) -> None:
-        """Record that a write added or removed occurrences of a list element.
-
-        A push and a pop of the same element cancel out, so neither is reported as lost.
+        Args:
+            actual: The final contents without the lost writes.
+            is_final: Returns whether no fork follows an operation.
         """
-        before, self._before = self._before, self._before + delta
-        cancelled = min(abs(before), abs(delta)) if before * delta < 0 else 0
-        del self.writes[:cancelled]
-        self.writes += [op] * (abs(delta) - cancelled)
+        invisible = InvisibleWrites(operations)
+        for op in operations:
+            if self._trails and op.reads_other_keys and op not in self._lost:
+                self._end(list(self._trails), op, proves=False)
+            if op.whole and op not in self._lost:
+                self._on_flush(op)
+            elif op.whole or (op.keys and op.value.name != "WATCH"):
+                self._on_operation(op, invisible)
+            elif self._trails and op.known:
+                self._on_listing(op)
+        end_ms = max((op.value.ended_ms for op in operations), default=0)
+        self._compare(list(self._trails))
+        for key, trail in self._trails.items():
+            is_verified = trail.read_by is not None and is_final(trail.read_by)
+            is_verified = is_verified and key not in actual.unknown and not trail.is_invisible
+            # No read shows everything, so the key is also compared with the surviving branch.
+            if is_verified and any(op in self._lost for op in trail.writes):
+                is_verified = not self._model.differences(
+                    actual.copy(key), self._keyspace.copy(key)
+                )
+            if not is_verified and trail.loss.effect_at(end_ms) is not None:
+                self._report(trail, None, proves=False)
 
+    def _on_listing(self, op: AppOperation) -> None:
+        listed = self._keyspace.listing_mismatches(op.value.args, op.value.reply)
+        self._end(self._written_before(op, (key for key, _ in listed)), op, proves=True)
+        if op.value.args == ("KEYS", "*") and not self._model.clustered:
+            for trail in self._trails.values():
+                trail.read_by = op
 
-class _KeyChanges:
-    """The changes that the lost operations made to a key."""
+    def _on_flush(self, flush: AppOperation) -> None:
+        self._compare(list(self._trails))
+        for trail in self._trails.values():
+            # No fork lies between a flush and the earlier surviving writes of its epoch.
+            trail.writes = [op for op in trail.writes if op.epoch != flush.epoch]
+        self._end(list(self._trails), flush, proves=False)
+        execute_or_forget(self._keyspace, flush)
 
-    def __init__(self, model: ServerModel, keyspace: Keyspace, key: bytes, absent: Any) -> None:
-        """Start tracking a key from its current value in `keyspace`.
-
-        `absent` is the snapshot of a key that does not exist, which represents the key after it
-        expires.
-        """
-        self._model, self._keyspace, self._key, self._absent = model, keyspace, key, absent
-        self._first = self._current = keyspace.copy(key)
-        self._initial_expires_at = self._expires_at = keyspace.lifetime(key)
-        self._last_write: AppOperation | None = None
-        self._parts: dict[Hashable, _KeyPart] = {}
-        self._has_unacknowledged_write = False
-
-    def attribute_repeated_effects(self, op: AppOperation) -> None:
-        """Attribute to an acknowledged write the effects that earlier lost writes already had.
-
-        A retry of `SET order paid` changes nothing, but its loss is a violation even if the first
-        attempt may be lost. The same holds for a write to several keys, since each key has its own
-        rules for data loss.
-        """
-        is_repetition = len(op.keys) > 1 and op is not self._last_write
-        if not self._parts or not (self._has_unacknowledged_write or is_repetition):
+    def _on_operation(self, op: AppOperation, invisible: InvisibleWrites) -> None:
+        keyspace, trails, is_lost = self._keyspace, self._trails, op in self._lost
+        is_followed = is_lost or op in self._undetermined
+        keys = sorted(keyspace.keys if op.whole else op.keys)
+        if not is_lost:
+            self._compare(keys)
+        met = {key: trails[key] for key in keys if key in trails}
+        own = {key: met.get(key) or _Trail(keyspace, key) for key in keys if is_followed}
+        was_known = keyspace.unknown.isdisjoint(keys)
+        # A key whose value was learned from a reply seems to have expired whenever it is missing.
+        without_ttl = [key for key in met if keyspace.until(key) < keyspace.lifetime(key)]
+        keyspace.written.clear()
+        fits = execute_or_forget(keyspace, op)
+        if not (met or is_followed):
             return
-        alone = self._model.keyspace(op.keys - {self._key})
-        alone.restore_keys({self._key: self._first})
-        alone.execute(op.f, op.value._replace(reply=None), False)
-        differences = self._model.differences(self._first, alone.copy(self._key))
-        for name, difference in (differences or {}).items():
-            if name in self._parts:
-                self._parts[name].repeat(op, difference)
+        is_known = was_known and keyspace.unknown.isdisjoint(keys)
+        is_known = is_known and all(map(keyspace.lifetime, without_ttl))
+        commands = [] if op.is_read else executed_commands(self._model, keyspace, op)
+        if met and not is_lost:
+            self._meet(op, met, fits=fits, is_known=is_known)
+        self._follow_data(met, commands)
+        if not is_followed:
+            return
+        changed = keyspace.written if fits else self._destinations(commands) or op.keys
+        changed = changed or self._repeated_keys(op, met)
+        if not is_known:
+            self.untracked.add(op)
+        elif not changed:
+            self.unchanged.add(op)
+        for key in sorted(changed):
+            trail = trails.setdefault(key, own.get(key) or _Trail(keyspace, key, is_known=False))
+            trail.add(op, keyspace.lifetime(key), is_lost=is_lost)
+            trail.is_invisible |= any(
+                map(may_be_invisible if is_lost else invisible.includes, commands)
+            )
 
-    def update(self, op: AppOperation) -> None:
-        """Record that the key changed or expired during an operation."""
-        after = self._keyspace.copy(self._key)
-        # A read changes a key only by deleting it when it has expired.
-        expired = op.is_read or 0 < self._expires_at <= op.value.called_ms
-        if expired and self._last_write is not None:
-            self._record_change(self._last_write, self._absent, adds=False)
-        if not op.is_read:
-            self._record_change(op, after, adds=_adds_to_value(self._model, op, self._key))
-            self._expires_at = self._keyspace.lifetime(self._key)
-
-    def _record_change(self, op: AppOperation, after: Any, *, adds: bool) -> None:
-        """Attribute to `op` each part of the key that differs between the current snapshot and
-        `after`."""
-        differences = self._model.differences(self._current, after)
-        self._current = after
-        if differences is None:
-            # The value is unknown, so no difference can be attributed to a write.
-            self._parts.clear()
-        elif differences:
-            self._last_write = op
-            self._has_unacknowledged_write |= not op.is_acknowledged
-        for name, difference in (differences or {}).items():
-            # The name None means that only the order of a list changed. Skip it, because each
-            # element is tracked separately.
-            if name is None:
-                continue
-            if name not in self._parts:
-                self._parts[name] = _KeyPart(0 if type(difference) is int else difference[0])
-            self._parts[name].change(op, difference, adds=adds)
-
-    def writes(self) -> list[AppOperation]:
-        """Return the writes that still have an effect."""
-        found = [op for part in self._parts.values() for op in part.writes]
-        if not found and self._last_write and self._model.differences(self._first, self._current):
-            return [self._last_write]  # The list has the same elements in another order.
-        return found
-
-    def loss(self) -> KeyLoss:
-        """Return how the key differs with and without the lost writes."""
-        differences = self._model.differences(self._first, self._current) or {}
-        firsts = (part.oldest for part in self._parts.values() if part.oldest is not None)
-        return KeyLoss(
-            self._expires_at,
-            self._initial_expires_at,
-            _classify_change(differences),
-            min(firsts, key=lambda op: op.ret, default=None),
+    def _meet(
+        self, op: AppOperation, met: Mapping[bytes, _Trail], *, fits: bool, is_known: bool
+    ) -> None:
+        """Handle a surviving operation that has just used the keys of some trails."""
+        keyspace = self._keyspace
+        # What a script writes may depend on the values that it read, unless the model knows better.
+        is_interpreted = op.f != "other" and not is_partial(keyspace, op)
+        replaced = (
+            overwritten_keys(self._model, op)
+            if is_interpreted
+            else overwritten_unread_keys(self._model, op, met.keys())
         )
+        others = [key for key in met if key not in replaced]
+        if op in self._unexplained:
+            if is_known and any(w in self._lost for each in met.values() for w in each.writes):
+                self.disputed.append(op)
+            else:
+                self._end(others, op, proves=False)
+        elif not fits:
+            self._end(self._written_before(op, others or met), op, proves=op.known)
+        elif not (is_known and is_interpreted) or op.leaves_database:
+            self._end(others, op, proves=False)
+        for key, trail in met.items():
+            # An undetermined write may be lost together with the writes that it replaced.
+            if key in replaced and op not in self._undetermined:
+                self._trails.pop(key, None)
+            elif op.is_read:
+                trail.read_by = op
+            elif fits and key in keyspace.written:
+                trail.note_surviving_write(op, keyspace.lifetime(key))
+
+    def _follow_data(self, met: Mapping[bytes, _Trail], commands: Iterable[Command]) -> None:
+        """Extend the trails to the keys into which commands copy data."""
+        reached = dict(met)
+        for flow in filter(None, map(self._model.data_flow, commands) if met else ()):
+            sources = [reached[key] for key in flow[0] if key in reached]
+            for key in flow[1] if sources else ():
+                if other_keys := [trail for trail in sources if trail.key != key]:
+                    new = _Trail(self._keyspace, key, is_known=False)
+                    reached[key] = self._trails.setdefault(key, new)
+                    reached[key].sources.update(dict.fromkeys(other_keys))
+                    reached[key].is_invisible |= any(trail.is_invisible for trail in other_keys)
+
+    def _repeated_keys(self, op: AppOperation, met: Mapping[bytes, _Trail]) -> Collection[bytes]:
+        """Return the keys that a write left unchanged only because an unacknowledged write had
+        already changed them.
+
+        The retry of `SADD orders 1` returns 0, but acknowledges that the member is there. A pop
+        that returns nothing acknowledges no state.
+        """
+        before = {
+            key: trail.before
+            for key, trail in met.items()
+            if trail.before is not None and not all(each.is_acknowledged for each in trail.writes)
+        }
+        if not before or not op.is_acknowledged or "POP" in op.value.name.upper():
+            return ()
+        alone = self._model.keyspace(op.keys)
+        alone.restore_keys(before)
+        alone.execute(op.f, op.value._replace(reply=None), False)
+        return alone.written & before.keys() - alone.unknown
+
+    def _destinations(self, commands: Iterable[Command]) -> Collection[bytes]:
+        flows = filter(None, map(self._model.data_flow, commands))
+        return {key for _, destinations in flows for key in destinations}
+
+    def _compare(self, keys: Iterable[bytes]) -> None:
+        """Classify what lost writes have changed in keys, and end the trails without a change."""
+        for key in keys:
+            trail = self._trails.get(key)
+            if trail is None or trail.is_compared:
+                continue
+            trail.is_compared = True
+            if trail.before is not None:
+                differences = self._model.differences(trail.before, self._keyspace.copy(key))
+                trail.change = _classify_change(differences or {})
+                if differences == {} and not (trail.sources or trail.is_invisible):
+                    del self._trails[key]
+
+    def _written_before(self, op: AppOperation, keys: Iterable[bytes]) -> list[bytes]:
+        """Return the keys whose trails began before an operation, so that it must reflect them."""
+        trails = (self._trails[key] for key in keys if key in self._trails)
+        return [each.key for each in trails if not each.writes or each.writes[0].ret < op.call]
+
+    def _end(self, keys: Sequence[bytes], op: AppOperation, *, proves: bool) -> None:
+        """End trails at an operation, and report those that have not expired."""
+        for key in keys:
+            trail = self._trails.pop(key)
+            if trail.loss.effect_at(op.value.ended_ms) is not None or (proves and len(keys) == 1):
+                self._report(trail, op, proves=proves)
+
+    def _report(self, trail: _Trail, shown: AppOperation | None, *, proves: bool) -> None:
+        """Move the writes of a trail and of its sources to `remaining`."""
+        pending = [trail]
+        while pending:
+            each = pending.pop()
+            for write in each.writes:
+                found = self.remaining.get(write) or LostWrite(write, shown or write, {}, proves)
+                if proves and not found.is_contradicted:
+                    found = LostWrite(write, shown or write, found.losses)
+                self.remaining[write] = found._replace(losses={**found.losses, each.key: each.loss})
+            pending += each.sources
+            each.writes, each.sources = [], {}
 
 
 def _classify_change(differences: Mapping[Hashable, Any]) -> Change:
@@ -243,77 +361,3 @@ def _classify_change(differences: Mapping[Hashable, Any]) -> Change:
     if kinds and kinds <= {GROUP_PART, PENDING_PART}:
         return "group-reverted"
     return "reverted"
-
-
-def effective_lost_writes(
-    model: ServerModel,
-    keyspace: Keyspace,
-    execute: Callable[[AppOperation], object],
-    lost: Iterable[AppOperation],
-) -> list[tuple[AppOperation, dict[bytes, KeyLoss]]]:
-    """Return the acknowledged writes that still have an effect after all the lost operations.
-
-    Each write comes with the keys that it affects, and how each of those keys differs.
-
-    Args:
-        model: The model of the server.
-        keyspace: The state without the lost operations. On return, it includes their effects.
-        execute: Executes an operation in the keyspace.
-        lost: The lost operations, in order of execution.
-    """
-    keys: dict[bytes, _KeyChanges] = {}
-    absent = model.keyspace().copy(b"")
-    for op in lost:
-        for key in keyspace.keys if op.whole else op.keys:
-            if key not in keys:
-                keys[key] = _KeyChanges(model, keyspace, key, absent)
-        keyspace.written.clear()
-        execute(op)
-        for key in keyspace.written:
-            if key in keys:
-                keys[key].update(op)
-        if _may_repeat_a_write(op):
-            for key in op.keys:
-                keys[key].attribute_repeated_effects(op)
-    found: dict[AppOperation, dict[bytes, KeyLoss]] = {}
-    for key, changes in keys.items():
-        if writes := [op for op in changes.writes() if op.known]:
-            loss = changes.loss()
-            for op in writes:
-                found.setdefault(op, {})[key] = loss
-    return list(found.items())
-
-
-def _may_repeat_a_write(op: AppOperation) -> bool:
-    """Return whether an acknowledged operation may request a state that already holds.
-
-    A pop that returns nothing requests no state. It only observes an earlier write.
-    """
-    reply = op.value.reply
-    is_failed = is_error(reply) or (op.f == "exec" and reply is None)
-    is_write = op.f not in ("read", "other") and "POP" not in op.value.name.upper()
-    return op.is_acknowledged and is_write and not is_failed
-
-
-def overwrites(model: ServerModel, op: AppOperation, key: bytes) -> bool:
-    """Return whether an operation replaces a key regardless of its value."""
-    reply = op.value.reply
-    if op.whole:
-        return True
-    if op.f in ("read", "other") or (op.f == "exec" and reply is None) or is_error(reply):
-        return False
-    if op.known and any(model.replaced_key(*each) == key for each in op.value.results):
-        return True
-    # Start with the key unknown. It becomes known only if the operation ignores the previous value.
-    keyspace = model.keyspace(op.keys)
-    keyspace.execute(op.f, op.value._replace(reply=None), False)
-    return key not in keyspace.unknown
-
-
-def _adds_to_value(model: ServerModel, op: AppOperation, key: bytes) -> bool:
-    """Return whether an operation adds to the existing value of a key, as INCR and APPEND do."""
-    commands = op.value.commands
-    return any(
-        str(each[0]).upper() in ACCUMULATING_COMMANDS and key in model.keys_of("write", each)
-        for each in commands
-    )

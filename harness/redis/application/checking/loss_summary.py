@@ -61,7 +61,7 @@ def losses_by_term(
     summaries = []
     for (node, _), writes in by_term.items():
         begin, end = writes[0].write.pair.invoke.time, _acknowledgement_time(writes[-1])
-        revealed_at = min((each.shown.pair.done or each.shown.pair.invoke).time for each in writes)
+        revealed_at = min(each.shown_at for each in writes)
         promotion, groups = (
             next_primary(promotions, node, begin, revealed_at),
             key_groups(writes, describe),

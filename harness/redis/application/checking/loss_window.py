@@ -40,7 +40,7 @@ def loss_windows(takeovers: Takeovers, lost: Iterable[LostWrite]) -> list[LossWi
         groups.setdefault((each.write.node, takeovers.after(each.write)), []).append(each)
     windows = []
     for (node, takeover), writes in groups.items():
-        begin = min(each.oldest.completion_time for each in writes)
+        begin = min(each.write.completion_time for each in writes)
         end = max(each.write.completion_time for each in writes)
         if takeover is not None and takeover[1] != node:
             end = max(end, takeovers.serving_since(*takeover))

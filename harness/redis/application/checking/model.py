@@ -3,34 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Container, Hashable, Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager
 from typing import Any, Protocol
 
 from harness.history.recorded_commands import RecordedCommand
 from harness.models.base import Model
+from harness.redis.resp import Command
 
 
-class PartialScript(Protocol):
-    """An executed call of a script that the model could not interpret to its end.
-
-    Attributes:
-        call: The command that called the script, such as an EVAL with its arguments.
-    """
-
-    call: Hashable
+class ScriptRun(Protocol):
+    """The model's last execution of a script call."""
 
     @property
-    def results(self) -> Sequence[tuple[Sequence[bytes], str | None]]:
-        """The keys and the predicted result of each of the script's commands.
-
-        A result is None if the model cannot predict it.
-        """
+    def commands(self) -> Sequence[Command]:
+        """The commands that the script is known to have executed."""
         ...
 
     @property
-    def is_reproducible(self) -> bool:
-        """Whether a correct server with the model's data could have run the script exactly as
-        recorded."""
+    def is_partial(self) -> bool:
+        """Whether the model could not interpret the script to its end."""
         ...
 
 
@@ -58,12 +48,7 @@ class Keyspace(Protocol):
     has_unnamed_keys: bool
     unbounded: bool
     skipped: set[str]  # The names of the commands with at least one unchecked reply.
-    # For each script call, identified by its arguments and times: the commands that it executed,
-    # and whether the model could only partly interpret it.
-    script_runs: dict[Any, Any]
-    guesses: Guesses | None
-    # Set this to a list to collect the script calls that the model could only partly interpret.
-    partial_scripts: list[PartialScript] | None
+    script_runs: dict[Any, ScriptRun]  # by the arguments and times of the call
     # The last command whose reply was compared, and the reply that the model computed for it.
     expected: tuple[Any, Any] | None
 
@@ -78,10 +63,6 @@ class Keyspace(Protocol):
         After an incorrect reply, the contents of the keys that the operation wrote are undefined.
         For the parameters, see the attributes of `AppOperation`.
         """
-        ...
-
-    def counts_records(self) -> bool:
-        """Return whether the model checks how many ids a stream stores for idempotent XADD."""
         ...
 
     def maybe_expired_keys(
@@ -121,6 +102,10 @@ class Keyspace(Protocol):
         """Return a snapshot of a key, for `restore_keys`."""
         ...
 
+    def size(self, key: bytes) -> int:
+        """Return the number of elements that `copy` must copy."""
+        ...
+
     def until(self, key: bytes) -> int:
         """Return the earliest time at which a key can expire, in Unix milliseconds."""
         ...
@@ -134,75 +119,6 @@ class Keyspace(Protocol):
 
     def restore_keys(self, copies: Mapping[bytes, Any]) -> None:
         """Restore keys from the snapshots that `copy` returned."""
-        ...
-
-
-class Transfers(Protocol):
-    """Tracks the values that MOVE, COPY, SWAPDB and DUMP/RESTORE transfer between databases.
-
-    Such a command is modelled as one operation in the source database and one in the destination.
-    While the attribute `recording` is true, executing the first stores the value for the second.
-    """
-
-    recording: bool
-
-    def target(self, words: Sequence[Any]) -> tuple[str, bytes] | None:
-        """Return the destination (database, key) of a MOVE or COPY; None if the command names
-        none."""
-        ...
-
-    def add(self, words: Sequence[Any], reply: Any, times: Any, database: str) -> Any:
-        """Register an executed MOVE or COPY, for which `target` returned a destination.
-
-        Args:
-            words: The command with its arguments.
-            reply: The reply, or None if it was not observed, as in a script.
-            times: The Unix times in ms of the request and the reply.
-            database: The source database.
-
-        Returns:
-            The synthetic command that stores the value in the destination database, or None if no
-            other database has changed.
-        """
-        ...
-
-    def add_swap(self, keys: Iterable[bytes]) -> tuple[Any, Any]:
-        """Register a SWAPDB, and return the synthetic command that represents it in each of the two
-        databases.
-        """
-        ...
-
-    def unparsed_payload(self, words: Sequence[Any]) -> str | None:
-        """Return a RESTORE's payload, in the form of a DUMP reply, if the model cannot parse it."""
-        ...
-
-    def add_restore(self, words: Sequence[Any], dump: Sequence[Any], dump_times: Any) -> None:
-        """Link a RESTORE whose payload the model cannot parse to the DUMP that returned the
-        payload."""
-        ...
-
-    def contents(self) -> Hashable:
-        """Return a hashable snapshot of the transferred values, for detecting changes."""
-        ...
-
-    def clear_values(self) -> None:
-        """Discard the transferred values, so that every destination key becomes unknown."""
-        ...
-
-
-class Guesses(Protocol):
-    """Guessed outcomes of nondeterministic writes, such as the member that a script's SPOP took.
-
-    Attributes:
-        keys: The keys whose values were guessed since the last call of `vary`.
-    """
-
-    keys: set[bytes]
-
-    def vary(self, keys: Iterable[bytes]) -> None:
-        """Switch to the next possible outcome for `keys`. When none is left, stop guessing their
-        values.
-        """
         ...
 
 
@@ -273,25 +189,6 @@ class ServerModel(Model, Protocol):
         any."""
         ...
 
-    def new_transfers(self) -> Transfers:
-        """Return an empty `Transfers` for a new history."""
-        ...
-
-    def guessing(self) -> AbstractContextManager[Guesses]:
-        """Return a context manager in which new keyspaces guess at nondeterministic writes.
-
-        An example is the member that SPOP removes inside a script. Outside this context, such a
-        write makes the values of its keys unknown.
-        """
-        ...
-
-    def forget_steps(self) -> None:
-        """Clear the model's cache of state transitions.
-
-        The cache becomes stale when the values that MOVE, COPY, SWAPDB or RESTORE transfer change.
-        """
-        ...
-
     def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
         """Return the commands that a script call executed; None if MONITOR did not observe them."""
         ...
@@ -349,20 +246,6 @@ class ServerModel(Model, Protocol):
         """
         ...
 
-    def totals_differ(self, first: Any, second: Any) -> bool:
-        """Return whether two snapshots of a key would still differ after equal increments and
-        appends.
-
-        Those commands treat an absent key, field or member as zero or empty, so an absent counter
-        and a counter of 0 do not differ.
-        """
-        ...
-
-    def values_differ(self, first: Any, second: Any) -> bool:
-        """Return whether two snapshots of a key differ in their value, ignoring metadata such as
-        TTLs."""
-        ...
-
     def encoded(self, words: Sequence[Any]) -> tuple[bytes, ...]:
         """Convert a command from its form in the history to the bytes that the server received."""
         ...
@@ -375,8 +258,8 @@ class ServerModel(Model, Protocol):
         """
         ...
 
-    def is_open(self, state: Any) -> bool:
-        """Return whether a model state contains keys whose value is unknown."""
+    def either(self, first: Any, second: Any) -> Any:
+        """Return a model state that stands for two states, either of which may be inconsistent."""
         ...
 
     def load(self, keyspace: Any, state: Any, keys: Iterable[bytes]) -> None:

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection
 from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
 
-from harness.history.application_events import VERIFIED
+from harness.history.application_events import SERVER_CLOSED, VERIFIED
 from harness.history.columns import OPEN, freeze
-from harness.history.operations import NO_REPLY, Pair
+from harness.history.operations import NO_REPLY, Pair, Position
 from harness.history.recorded_commands import (
     Arguments,
     RecordedCommand,
@@ -20,11 +20,13 @@ from harness.history.recorded_commands import (
     group_of,
 )
 from harness.history.wait_outcomes import UNCONFIRMED, UNWAITED
-from harness.redis.application.checking.formatting import connection_of
+from harness.redis.application.checking.formatting import connection_of, is_error
 from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.recording.command_classes import BLOCKING, KEYLESS
 from harness.redis.command_table import FLUSHES, SCRIPTS
 
 NO_CONNECTION: Final = -1
+NO_EPOCH: Final = -1
 
 
 class AppOperation(msgspec.Struct, eq=False, gc=False):
@@ -42,6 +44,10 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
         pair: The operation as it was recorded.
         connection: The number of the connection; NO_CONNECTION for a SCAN iteration, which other
             commands may interrupt.
+        writes: Whether the operation may have written, judging by its commands and its reply.
+        closed: Without a reply, the history index after which the operation cannot take effect.
+        position: The measured position of a write.
+        epoch: The epoch that served the operation; see `lineage`.
     """
 
     f: str
@@ -53,12 +59,35 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
     whole: bool
     pair: Pair
     connection: int
+    writes: bool = True
+    closed: int = OPEN
+    position: Position | None = None
+    epoch: int = NO_EPOCH
 
     @property
     def is_read(self) -> bool:
         """Whether the operation has no effect. WATCH is excluded, because it affects a later
         EXEC."""
         return self.f == "read" and self.value.args[0] != "WATCH"
+
+    @property
+    def may_change_data(self) -> bool:
+        """Whether the operation is a write, unless its position shows that it had no effect."""
+        position = self.position
+        is_unmoved = (
+            position is not None
+            and position.before is not None
+            and position.after == position.before
+        )
+        return self.writes and not is_unmoved
+
+    @property
+    def rank(self) -> tuple[int, bool] | None:
+        """A sort key for the measured order of the writes in an epoch; None without a position."""
+        position = self.position
+        if position is None or (position.after is None and position.executed is None):
+            return None
+        return position.after or position.executed or 0, not self.may_change_data
 
     @property
     def node(self) -> str:
@@ -72,6 +101,21 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
         if self.f == "exec":
             return any(args[0] in SCRIPTS for args in self.value.commands)
         return self.f == "script"
+
+    @property
+    def reads_other_keys(self) -> bool:
+        """Whether the operation has a SORT whose patterns refer to keys that it does not name."""
+        sorts = (args for args in self.value.commands if str(args[0]).upper().startswith("SORT"))
+        return any("*" in str(arg) for args in sorts for arg in args[2:])
+
+    @property
+    def leaves_database(self) -> bool:
+        """Whether the operation may take a value to another database."""
+        return any(
+            (name := str(args[0]).upper()) == "MOVE"
+            or (name == "COPY" and "DB" in (str(arg).upper() for arg in args[3:]))
+            for args in self.value.commands
+        )
 
     @property
     def is_undelivered(self) -> bool:
@@ -166,21 +210,56 @@ def _operation_from_pair(
     name = value.name
     whole = name in FLUSHES
     connection = NO_CONNECTION if name == "SCAN" else connection_of(p)
-    return AppOperation(p.invoke.f, value, known, p.invoke.index, ret, keys, whole, p, connection)
+    op = AppOperation(p.invoke.f, value, known, p.invoke.index, ret, keys, whole, p, connection)
+    op.writes = _may_write(op, model)
+    if p.done is not None:
+        op.position = p.done.position
+        op.closed = p.done.index if p.done.how == SERVER_CLOSED else OPEN
+    return op
 
 
-def as_delivered(operations: Iterable[AppOperation]) -> Iterator[AppOperation]:
-    """Yield the operations as the application experienced them.
+def _may_write(op: AppOperation, model: ServerModel) -> bool:
+    name, reply = op.value.name.upper(), op.value.reply
+    if op.f == "read" or name.endswith("_RO"):
+        return False
+    if op.known and reply is None and (op.f == "exec" or name.encode() in BLOCKING):
+        return False  # the transaction was aborted, or the command timed out
+    if op.f not in ("exec", "script"):
+        return op.f == "other" or not is_error(reply)
+    for args in op.value.commands:
+        trace = model.trace_of(args)
+        for command in map(model.encoded, [args] if trace is None else trace):
+            use = model.key_access_of(command)
+            if command[0].upper() not in KEYLESS if use is None else use[0]:
+                return True
+    return False
 
-    A write whose reply was not delivered becomes an unanswered write, and such a read is omitted.
-    """
+
+def key_groups(operations: Collection[AppOperation]) -> list[list[AppOperation]]:
+    """Partition the operations on keys, so that no two parts use the same key."""
+    parent: dict[bytes, bytes] = {}
+
+    def root(key: bytes) -> bytes:
+        while (next_key := parent.setdefault(key, key)) != key:
+            parent[key] = key = parent[next_key]
+        return key
+
+    for keys in {frozenset(op.keys) for op in operations if len(op.keys) > 1}:
+        first, *others = keys
+        for key in others:
+            parent[root(key)] = root(first)
+    groups: dict[bytes, list[AppOperation]] = {}
     for op in operations:
-        if not op.is_undelivered:
-            yield op
-        elif op.f != "read":
-            reply = op.value.reply if op.f == "other" else None
-            value = op.value._replace(reply=reply, returned_ms=None)
-            yield replace(op, value=value, known=False, ret=OPEN)
+        if op.keys:
+            groups.setdefault(root(next(iter(op.keys))), []).append(op)
+    return list(groups.values())
+
+
+def as_unanswered(write: AppOperation) -> AppOperation:
+    """Return a copy of an answered write that may or may not have taken effect before its reply."""
+    reply = write.value.reply if write.f == "other" else None
+    value = write.value._replace(reply=reply, returned_ms=None)
+    return replace(write, value=value, known=False, ret=OPEN, closed=write.ret)
 
 
 def listing_as_exists_read(listing: AppOperation, key: bytes, *, exists: bool) -> AppOperation:

@@ -11,7 +11,7 @@ intervals alone, the GET could precede the SET. With their positions, no valid o
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from itertools import chain, pairwise
 from typing import Any, Final, NamedTuple
 
@@ -28,6 +28,8 @@ from harness.redis.application.checking.operations import NO_CONNECTION, AppOper
 # One search state may stand for several possible keyspaces, which costs extra work. A search may
 # process this many extra keyspaces for each configuration in its budget.
 ALTERNATIVES_PER_CONFIGURATION: Final = 5
+# Begins the `f` of an unanswered operation that took effect by its completion, or never.
+_OPTIONAL: Final = "optional "
 
 
 class Pipelines:
@@ -134,7 +136,8 @@ class _SearchModel:
         self._alternatives_left -= self._model.width(state) - 1
         if self._alternatives_left < 0:
             raise _BudgetExceeded
-        return self._model.step(state, f, value, known)
+        after = self._model.step(state, f.removeprefix(_OPTIONAL), value, known)
+        return self._model.either(state, after) if f.startswith(_OPTIONAL) else after
 
 
 class _PipelinedModel(_SearchModel):
@@ -157,8 +160,9 @@ class _PipelinedModel(_SearchModel):
 
 
 def search_linearization(
-    model: ServerModel, state: Any, operations: Iterable[AppOperation], until: int, budget: Budget
-) -> tuple[Sequence[AppOperation], Outcome]:
+    model: ServerModel, state: Any, operations: Iterable[AppOperation], until: int, budget: Budget,
+    executed: Container[int] | None = None,
+) -> tuple[Sequence[AppOperation], Outcome]:  # fmt: skip
     """Search for an order of the operations that explains their replies and respects pipelines.
 
     Args:
@@ -167,12 +171,15 @@ def search_linearization(
         operations: The operations to order.
         until: A history index. Operations that complete later are treated as still in flight.
         budget: The limits of the search.
+        executed: The invocation indexes of the unanswered operations that must take effect before
+            the server closes their connection. By default, each does so then or never, and the
+            order lists it in both cases.
 
     Returns:
         The operations in order of invocation, and the outcome, whose indexes refer to that list.
     """
     by_call = sorted(operations, key=lambda op: op.call)
-    entries = [_to_search_entry(op, until) for op in by_call]
+    entries = [_to_search_entry(op, until, executed) for op in by_call]
     searched = _SearchModel(model, state, budget)
     if positions := _pipeline_positions(by_call):
         count = 1 + max(position.pipeline for position in positions.values())
@@ -205,6 +212,8 @@ def _pipeline_positions(operations: Sequence[AppOperation]) -> dict[int, _Pipeli
     return found
 
 
-def _to_search_entry(op: AppOperation, until: int) -> Entry:
+def _to_search_entry(op: AppOperation, until: int, executed: Container[int] | None) -> Entry:
     """Convert an operation to an entry for the search, as if the history ended at index `until`."""
+    if op.closed <= until and (executed is None or op.call in executed):
+        return Entry(_OPTIONAL * (executed is None) + op.f, op.value, False, op.call, op.closed)
     return Entry(op.f, op.value, op.known, op.call, op.ret if op.ret <= until else OPEN)

@@ -94,7 +94,7 @@ class Reordering:
             if other.connection == op.connection and other.call < op.call:
                 own.insert(0, other)
                 continue
-            if other.ret < min(each.call for each in (op, *own)):
+            if min(other.ret, other.closed) < min(each.call for each in (op, *own)):
                 # `other` completed before the moved operations began, so real time forbids moving
                 # further.
                 break
@@ -224,7 +224,9 @@ class Reordering:
                 max_configurations, budget.configurations, self._budget.configurations
             )
             budget = Budget(configurations=max_configurations)
-        operations, outcome = search_linearization(model, state, [*others, op], op.ret, budget)
+        operations, outcome = search_linearization(
+            model, state, [*others, op], op.ret, budget, self._state.early
+        )
         if pipelined:
             self._steps_left -= outcome.configurations * len(operations)
             # Once writes have been lost, every search fails, so each failure halves the budget.

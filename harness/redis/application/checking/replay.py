@@ -4,7 +4,8 @@ That order respects real time, so the history is linearizable if the model retur
 replies. A replay takes microseconds for each operation, whereas a search stores every state that it
 has visited.
 
-Most replies arrive in the order of execution. Where a reply does not fit, an operation in flight is
+Most replies arrive in the order of execution, and positions correct most of the others
+(`measured_order`). Where a reply does not fit, an operation in flight is
 executed first (`lookahead`), or a short search reorders the last operations on the same keys
 (`reordering`). For example, if `GET x` returns 1 while `SET x 1` is still in flight, the SET is
 executed before the GET and skipped when its own reply arrives.
@@ -21,6 +22,7 @@ from typing import Final
 from harness.history.columns import OPEN
 from harness.redis.application.checking.execution import UndoSpan, execute_and_check, try_execute
 from harness.redis.application.checking.lookahead import Lookahead
+from harness.redis.application.checking.measured_order import execute_in_measured_order
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation, listing_as_exists_read
 from harness.redis.application.checking.reordering import Reordering
@@ -32,6 +34,9 @@ from harness.redis.application.checking.unnamed_keys import UnnamedKeyTracker
 OPS_PER_SPAN: Final = 16
 # Only this many recent batches of executed operations can still be reordered.
 MAX_SPANS: Final = 32
+# With a measured order, searches are rare. A span then has one operation for this many elements in
+# its savepoint, so that copying large keys does not make the replay quadratic.
+ELEMENTS_PER_OP: Final = 16
 # Commands after which it is known whether a key exists.
 COMMANDS_SHOWING_EXISTENCE: Final = frozenset(
     {"DECR", "DEL", "GET", "GETDEL", "GETSET", "HGETALL", "HLEN", "HSET", "INCR", "INCRBY", "LLEN",
@@ -47,6 +52,7 @@ class Replay:
         listing_reads: A synthetic EXISTS for each key that a listing, such as KEYS, unexpectedly
             included or omitted.
         miscounts: The DBSIZE operations with a wrong reply.
+        overtaken: The number of unanswered operations that were given up as never executed.
     """
 
     def __init__(
@@ -71,7 +77,8 @@ class Replay:
         self.unexplained: list[AppOperation] = []
         self.listing_reads: list[AppOperation] = []
         self.miscounts: list[AppOperation] = []
-        self._searches = searches
+        self.overtaken = 0
+        self._searches, self._has_positions = searches, False
         self._state = ReplayState(keyspace, may_execute, independent_keys=independent_keys)
         self._lookahead = Lookahead(self._state)
         self._reordering = Reordering(model, self._state)
@@ -84,17 +91,20 @@ class Replay:
         self,
         operations: Sequence[AppOperation],
         until: int = OPEN,
-        executed: Container[int] = (),
+        executed: Container[int] | None = None,
     ) -> None:
         """Replay operations, given in order of invocation.
 
         If `until` is passed, the replay stops at that history index or at the first unexplained
-        reply. `executed` has the invocation indexes of unanswered operations to execute when their
-        connection ends. Other unanswered operations are executed only when a reply requires them.
+        reply. An unanswered operation is executed only when a reply requires it, possibly too late.
+        If `executed` is passed, no such operation follows one that began after the server closed
+        its connection, and those with the given invocation indexes are executed before that close.
         """
         state = self._state
-        due = [op for op in operations if op.call in executed] if executed else []
-        due.sort(key=lambda op: op.completion_time, reverse=True)
+        closed = [] if executed is None else [op for op in operations if op.closed < OPEN]
+        due = [op for op in closed if executed and op.call in executed]
+        due.sort(key=lambda op: op.closed, reverse=True)
+        self._has_positions = any(op.rank is not None for op in operations)
         state.start(operations)
         self._reordering.start(operations)
         calls = iter(operations)
@@ -105,11 +115,14 @@ class Replay:
             if self.unexplained and until < OPEN:
                 return
             while following is not None and following.call < op.ret:
+                self._on_invoke(following)
                 state.begin(following)
                 self._unnamed.begin(following)
                 following = next(calls, None)
-            while due and due[-1].call < op.ret and due[-1].completion_time < op.completion_time:
+            while due and due[-1].closed < op.call:
                 self._lookahead.execute_unanswered(due.pop())
+            if op.position is not None and op.call not in state.early:
+                execute_in_measured_order(state, op)
             if op.call in state.early:
                 state.early.discard(op.call)
             else:
@@ -119,6 +132,21 @@ class Replay:
             self._unnamed.end(op)
             self._after_reply(op)
             state.end(op)
+            if closed:
+                self.overtaken += state.end_closed_before(op)
+            self._end_full_span()
+
+    def _end_full_span(self) -> None:
+        spans, max_spans = self._state.spans, MAX_SPANS
+        if len(spans[-1].done) < OPS_PER_SPAN:
+            return
+        if self._has_positions and (length := spans[-1].elements // ELEMENTS_PER_OP) > OPS_PER_SPAN:
+            if len(spans[-1].done) < length:
+                return
+            max_spans = max(2, MAX_SPANS * OPS_PER_SPAN // length)
+        spans.append(UndoSpan(self._state.keyspace))
+        self._finalize(spans[:-max_spans])
+        del spans[:-max_spans]
 
     @property
     def bound(self) -> list[AppOperation]:
@@ -157,10 +185,6 @@ class Replay:
             state.spans[-1].done.append(op)
             self._finalize(state.spans)
             state.spans = [UndoSpan(keyspace)]
-        if len(state.spans[-1].done) >= OPS_PER_SPAN:
-            state.spans.append(UndoSpan(keyspace))
-            self._finalize(state.spans[:-MAX_SPANS])
-            del state.spans[:-MAX_SPANS]
 
     def _track_contended_keys(self, op: AppOperation, *, in_flight: bool) -> None:
         """Track the keys whose existence may depend on the order of concurrent writes.
@@ -217,6 +241,9 @@ class Replay:
         )
         count = listing.value.reply
         return type(count) is int and self._state.keyspace.is_possible_key_count(count, unsure)
+
+    def _on_invoke(self, op: AppOperation) -> None:
+        """A hook that is called before each operation is put in flight."""
 
     def _after_reply(self, op: AppOperation) -> None:
         """A hook that is called after each reply, while its operation still counts as in flight."""

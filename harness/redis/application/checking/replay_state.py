@@ -74,6 +74,17 @@ class ReplayState:
         self.flushes.pop(op.call, None)
         self.clear_in_flight(op)
 
+    def end_closed_before(self, op: AppOperation) -> int:
+        """End the unanswered operations that can no longer follow `op` on its keys.
+
+        Returns how many of them have not been executed.
+        """
+        on_keys = (each for key in op.keys for each in self.in_flight.get(key, {}).values())
+        closed = {each: None for each in on_keys if each.closed < op.call}
+        for each in closed:
+            self.end(each)
+        return sum(each.call not in self.early for each in closed)
+
     def mark_in_flight(self, op: AppOperation) -> None:
         for key in op.keys:
             self.in_flight.setdefault(key, {})[op.call] = op

@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
+from typing import Any
 
 from harness.redis.application.checking.execution import Savepoint, execute_and_check, try_execute
 from harness.redis.application.checking.model import Keyspace, ServerModel
@@ -44,12 +45,14 @@ def mark_unbounded_scripts(
         before, after = bisect_left(ends, op.call) - 1, bisect_left(calls, op.ret)
         for script in answered[max(before, 0) : after + 1]:
             keys[script.call] |= op.keys
-    everything = {key for op in operations for key in op.keys}
+    everything = frozenset(key for op in operations for key in op.keys)
+    stored: dict[frozenset[bytes], Any] = {}  # shared, since a pipeline may have many such scripts
     for op in scripts:
         # An unanswered script may run at any later time, so it may affect every key.
-        op.f, op.keys = "other", frozenset(keys[op.call] if op.known else everything)
-        changed = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
-        op.value = op.value._replace(reply=changed)
+        op.f, op.keys = "other", frozenset(keys[op.call]) if op.known else everything
+        if op.keys not in stored:
+            stored[op.keys] = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
+        op.value = op.value._replace(reply=stored[op.keys])
 
 
 def _first_unbounded_script(

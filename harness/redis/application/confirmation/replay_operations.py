@@ -20,8 +20,12 @@ MAX_OPERATIONS: Final = 20_000
 
 
 def counterexamples(found: SearchViolations) -> dict[int, AppOperation]:
-    """Return the earliest operations whose replies the model rejected, by invocation index."""
-    rejected = [*found.wrong, *found.stale, *(lost.shown for lost in found.lost)]
+    """Return the earliest operations whose replies the model rejected, by invocation index.
+
+    A measured loss does not rest on the model, so it needs no confirmation.
+    """
+    inferred = [] if found.measured else [each for each in found.lost if each.is_contradicted]
+    rejected = [*found.wrong, *found.stale, *(lost.shown for lost in inferred)]
     by_index = {op.call: op for op in sorted(rejected, key=lambda op: op.ret)}
     return dict(list(by_index.items())[:MAX_COUNTEREXAMPLES])
 

@@ -4,6 +4,7 @@
 - `reply_matching` matches replies with commands. A command with its reply is an *exchange*.
 - `sessions` tracks the state of each connection.
 - `collector` collects the operations and their keys.
+- `positions` places each write in the replication history of its node.
 - `roles` identifies the reads from replicas.
 - `ordering` groups the operations by key and sorts them by time.
 - `values` handles long arguments, which `compaction` removes from a checked history.

@@ -16,7 +16,7 @@ import msgspec
 import redis.exceptions as rx
 from msgspec.structs import replace
 
-from harness.history.operations import NO_REPLY, OpType
+from harness.history.operations import NO_REPLY, OpType, Position
 from harness.history.recorded_commands import commands_in
 from harness.history.script_events import (
     AMBIGUOUS_ERROR,
@@ -100,6 +100,8 @@ class RecordedOperation(msgspec.Struct, gc=False):
         needs_primary: Whether a replica would have refused the operation.
         heard: Whether the application received the complete reply.
         wait_mark: `UNCONFIRMED` or `UNWAITED`, if a write concern applies to this write.
+        position: The measured position of a write.
+        is_closed: Whether the server closed the connection instead of replying.
     """
 
     f: str
@@ -118,6 +120,8 @@ class RecordedOperation(msgspec.Struct, gc=False):
     needs_primary: bool = False
     heard: bool = True
     wait_mark: str | None = None
+    position: Position | None = None
+    is_closed: bool = False
 
 
 class DatabaseWideOp(msgspec.Struct):
@@ -543,7 +547,8 @@ class OperationCollector:
         self, commands: Sequence[Command], operation: RecordedOperation
     ) -> None:
         """Record a write of unknown effect on the destination key of each MOVE or COPY with DB."""
-        for args in commands if operation.type != "fail" else ():
+        is_refused = operation.f == "write" and (not operation.writes or operation.reply == 0)
+        for args in commands if operation.type != "fail" and not is_refused else ():
             if (target := _transfer_destination(args)) is not None:
                 keys = (self.keys.number(*target),)
                 self.operations.append(replace(operation, f="other", keys=keys, reply=None))

@@ -38,6 +38,7 @@ from harness.redis.application.recording.ordering import (
     group_by_keys,
     groups_needing_full_values,
 )
+from harness.redis.application.recording.positions import ConnectionProbes, EpochLog
 from harness.redis.application.recording.reply_matching import Exchange, ReplyMatcher
 from harness.redis.application.recording.roles import Primaries, mark_replica_reads
 from harness.redis.application.recording.sampling import Sampler, StreamingCheck
@@ -100,6 +101,7 @@ class _Connection:
         conversation: Matches the connection's replies with its commands.
         monitored: The connection's lines in the MONITOR output, if its node was monitored.
         activity: Summarizes the connection for the client-side checks, if they concern it.
+        probes: Gives the connection's writes their positions.
     """
 
     def __init__(
@@ -111,7 +113,8 @@ class _Connection:
             self.conversation.on_subscription = activity.subscription
         self.monitored: MonitoredConnection | None = None
         self.time = 0  # timestamp of the connection's latest frame
-        self.next_reply_is_injected = self.is_drained = False
+        self.next_reply_is_injected = self.is_drained = self.is_closed_by_server = False
+        self.probes = ConnectionProbes(reader.epochs, session.node)
         self._session, self._reader = session, reader
         self._operations = reader.collected.operations
         self._check = None if reader.sampler is None else reader.sampler.check
@@ -126,7 +129,12 @@ class _Connection:
 
     def end(self) -> None:
         """Finish the pending commands, and mark the replies that the application never received."""
+        answered = len(self._operations)
         self.conversation.on_close()
+        # A server that does not answer probes may be a proxy, whose backend can still execute the
+        # commands.
+        for unanswered in self._operations[answered:]:
+            unanswered.is_closed = self.is_closed_by_server and self.probes.has_answer
         if self.activity is not None:
             self.activity.closed(self.time)
         for _, recorded in self._undelivered:
@@ -167,7 +175,9 @@ class _Connection:
         previous_count = len(recorded)
         self._session.process_exchange(exchange)
         if len(recorded) > previous_count and reply is not None:
-            self._undelivered.extend((exchange.number, each) for each in recorded[previous_count:])
+            added = recorded[previous_count:]
+            self._undelivered.extend((exchange.number, each) for each in added)
+            self.probes.add(added, None if monitored is None else executed_ns)
 
     def _attach_script_traces(self, monitored: MonitoredConnection, exchange: Exchange) -> None:
         """Attach the commands that scripts executed, according to MONITOR, to their call.
@@ -201,8 +211,10 @@ class _RecordingReader:
     """
 
     def __init__(
-        self, server: Server, monitor: Monitor | None, check: StreamingCheck | None, commands: int
-    ) -> None:
+        self, server: Server, monitor: Monitor | None, check: StreamingCheck | None, commands: int,
+        epochs: EpochLog,
+    ) -> None:  # fmt: skip
+        self.epochs = epochs
         self.collected = OperationCollector(server)
         self.sampler = None if check is None else Sampler(check, self.collected, commands)
         self.opened: dict[int, tuple[int, str]] = {}
@@ -277,6 +289,9 @@ class _RecordingReader:
             elif kind == frames.UNOBSERVED and self.activity is not None:
                 self.activity.refuses_unobserved(data.decode(), batch.time)
             return
+        if kind == frames.POSITION:
+            connection.probes.on_reply(data, batch.time)
+            return
         connection.time = batch.time
         if connection.activity is not None:
             connection.activity.event(kind, data, batch.time)
@@ -290,6 +305,8 @@ class _RecordingReader:
             connection.next_reply_is_injected = True
         elif kind == frames.INJECTED and data == frames.INJECTED_DRAINED:
             connection.is_drained = True
+        elif kind == frames.SERVER_CLOSED:
+            connection.is_closed_by_server = True
         elif kind == frames.LOST:
             self._stop_tracking_connection(batch, data.decode())
         elif kind == frames.CLOSED:
@@ -355,6 +372,7 @@ def operations(
     commands: int = 0,
     concern: WriteConcern | None = None,
     shards: Mapping[str, str] | None = None,
+    epochs: EpochLog | None = None,
 ) -> Recording:
     """Read a recording file and return its operations.
 
@@ -374,12 +392,15 @@ def operations(
         commands: The approximate number of commands in the recording; used with `check`.
         concern: The write concern whose unconfirmed writes are marked; see `waits`.
         shards: The shard of each node; see `ActivityTracker`.
+        epochs: The epochs that the harness observed itself. Those of the probes are added.
 
     Raises `HistoryError` if the file cannot be read or written.
     """
 
+    epoch_log = epochs or EpochLog(shards or {})
+
     def read(check: StreamingCheck | None, *, summarize: bool = False) -> _RecordingReader:
-        reader = _RecordingReader(server, monitor(), check, commands)
+        reader = _RecordingReader(server, monitor(), check, commands, epoch_log)
         reader.activity = ActivityTracker(server, shards or {}) if summarize else None
         reader.read(path, most_bytes)
         return read(None, summarize=summarize) if reader.must_restart else reader
@@ -416,10 +437,16 @@ def _assemble(
     full_groups = groups_needing_full_values(collected.keys, recorded)
     values = LongValueResolver(path, full_groups, whole=whole)
     sampled = sampler.sampled if sampler else ()
+    seen = replace(
+        _traffic_summary(reader, collected),
+        waits=waits,
+        epochs=reader.epochs.in_history_time(since),
+        unmeasured=reader.epochs.unmeasured,
+    )
     scripts_wrote_anywhere = not _written_keys(collected).isdisjoint(collected.pseudo_key_numbers())
     return Recording(
         Operations(recorded, collected.keys, values, since, ahead_ms, sampled),
-        replace(_traffic_summary(reader, collected), waits=waits),
+        seen,
         reader.executed,
         reader.unanswered,
         None if scripts_wrote_anywhere else collected.keys.names,

@@ -14,7 +14,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.application_events import VERIFIED
+from harness.history.application_events import SERVER_CLOSED, VERIFIED
 from harness.history.operations import Op
 from harness.history.recorded_commands import command_of, group_of
 from harness.redis.application.recording.collector import (
@@ -220,13 +220,15 @@ class Operations:
             0, self._to_history_time(recorded.returned), recorded.type, invoke.process, recorded.f,
             value, recorded.error,
             recorded.node, "replica" if self._is_replica_read(recorded) else None,
-            how=self._completion_mark(recorded),
+            how=self._completion_mark(recorded), position=recorded.position,
         )  # fmt: skip
 
     def _completion_mark(self, recorded: RecordedOperation) -> str | None:
         """Return the `how` of an operation's completion."""
         if recorded.at in self._verified:
             return VERIFIED
+        if recorded.is_closed and recorded.type == "info":
+            return SERVER_CLOSED
         return recorded.wait_mark if recorded.heard else "unheard"
 
     def _is_replica_read(self, recorded: RecordedOperation) -> bool:

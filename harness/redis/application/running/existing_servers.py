@@ -139,7 +139,7 @@ async def track_foreign_activity(
     await run.undo.enter_async_context(bypass_probe.watched())
     existing: ExistingKeys | None = {}
     for node in env.nodes if run.target.leaderless else run.target.topology().primaries:
-        connection = _connection_to(run, node)
+        connection = control_connection(run, node)
         try:
             await connection.open()
             if existing is not None and not await collect_existing_keys(connection, existing):
@@ -151,11 +151,12 @@ async def track_foreign_activity(
     return ForeignActivityTracker(run, bypass_probe, existing)
 
 
-def _connection_to(run: RunContext, node: str) -> RedisConnection:
+def control_connection(run: RunContext, node: str) -> RedisConnection:
+    """Return an unopened connection to a node that no network fault affects."""
     address, credentials = run.env.control_address(node), credentials_of(run.target)
     return configured_for(run.target, RedisConnection(address, credentials, REPLY_TIMEOUT_S))
 
 
 def _new_bypass_probe(run: RunContext) -> BypassProbe:
     assert isinstance(run.env, ServesApplications)
-    return BypassProbe(run.env.nodes, partial(_connection_to, run), run.env.origins)
+    return BypassProbe(run.env.nodes, partial(control_connection, run), run.env.origins)

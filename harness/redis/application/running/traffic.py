@@ -33,6 +33,8 @@ from harness.redis.application.recording.operations import (
     no_final_read,
     operations,
 )
+from harness.redis.application.recording.positions import EpochLog
+from harness.redis.application.running.ancestry import AncestrySampler
 from harness.redis.application.running.existing_servers import (
     ForeignActivityTracker,
     track_foreign_activity,
@@ -70,7 +72,10 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     after an error or cancellation.
     """
     run.owns_keys = False
-    command_table = await send_command_table(run.target, env.nodes)
+    ancestry = AncestrySampler(run)
+    run.undo.push_async_callback(ancestry.stop)
+    has_positions = await ancestry.start()
+    command_table = await send_command_table(run.target, env.nodes, probes=has_positions)
     start_history_clock(run)
     await run.probes.watch_clocks()
     ahead_ms = await _clock_ahead_ms(run)
@@ -98,11 +103,17 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
             await foreign_activity.measure_background(SETTLE_S)
         else:
             await asyncio.sleep(SETTLE_S)
+        await ancestry.sample_final_primaries()
         final_read = partial(read_final_state, run)
     finally:
         polling.cancel()
         try:
-            await shielded(write(run, env, final_read, ahead_ms, model, foreign_activity, observer))
+            await shielded(ancestry.stop())
+            await shielded(
+                write(
+                    run, env, final_read, ahead_ms, model, foreign_activity, observer, ancestry.log
+                )
+            )
         finally:
             # The raw recording contains the application's values, so it is retained only on
             # request.
@@ -141,6 +152,7 @@ async def write(
     model: Any,
     found: ForeignActivityTracker | None = None,
     observer: MonitorObserver | None = None,
+    epochs: EpochLog | None = None,
 ) -> None:
     """Write the recorded commands and the buffered events to the history.
 
@@ -152,6 +164,7 @@ async def write(
         model: The model of the server.
         found: Tracks existing keys and other clients; only for servers that the run did not start.
         observer: The source of the nodes' MONITOR output, if any.
+        epochs: The epochs of the primaries that the harness observed.
     """
     run.begin("read-traffic", "reading the application's recorded commands")
     lost: str | None = None
@@ -180,6 +193,7 @@ async def write(
             last=last, monitor=lambda: observer.monitor() if observer else None, commands=commands,
             check=check, concern=run.concern if run.workload.options.exposes else None,
             shards={node: s.name for s in run.target.topology().shards for node in s.nodes},
+            epochs=epochs,
         )  # fmt: skip
     del check  # frees the model's keyspace
     for _, key in recording.verified_keys:
@@ -198,6 +212,10 @@ async def write(
     if found is not None:
         whole = not (lost or seen.lost or recording.cut)
         run.note(await found.others(recording, whole=whole))
+    _note_blind_spots(run, recording, lost)
+
+
+def _note_blind_spots(run: RunContext, recording: Recording, lost: str | None) -> None:
     for what in (*([lost] if lost else []), *_unchecked_reasons(recording)):
         run.note(BlindSpot(observation=OPERATIONS, what=what))
     for spot in recording.blind_spots:

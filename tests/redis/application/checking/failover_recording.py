@@ -23,23 +23,27 @@ from targets.engine.execution import Call
 from targets.engine.protocol import Context
 from targets.engine.state import State
 from targets.engine.version import REFERENCE
-from tests.redis.application.recording.recording_builder import Tape, model_with_json_module
+from tests.redis.application.recording.recording_builder import model_with_json_module
+from tests.support.application.probed_tape import ProbedTape
 
 SECOND = 10**9
 OLD, OTHER_OLD, NEW = 1, 2, 3  # two connections to the primary n1, and one to its successor n2
 
 
 class Failover:
-    """The traffic of n1, which replicates to n2 until `partition` is called."""
+    """The traffic of n1, which replicates to n2 until `partition` is called.
 
-    def __init__(self, path):
-        self.tape = Tape(path)
+    If `measured`, the recording has position probes.
+    """
+
+    def __init__(self, path, *, measured):
+        self.tape = ProbedTape(path, measured=measured)
         self.changes = [(0, "s1", "n1")]
         self.roles = []
         self.faults = []  # the times at which faults were injected
         self._states = {node: State(sharded=True, version=REFERENCE) for node in ("n1", "n2")}
         self._nodes = {}
-        self._replicates = True
+        self._fork = None  # the last offset that n2 received before the partition
         self._keys = {}
         self._reader = NEW
         self.open(OLD, "n1")
@@ -54,12 +58,14 @@ class Failover:
         self.tape.time += int(seconds * SECOND)
 
     def partition(self):
-        self._replicates = False
+        if self._fork is None:
+            self._fork = self.tape.offset("n1")
 
     def promote(self):
         self.partition()
         self.sleep(0.01)
         self.changes.append((self.tape.time, "s1", "n2"))
+        self.tape.promote("n2", self._fork)
         self.sleep(0.01)
         self.open(NEW, "n2")
 
@@ -67,6 +73,7 @@ class Failover:
         """Replace n2 by n3, which has all of its writes. The final read then goes to n3."""
         self._states["n3"] = self._states["n2"]
         self.changes.append((self.tape.time + 1, "s1", "n3"))
+        self.tape.promote("n3", self.tape.offset("n2"))
         self._reader = NEW + 1
         self.open(self._reader, "n3")
 
@@ -77,6 +84,7 @@ class Failover:
         self.sleep(20)
         self.roles += [NodeRole(since=self.tape.time, node="n1", role="primary")]
         self._states["n1"] = self._states["n2"]
+        self.tape.restart("n1")
         self.sleep(2)
         self.open(NEW, "n1")
 
@@ -85,9 +93,12 @@ class Failover:
         args, node = tuple(line.encode().split()), self._nodes[connection]
         if args[0] == b"SET":
             self._keys[args[1].decode()] = None
-        for each in ("n2", "n1") if node == "n1" and self._replicates else (node,):
+        for each in ("n2", "n1") if node == "n1" and self._fork is None else (node,):
             context = Context(self.tape.time // 10**6, random.Random(0))
-            reply = Call(self._states[each], commands_of(REFERENCE), context).run(args)
+            call = Call(self._states[each], commands_of(REFERENCE), context)
+            reply = call.run(args)
+        if call.writes or args[0] == b"FLUSHALL":
+            self.tape.advance(node)
         return encode(reply)
 
     def send(self, line, connection=OLD, *, delivered=True):
@@ -98,11 +109,12 @@ class Failover:
         self.tape.exchange("MULTI", connection=connection)
         for line in lines:
             self.tape.exchange(line, b"+QUEUED\r\n", connection)
+        self.tape.request("EXEC", connection)
         replies = [
             b":0\r\n" if line.startswith("WAIT") else self.execute(line, connection)
             for line in lines
         ]
-        self.tape.exchange("EXEC", b"*%d\r\n" % len(lines) + b"".join(replies), connection)
+        self.tape.reply(b"*%d\r\n" % len(lines) + b"".join(replies), connection)
 
     def wait(self, reached, requested=2, connection=OLD):
         self.tape.exchange(f"WAIT {requested} 100", b":%d\r\n" % reached, connection)

@@ -259,14 +259,21 @@ def test_each_database_has_its_own_keyspace() -> None:
     assert Analyzer(RecordedCommands()).of(recorded).found.count == 0
 
 
-@pytest.mark.parametrize("between", [["SET", "a", "2"], ["DEL", "a"], ["FLUSHDB"]])
-def test_without_a_failover_only_the_last_write_is_reported_as_lost(between: list[str]) -> None:
+@pytest.mark.parametrize(
+    ("between", "lost"),
+    [(["DEL", "a"], [["SET", "a", "3"]]), (["FLUSHDB"], [["SET", "a", "3"]]),
+     (["SET", "a", "2"], [])],
+)  # fmt: skip
+def test_without_a_failover_one_missing_write_is_lost_and_several_are_a_wrong_reply(
+    between: list[str], lost: list[list[str]]
+) -> None:
     reply = 1 if between[0] == "DEL" else "OK"
     recorded = command_history(
         (["SET", "a", "1"], "OK"), (between, reply), (["SET", "a", "3"], "OK"), (["GET", "a"], None)
     )  # fmt: skip
     found = Analyzer(RecordedCommands()).of(recorded).found
-    assert [[*each.write.value[0]] for each in found.lost] == [["SET", "a", "3"]]
+    assert [[*each.write.value.args] for each in found.lost] == lost
+    assert [op.value.args for op in found.wrong] == ([] if lost else [("GET", "a")])
 
 
 def test_concurrent_pushes_are_ordered_by_their_replies_without_search() -> None:

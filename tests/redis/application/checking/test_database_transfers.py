@@ -1,17 +1,19 @@
-"""Tests that the checker tracks values through MOVE, COPY with DB and SWAPDB.
+"""Tests MOVE, COPY with DB, and SWAPDB.
 
-An unexpected value in the destination makes the checker report the write as unchecked, not as a
-violation.
+The model does not follow a value into another database, so it reports these writes as unchecked.
+Positions decide whether they were lost.
 """
 
 from __future__ import annotations
 
+import copy
 import random
 
 import pytest
 
 from harness.redis.checksum import crc64
 from tests.redis.application.recording.recording_builder import Tape, bulk
+from tests.support.application.probed_tape import ProbedTape
 from tests.support.application.recordings import QUEUED, check_recording
 from tests.support.exploration import seeds
 
@@ -86,23 +88,8 @@ def record_steps(path, server, steps):
     return tape
 
 
-def is_trackable(steps):
-    """Return whether the recording has enough information to track every transfer.
-
-    A transfer moves or copies a value to another database.
-
-    The recording cannot distinguish two transfers to the same key within one request. Of
-    consecutive commands on whole databases, it keeps only the first and the last.
-    """
-    texts = [str(step) for step in steps]
-    whole_database_commands = sum(text.count("SWAPDB") + text.count("FLUSHDB") for text in texts)
-    return whole_database_commands <= 2 and all(
-        text.count("MOVE") + text.count("COPY") <= 1 for text in texts
-    )
-
-
 @pytest.mark.slow
-def test_a_correct_server_is_not_invalid_and_its_writes_are_checked(tmp_path):
+def test_a_correct_server_is_not_invalid(tmp_path):
     for seed in seeds(15, 1000):
         rng = random.Random(seed)
         steps = [
@@ -115,8 +102,6 @@ def test_a_correct_server_is_not_invalid_and_its_writes_are_checked(tmp_path):
             record_steps(tmp_path, MultiDatabaseServer(), ["APPEND a 0", *steps])
         )
         assert all(each.valid is not False for each in verdicts.values()), (seed, steps)
-        if is_trackable(steps):
-            assert not verdicts["judged-keys"].evidence["unchecked"], (seed, steps)
 
 
 @pytest.mark.parametrize("transfer", ["MOVE a 1", "COPY a a DB 1", "SWAPDB 0 1"])
@@ -129,15 +114,35 @@ def test_a_wrong_value_in_the_destination_is_not_counted_as_checked(tmp_path, tr
     assert verdicts["linearizable"].valid is not False
 
 
-def test_a_move_in_a_transaction_that_watches_another_key_is_tracked(tmp_path):
+@pytest.mark.parametrize("transfer", ["MOVE a 1", "COPY a a DB 1", "SWAPDB 0 1"])
+@pytest.mark.parametrize("lost", [False, True])
+def test_positions_decide_whether_a_transfer_was_lost(tmp_path, transfer, lost):
+    server, tape = MultiDatabaseServer(), ProbedTape(tmp_path / "traffic.bin", measured=True)
+    tape.open()
+    for line in [*["APPEND b 1"] * 9, "APPEND a 1", transfer]:
+        if line == transfer:
+            replica = copy.deepcopy(server.data), tape.offset("n1")
+        tape.request(line)
+        tape.advance("n1")
+        tape.reply(server.reply(line))
+    server.data, fork = replica if lost else (server.data, tape.offset("n1"))
+    tape.promote("n2", fork)
+    tape.open(2, "n2")
+    for line in ["GET a", "GET b", "SELECT 1", "GET a", "GET b"]:
+        tape.exchange(line, server.reply(line), 2)
+    verdicts = check_recording(tape)
+    assert verdicts["kept-writes"].valid is (not lost)
+    assert verdicts["linearizable"].valid is True
+
+
+def test_a_move_in_a_transaction_that_watches_another_key_is_no_violation(tmp_path):
     steps = ["APPEND a 1", "WATCH b", ["MOVE a 1"]]
-    assert not check_recording(record_steps(tmp_path, MultiDatabaseServer(), steps))[
-        "judged-keys"
-    ].evidence["unchecked"]
+    verdicts = check_recording(record_steps(tmp_path, MultiDatabaseServer(), steps))
+    assert all(each.valid is not False for each in verdicts.values())
 
 
-@pytest.mark.parametrize(("restored", "is_checked"), [(b"1", True), (b"wrong", False)])
-def test_restoring_an_unparsable_payload_yields_the_dumped_value(tmp_path, restored, is_checked):
+@pytest.mark.parametrize("restored", [b"1", b"wrong"])
+def test_restoring_an_unparsable_payload_is_unchecked(tmp_path, restored):
     body = b"\xc8a format of the future\x0a\x00"
     payload = body + crc64(body).to_bytes(8, "little")
     tape = Tape(tmp_path / "traffic.bin")
@@ -149,7 +154,9 @@ def test_restoring_an_unparsable_payload_yields_the_dumped_value(tmp_path, resto
     tape.exchange("MGET a b", b"*2\r\n" + bulk(b"2") + bulk(restored))
     verdicts = check_recording(tape)
     assert verdicts["linearizable"].valid is True
-    assert (not verdicts["judged-keys"].evidence["unchecked"]) is is_checked
+    assert [each["command"] for each in verdicts["judged-keys"].evidence["unchecked"]] == [
+        "RESTORE"
+    ]
 
 
 def test_a_key_that_is_still_there_after_a_move_is_a_violation(tmp_path):

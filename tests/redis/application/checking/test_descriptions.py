@@ -10,8 +10,8 @@ from harness.history import events
 from harness.history.application_events import TrafficSeen
 from harness.history.script_events import ScriptCall, encoded_call
 from harness.redis.application.checking.formatting import command_text, reply_text
-from harness.redis.application.checking.loss_effects import effective_lost_writes
-from harness.redis.application.checking.operations import by_database
+from harness.redis.application.checking.loss_effects import EffectTracker
+from harness.redis.application.checking.operations import as_unanswered, by_database
 from targets.engine.models.recorded import RecordedCommands
 from tests.support.application.histories import MS, application, command_history
 from tests.support.application.timed_commands import (
@@ -72,18 +72,12 @@ def test_the_effect_of_a_loss_names_the_part_of_the_value_that_differs(
     retained: list[str], lost: list[str], effect: str
 ) -> None:
     model = RecordedCommands.of("Redis 8.2.0")
-    keyspace = model.keyspace()
     pairs = command_history(*((command.split(), None) for command in [*retained, *lost])).pairs
     (operations,) = by_database(pairs, model).values()
-    for op in operations[: len(retained)]:
-        keyspace.execute(op.f, op.value, False)
-    found = effective_lost_writes(
-        model,
-        keyspace,
-        lambda op: keyspace.execute(op.f, op.value, False),
-        operations[len(retained) :],
-    )
-    assert {losses[b"k"].effect_at(0) for _, losses in found} == {effect}
+    operations = [*map(as_unanswered, operations)]  # so that any reply fits
+    tracker = EffectTracker(model, (), set(operations[len(retained) :]), (), ())
+    tracker.run(operations, model.keyspace(), lambda op: True)
+    assert {each.losses[b"k"].effect_at(0) for each in tracker.remaining.values()} == {effect}
 
 
 @pytest.mark.parametrize("failover", [FAILOVER, NO_FAILOVER])

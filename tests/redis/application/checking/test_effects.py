@@ -1,7 +1,7 @@
 """Tests which writes a failover is reported to have lost.
 
-A write counts as lost only if it would still have an effect. It does not count if the application
-had already overwritten or undone it, or if it has expired.
+Every lost write that changed data counts, unless it is superseded: it expired, a surviving write
+replaced it, or the lost writes cancel out, before any reply contradicted it.
 """
 
 from __future__ import annotations
@@ -14,25 +14,24 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.history import events
+from harness.history.application_events import Epoch, TrafficSeen
 from harness.history.events import Primaries
-from harness.history.operations import History, Op
+from harness.history.operations import History, Op, Position
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.checks import Analyzer
-from harness.redis.application.checking.failovers import FailoverExplainer
-from harness.redis.application.checking.operations import by_database
 from harness.redis.resp import to_resp2
 from targets.engine.commands import COMMANDS
 from targets.engine.execution import Call
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.protocol import Context
 from targets.engine.state import State
-from tests.support.application.primary_terms import lost_writes_across_terms
+from tests.support.application.primary_terms import ReplicatedServer, analyze_failover, commands_of
+from tests.support.application.probed_tape import WITH_AND_WITHOUT_POSITIONS
 from tests.support.exploration import amount
-from tests.support.server_histories import ServerWithClients
+
+pytestmark = WITH_AND_WITHOUT_POSITIONS
 
 MS = 10**6
-# These commands remove or move a key's data, whichever earlier write produced that data.
-REMOVING_COMMANDS = {"DEL", "GETDEL", "LTRIM", "RENAME"}
 READS = [
     ["GET", "s"], ["LRANGE", "l", "0", "-1"], ["HGETALL", "h"], ["SMEMBERS", "z"],
     ["ZRANGE", "o", "0", "-1", "WITHSCORES"], ["XRANGE", "x", "-", "+"], ["GET", "n"],
@@ -73,82 +72,90 @@ def execute_commands(state: State, commands: list[list[str]]) -> list[Any]:
     ]
 
 
-def read_replies_after(retained: list[list[str]], commands: list[list[str]]) -> str:
-    """Return the replies to `READS`, as text, after executing `retained` and then `commands`."""
+def values_after(commands: list[list[str]]) -> dict[str, str]:
+    """Return each key's reply to `READS`, as text, after some commands."""
     state = State(sharded=True)
-    execute_commands(state, [*retained, *commands])
-    return repr(execute_commands(state, READS))
+    execute_commands(state, commands)
+    replies = execute_commands(state, READS)
+    return {read[1]: repr(reply) for read, reply in zip(READS, replies, strict=True)}
+
+
+def changed_keys(commands: list[list[str]], further: list[list[str]]) -> set[str]:
+    old, new = values_after(commands), values_after([*commands, *further])
+    return {key for key in old if old[key] != new[key]}
 
 
 @pytest.mark.slow
-@given(st.integers(0, 10**9), st.integers(0, 12), st.integers(1, 12))
+@given(seed=st.integers(0, 10**9), retained=st.integers(0, 12), lost=st.integers(1, 12))
 @settings(max_examples=amount(60, 600), deadline=None)
-def test_a_write_is_lost_if_its_effect_is_gone(seed: int, retained: int, lost: int) -> None:
+def test_a_write_is_lost_if_its_effect_is_gone(
+    measured: bool, seed: int, retained: int, lost: int
+) -> None:
+    """Without positions, the earlier lost writes on a key may be undetermined."""
     rng = random.Random(seed)
     commands = [command(rng, number) for number in range(1, retained + lost + 1)]
     before, after = commands[:retained], commands[retained:]
-    changing = [
-        i
-        for i in range(lost)
-        if read_replies_after(before, after[:i]) != read_replies_after(before, after[: i + 1])
-    ]
-    served = ServerWithClients(random.Random(1), clients=1, late=2)
-    served.run(retained, lambda rng, i: before[i])
-    old = served.saved()
-    served.run(lost, lambda rng, i: after[i])
-    served.now_ms += 3000
-    changes = [(0, "s1", "n1"), (served.now_ms * MS, "s1", "n2")]
-    served.roll_back(old, "n2")
-    served.run(len(READS), lambda rng, i: READS[i])
-    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
-    explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
-    assert not explained.unexplained
-    reported_indices = [operations.index(each.write) - retained for each in explained.lost]
-    assert bool(reported_indices) == (
-        read_replies_after(before, []) != read_replies_after(before, after)
-    )
-    for i in reported_indices:
-        assert i in changing
-        if not any(each[0] in REMOVING_COMMANDS for each in after[i + 1 :]):
-            others = [after[each] for each in changing if each != i]
-            assert read_replies_after(before, others) != read_replies_after(before, after), after[i]
+    outcomes = analyze_failover(before, after, READS, measured=measured).outcomes
+    # The commands are sequential, so each has two consecutive entries in the history.
+    reported = {write.call // 2 for write in outcomes.lost}
+    assert all(i >= retained for i in reported)
+    differing = changed_keys(before, after)
+    # `READS` do not show the last id of a stream, which a lost XADD changes even if XDEL follows.
+    if differing or not any(each[0] == "XADD" for each in after):
+        assert bool(reported) == bool(differing)
+    for i in range(retained, len(commands)):
+        changed = changed_keys(commands[:i], [commands[i]])
+        if measured and changed & differing:
+            assert i in reported, commands[i]
+        # These commands may rewrite a key with the same contents.
+        if not changed and commands[i][0] not in ("LMOVE", "LTRIM", "DEL"):
+            assert i not in reported, commands[i]
 
 
 @pytest.mark.slow
-@given(st.integers(0, 10**9), st.integers(1, 5))
+@given(seed=st.integers(0, 10**9), clients=st.integers(1, 5))
 @settings(max_examples=40, deadline=None)
-def test_a_lossless_failover_causes_no_false_positive(seed: int, clients: int) -> None:
-    served = ServerWithClients(random.Random(seed), clients=clients, late=2)
-    for node in ("n1", "n2", "n1"):
-        served.now_ms += 3000
-        served.roll_back(served.state, node)
+def test_a_lossless_failover_causes_no_false_positive(
+    measured: bool, seed: int, clients: int
+) -> None:
+    served = ReplicatedServer(seed, measured=measured, clients=clients)
+    for node in ("n2", "n1", "n2"):
         served.run(25, lambda rng, i: command(rng, i + 1))
-    served.run(len(READS), lambda rng, i: READS[i])
-    assert Analyzer(RecordedCommands()).of(served.recorded()).found.count == 0
+        served.pause(3000)
+        served.promote(node)
+    served.send(READS)
+    analysis = served.analysis()
+    assert analysis.found.count == 0
+    assert not (measured and analysis.outcomes.discarded)
 
 
 @pytest.mark.parametrize(
-    ("retained", "lost", "expected_indices"),
+    ("retained", "lost", "with_positions", "without_positions"),
     [
-        ([], [["SET", "a", "1", "PX", "1000"]], []),
-        ([], [["SET", "a", "1", "PX", "9000"]], [0]),
+        ([], [["SET", "a", "1", "PX", "1000"]], [], []),
+        ([], [["SET", "a", "1", "PX", "9000"]], [0], [0]),
         # the lost SET would have expired by now, but the value that it replaced has come back
-        ([["SET", "a", "0"]], [["SET", "a", "1", "PX", "1000"]], [0]),
-        ([], [["SET", "a", "1"], ["EXPIRE", "a", "1"]], []),
-        # only the PERSIST counts as lost, because the SET may have survived and expired
-        ([], [["SET", "a", "1", "PX", "1000"], ["PERSIST", "a"]], [1]),
+        ([["SET", "a", "0"]], [["SET", "a", "1", "PX", "1000"]], [0], [0]),
+        ([], [["SET", "a", "1"], ["EXPIRE", "a", "1"]], [], []),
+        # judging by the replies alone, the SET may have survived and expired
+        ([], [["SET", "a", "1", "PX", "1000"], ["PERSIST", "a"]], [0, 1], [1]),
     ],
 )
-def test_a_write_that_has_since_expired_is_not_lost(
-    retained: list[list[str]], lost: list[list[str]], expected_indices: list[int]
+def test_a_write_that_has_since_expired_is_superseded(
+    retained: list[list[str]],
+    lost: list[list[str]],
+    with_positions: list[int],
+    without_positions: list[int],
+    measured: bool,
 ) -> None:
-    before = ServerWithClients(random.Random(1), clients=1)
-    before.run(len(retained), lambda rng, i: retained[i])
-    reported = lost_writes_across_terms((None, [*retained, *lost]), (before.state, [["GET", "a"]]))
-    assert reported == sorted(lost[i] for i in expected_indices)
+    outcomes = analyze_failover(retained, lost, [["GET", "a"]], measured=measured).outcomes
+    expected = with_positions if measured else without_positions
+    assert commands_of(outcomes.lost) == [lost[i] for i in expected]
+    if measured:
+        assert commands_of(outcomes.superseded) == ([] if expected else lost)
 
 
-def lost_in_split_brain(*sent: tuple[int, str, str, Any]) -> list[tuple[int, int]]:
+def lost_in_split_brain(*sent: tuple[int, str, str, Any], measured: bool) -> list[tuple[int, int]]:
     """Find the lost writes among commands given as (time in ms, node, command, reply).
 
     n2 replaces n1 as the primary at 1 s.
@@ -156,13 +163,22 @@ def lost_in_split_brain(*sent: tuple[int, str, str, Any]) -> list[tuple[int, int
     Returns:
         For each lost write, its send time and the send time of the operation that reveals the loss.
     """
-    history = History()
+    history, fork = History(), sum(ms < 1000 for ms, *_ in sent)
     for process, (ms, node, command, reply) in enumerate(sent):
         arguments = command.split()
         f = "read" if arguments[0] in ("GET", "TYPE") else "write"
         invoked, done = ["g", [arguments, None, ms, None]], ["g", [arguments, reply, ms, ms + 1]]
         history.append(Op(len(history), ms * MS, "invoke", process, f, invoked))
         history.append(Op(len(history), (ms + 1) * MS, "ok", process, f, done, node=node))
+        if measured and f == "write":
+            history[-1].position = Position(int(node == "n2"), process, process + 1)
+    epochs = [
+        Epoch(node="n1", shard="s1", history="a", since=0, until=9000 * MS),
+        Epoch(node="n2", shard="s1", history="b", since=1000 * MS, until=60_000 * MS, parent="a",
+              fork=fork, is_final=True),
+    ]  # fmt: skip
+    seen = TrafficSeen(empty=True, epochs=epochs if measured else None)
+    history += events.operations(seen, None, len(history), 60_000 * MS)
     changes = Primaries(changes=[(0, "s1", "n1"), (1000 * MS, "s1", "n2")])
     history += events.operations(changes, None, len(history), 60_000 * MS)
     found = Analyzer(RecordedCommands()).of(Recorded(history)).found
@@ -193,11 +209,15 @@ def lost_in_split_brain(*sent: tuple[int, str, str, Any]) -> list[tuple[int, int
           (7000, "n1", "GET a", None), (9000, "n2", "GET a", "0")], [(2000, 9000)]),
     ],
 )  # fmt: skip
-def test_a_write_is_lost_only_if_its_key_differs_at_a_later_read(sent: Any, expected: Any) -> None:
+def test_a_write_is_lost_only_if_its_key_differs_at_a_later_read(
+    sent: Any, expected: Any, measured: bool
+) -> None:
     other = [
         (1100, "n2", "GET b", None),
         (1200, "n1", "SET b 1", "OK"),
         (20_000, "n2", "GET b", None),
     ]
-    found = lost_in_split_brain(*sorted([(0, "n1", "SET c 1", "OK"), *other, *sent]))
+    found = lost_in_split_brain(
+        *sorted([(0, "n1", "SET c 1", "OK"), *other, *sent]), measured=measured
+    )
     assert found == [(1200, 20_000), *expected]

@@ -1,7 +1,7 @@
 """Tests how the writes that failovers lost are identified.
 
-A failover loses a suffix of the old primary's writes, so one cutoff time must explain all keys. A
-term is the period in which one node is the primary.
+A failover loses a suffix of the old primary's writes. Positions show where the suffix begins;
+without them, one cut must explain all keys. A term is the period in which one node is the primary.
 """
 
 from __future__ import annotations
@@ -18,12 +18,18 @@ from harness.history.events import FaultBegan, Primaries
 from harness.history.operations import History, Op
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.checks import Analyzer
-from harness.redis.application.checking.failovers import FailoverExplainer, terms_of
+from harness.redis.application.checking.cuts import CutFinder
+from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.operations import by_database
 from targets.engine.models.recorded import RecordedCommands
-from targets.engine.state import State
 from tests.support.application.histories import command_history, unique
-from tests.support.application.primary_terms import MS, lost_writes_across_terms
+from tests.support.application.primary_terms import (
+    MS,
+    ReplicatedServer,
+    analyze_failover,
+    commands_of,
+)
+from tests.support.application.probed_tape import WITH_AND_WITHOUT_POSITIONS
 from tests.support.exploration import amount
 from tests.support.server_histories import ServerWithClients
 
@@ -33,7 +39,7 @@ def push_or_pop(rng: random.Random, number: int) -> list[Any]:
     return rng.choice([["LPUSH", "q", f"job{number}-{rng.random()}"], ["RPOP", "q"], ["INCR", "n"]])
 
 
-def failed_over(served: ServerWithClients, generate_command: Any, lost: int) -> list[Any]:
+def failed_over(served: ReplicatedServer, generate_command: Any, lost: int) -> list[Any]:
     """Execute commands, then fail over to a node that lacks the last `lost` of them.
 
     Return the time and the arguments of each lost command whose reply was not nil.
@@ -42,27 +48,32 @@ def failed_over(served: ServerWithClients, generate_command: Any, lost: int) -> 
 
     def save_state_at_cutoff(executed: int) -> None:
         if executed == 40:
-            saved[len(served.history)] = served.saved()
+            saved[len(served.history)] = served.snapshot()
 
     served.run(40 + lost, generate_command, save_state_at_cutoff)
     ((known, before),) = saved.items()
     done = [op for op in served.history[known:] if op.type == "ok" and op.value[1][1] is not None]
-    served.roll_back(before, "n2" if served.node == "n1" else "n1")
+    served.promote("n2" if served.node == "n1" else "n1", before)
     return [(op.time, op.value[1][0]) for op in done]
 
 
-def with_primaries(
+def operations_per_term(
     served: ServerWithClients, changes: list[tuple[int, str, str | None]]
-) -> Recorded:
-    """Return the server's history, with an event that records the changes of primary."""
-    recorded = served.recorded()
-    last = recorded.history[-1]
-    for op in events.operations(Primaries(changes=changes), None, last.index + 1, last.time + 1):
-        recorded.history.append(op)
-    return Recorded(recorded.history)
+) -> list[int]:
+    """Count the operations of each term, given the observed changes of primary."""
+    history = served.recorded().history
+    history += events.operations(
+        Primaries(changes=changes), None, len(history), history[-1].time + 1
+    )
+    recorded = Recorded(history)
+    (operations,) = by_database(recorded.pairs, RecordedCommands()).values()
+    lineage = Lineage(recorded)
+    lineage.assign_epochs(operations)
+    return [sum(op.epoch == term for op in operations) for term in range(len(lineage.epochs))]
 
 
 @pytest.mark.slow
+@WITH_AND_WITHOUT_POSITIONS
 @given(st.integers(0, 10**9), st.lists(st.integers(0, 12), min_size=1, max_size=4))
 # an earlier, short linearizability search moves the queue's operations behind later ones
 @example(10839072, [7])
@@ -71,36 +82,40 @@ def with_primaries(
 @example(40, [9, 8, 0, 3])  # the first lost pop is replayed before a retained pop
 @settings(max_examples=amount(12, 100), deadline=None)
 def test_only_lost_writes_are_reported_across_several_failovers(
-    seed: int, counts: list[int]
+    measured: bool, seed: int, counts: list[int]
 ) -> None:
-    """Two nodes alternate as primary, and a shared queue makes their writes interdependent."""
-    served = ServerWithClients(random.Random(seed), clients=3, late=2)
-    changes: list[tuple[int, str, str | None]] = [(0, "s1", "n1")]
-    lost = []
+    """Two nodes alternate as primary, and a shared queue makes their writes interdependent.
+
+    Without positions, the search may leave the queue undecided.
+    """
+    served, lost = ReplicatedServer(seed, measured=measured, clients=3), []
     for count in counts:
         lost += failed_over(served, push_or_pop, count)
-        changes.append((served.now_ms * MS, "s1", served.node))
-        served.now_ms += 3000
-        served.roll_back(served.state, served.node)
-    reads = [["LRANGE", "q", "0", "-1"], ["GET", "n"]]
-    served.run(2, lambda rng, i: reads[i])
-    found = Analyzer(RecordedCommands()).of(with_primaries(served, changes)).found
-    reported = [
-        (each.write.pair.done.time, list(each.write.pair.value[1][0])) for each in found.lost
-    ]
-    assert not found.wrong
-    assert not found.undecided
-    assert all(each in lost for each in reported)
+        served.pause(3000)
+    served.send([["LRANGE", "q", "0", "-1"], ["GET", "n"]])
+    analysis = served.analysis()
+    outcomes = analysis.outcomes
+    assert not analysis.found.wrong
+    assert all((op.completion_time, [*op.value.args]) in lost for op in outcomes.lost)
+    if measured:
+        assert len(outcomes.lost) + len(outcomes.superseded) == len(lost)
+        assert not outcomes.undetermined
+        assert not analysis.found.undecided
 
 
 @pytest.mark.slow
-def test_thousands_of_lost_keys_do_not_need_one_search_each() -> None:
-    served = ServerWithClients(random.Random(1), clients=3, late=2)
+@WITH_AND_WITHOUT_POSITIONS
+def test_thousands_of_lost_keys_do_not_need_one_search_each(measured: bool) -> None:
+    served = ReplicatedServer(measured=measured, clients=3)
     lost = failed_over(served, unique, 2000)
     keys = sorted({op.value[1][0][1] for op in served.history} - {"l", "z", "h"})
-    served.run(len(keys), lambda rng, i: ["GET", keys[i]])
-    found = Analyzer(RecordedCommands()).of(served.recorded()).found
-    assert len(found.lost) == sum(arguments[0] == "SET" for _, arguments in lost)
+    served.send([["GET", key] for key in keys])
+    found = served.analysis().found
+    # The keys l, z and h are never read, so the fallback can place only some of their writes.
+    assert sum(each.write.value.name == "SET" for each in found.lost) == sum(
+        arguments[0] == "SET" for _, arguments in lost
+    )
+    assert len(found.lost) == len(lost) if measured else len(found.lost) <= len(lost)
     assert found.searched < 1000
 
 
@@ -117,11 +132,8 @@ def test_a_repromoted_node_starts_its_new_term_at_its_first_reply_after_a_gap() 
     served.now_ms = 60_000
     served.roll_back(served.state, "n1")
     served.run(1)
-    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
     changes = [(0, "s1", "n1"), (40 * MS, "s1", "n2"), (5010 * MS, "s1", "n1")]
-    (terms,) = terms_of(operations, changes)
-    assert [len(term.operations) for term in terms] == [3, 3, 4]
-    assert [term.until for term in terms[:2]] == [40 * MS, 5010 * MS]
+    assert operations_per_term(served, changes) == [3, 3, 4]
 
 
 @pytest.mark.parametrize(("read", "in_flight", "valid"), [("1", False, False), ("2", False, True),
@@ -150,30 +162,26 @@ def test_an_old_value_from_a_replaced_primary_is_a_stale_read(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("primaries", [["n1"], ["n2", "n1"]])
-def test_a_primary_that_restarts_empty_loses_all_writes(primaries: list[str]) -> None:
+@WITH_AND_WITHOUT_POSITIONS
+@pytest.mark.parametrize("successors", [[], ["n2", "n1"]])
+def test_a_primary_that_restarts_empty_loses_all_writes(
+    successors: list[str], measured: bool
+) -> None:
     """The loss includes the writes that the node had replicated from the previous primary."""
-    served = ServerWithClients(random.Random(1), clients=2, late=2)
-    changes: list[tuple[int, str, str | None]] = []
-    for node in primaries:
-        served.now_ms += 3000
-        changes.append((served.now_ms * MS, "s1", node))
-        served.roll_back(served.state, node)
+    served = ReplicatedServer(measured=measured, clients=2)
+    served.run(150, unique)
+    for node in successors:
+        served.pause(3000)
+        served.promote(node)
         served.run(150, unique)
-    written = [op for op in served.history if op.type == "ok"]
-    served.now_ms += 3000
-    changes.append((served.now_ms * MS, "s1", "n1"))
-    served.roll_back(State(sharded=True), "n1")
-    served.run(
-        3, lambda rng, i: [["SET", "new", "1"], ["LRANGE", "l", "0", "-1"], ["GET", "e1"]][i]
-    )
-    keys = sorted({op.value[1][0][1] for op in written if op.value[1][0][0] == "SET"})
-    served.run(len(keys), lambda rng, i: ["GET", keys[i]])
-    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
-    explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
-    observable = [op for op in written if op.value[1][0][0] in ("SET", "RPUSH")]
-    assert len(explained.lost) == len(observable)
-    assert not explained.unexplained
+    written = [op.value[1][0] for op in served.history if op.type == "ok"]
+    served.pause(3000)
+    served.restart_empty("n1")
+    served.send([["SET", "new", "1"], ["LRANGE", "l", "0", "-1"], ["SMEMBERS", "z"], ["HLEN", "h"]])
+    served.send([["GET", arguments[1]] for arguments in written if arguments[0] == "SET"])
+    analysis = served.analysis()
+    assert sorted(commands_of(analysis.outcomes.lost)) == sorted(written)
+    assert not analysis.found.wrong
 
 
 def test_an_indeterminate_write_to_a_former_primary_may_be_read_later() -> None:
@@ -196,19 +204,15 @@ def test_an_indeterminate_write_to_a_former_primary_may_be_read_later() -> None:
     ops.sort(key=lambda op: op.time)
     for index, op in enumerate(ops):
         op.index = index
-    (operations,) = by_database(Recorded(History(ops)).pairs, RecordedCommands()).values()
-    changes = [(0, "s1", "n1"), (9 * MS, "s1", "n2")]
-    explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
-    assert not explained.unexplained
-    assert not explained.lost
+    changes = Primaries(changes=[(0, "s1", "n1"), (9 * MS, "s1", "n2")])
+    ops += events.operations(changes, None, len(ops), 20 * MS)
+    found = Analyzer(RecordedCommands()).of(Recorded(History(ops))).found
+    assert found.count == 0
+    assert not found.undecided
 
 
-def test_the_latest_cutoff_that_explains_all_keys_is_chosen() -> None:
-    """The cutoff is the time after which the old primary's writes are lost.
-
-    The fault's time is tried first as the cutoff. It explains the reply for the new key b, but not
-    the reply for key a.
-    """
+def test_one_cut_explains_all_keys() -> None:
+    """A cut at the time of the fault would explain the reply for the key b, but not for a."""
     history = History()
     for ms, node, arguments, reply in [
         (900, "n1", ["INCR", "a"], 1), (1000, "", [], None), (1100, "n1", ["INCR", "a"], 2),
@@ -239,77 +243,81 @@ def test_a_later_gap_in_replies_does_not_start_a_term() -> None:
         served.now_ms = max(served.now_ms, now_ms)
         served.roll_back(served.state, node)
         served.run(3)
-    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
     changes = [(0, "s1", "n1"), (3000 * MS, "s1", "n2"), (4200 * MS, "s1", "n1")]
-    ((first, second, third),) = terms_of(operations, changes)
-    assert [len(term.operations) for term in (first, second, third)] == [3, 3, 6]
+    assert operations_per_term(served, changes) == [3, 3, 6]
 
 
-def test_an_empty_primary_loses_the_writes_of_both_previous_terms() -> None:
-    """Losing the last writes of one primary cannot explain an empty third primary.
-
-    The second primary had all writes of the first, so the writes of both are lost.
-    """
-    served = ServerWithClients(random.Random(1), clients=1, late=2)
-    changes: list[tuple[int, str, str | None]] = []
-    for node in ("n1", "n2"):
-        served.now_ms += 3000
-        changes.append((served.now_ms * MS, "s1", node))
-        served.roll_back(served.state, node)
-        served.run(3, lambda rng, i: ["INCR", "a"])
-    served.now_ms += 3000
-    changes.append((served.now_ms * MS, "s1", "n2"))
-    served.roll_back(State(sharded=True), "n2")
-    served.run(1, lambda rng, i: ["GET", "a"])
-    (operations,) = by_database(served.recorded().pairs, RecordedCommands()).values()
-    explained = FailoverExplainer(RecordedCommands(), changes, ()).explain(operations, ())
-    assert len(explained.lost) == 6
-    assert not explained.unexplained
+@WITH_AND_WITHOUT_POSITIONS
+def test_an_empty_primary_loses_the_writes_of_both_previous_terms(measured: bool) -> None:
+    """The second primary had all writes of the first, so the writes of both are lost."""
+    served = ReplicatedServer(measured=measured)
+    served.send([["INCR", "a"]] * 3)
+    served.pause(3000)
+    served.promote("n2")
+    served.send([["INCR", "a"]] * 3)
+    served.pause(3000)
+    served.restart_empty("n2")
+    served.send([["GET", "a"]])
+    found = served.analysis().found
+    assert len(found.lost) == 6
+    assert not found.wrong
 
 
+SET_A, SET_B = ["SET", "a", "1"], ["SET", "b", "1"]
+
+
+@WITH_AND_WITHOUT_POSITIONS
 @pytest.mark.parametrize(
-    ("before", "after"),
+    ("writes", "later", "is_superseded"),
     [
-        ([["SET", "a", "1"], ["DEL", "a"]], []),
-        ([["SET", "a", "1"], ["SET", "b", "1"]], [["FLUSHDB"]]),
-        ([["SET", "a", "1"], ["FLUSHDB"], ["SET", "c", "2"]], []),
-        ([["RPUSH", "a", "1", "2"], ["RPOP", "a"], ["RPOP", "a"]], []),
-        ([["SET", "b", "1"]], []),
+        ([SET_A, ["DEL", "a"]], [], True),
+        ([["RPUSH", "a", "1", "2"], ["RPOP", "a"], ["RPOP", "a"]], [], True),
+        ([SET_A], [["SET", "a", "2"]], True),
+        ([SET_A], [["GET", "a"], ["SET", "a", "2"]], False),
+        ([SET_A, SET_B], [["FLUSHDB"]], False),
+        ([SET_A, ["FLUSHDB"], ["SET", "c", "2"]], [], False),
+        ([SET_B], [], False),  # only the lost `SET b 2` replaced it
     ],
 )
-def test_a_write_that_the_application_had_overwritten_is_not_lost(
-    before: list[list[str]], after: list[list[str]]
+def test_a_lost_write_is_superseded_if_it_is_undone_or_a_surviving_write_replaces_it(
+    writes: list[list[str]], later: list[list[str]], is_superseded: bool, measured: bool
 ) -> None:
-    """The overwrite may come before the failover, or after it but before the key is next read."""
-    durable, lost = ["SET", "c", "1"], [["SET", "b", "2"], ["SET", "c", "2"]]
-    other = ServerWithClients(random.Random(1), clients=1)
-    other.run(1, lambda rng, i: durable)
-    later_commands = [["GET", "c"], ["GET", "b"], *after, ["EXISTS", "a"]]
-    assert (
-        lost_writes_across_terms(
-            (None, [durable, lost[1], *before, lost[0]]), (other.state, later_commands)
-        )
-        == lost
-    )
+    """The first and the last lost write show where the fork is, even without positions."""
+    first, last = ["SET", "c", "3"], ["SET", "b", "2"]
+    outcomes = analyze_failover(
+        [["SET", "c", "1"]], [first, *writes, last],
+        [["GET", "c"], ["GET", "b"], *later, ["EXISTS", "a"]], measured=measured,
+    ).outcomes  # fmt: skip
+    lost = commands_of(outcomes.lost)
+    if ["FLUSHDB"] in writes:  # the lost flush cancels out the write to the new key a
+        assert lost == [first, *writes[1:], last]
+    else:
+        assert lost == [first, *([] if is_superseded else writes), last]
+    if measured and ["FLUSHDB"] not in writes:
+        assert commands_of(outcomes.superseded) == (writes if is_superseded else [])
 
 
-def test_a_loss_is_reported_when_a_later_term_reveals_it() -> None:
-    """Both the DEL and the push are lost, in different failovers.
-
-    The push seems to be retained until the last primary starts empty. The LTRIM is not reported,
-    because the element that it removed does not come back.
-    """
+@WITH_AND_WITHOUT_POSITIONS
+def test_a_loss_is_reported_when_a_later_term_reveals_it(measured: bool) -> None:
+    """The first failover loses the DEL. The other writes survive until a primary starts empty."""
     push, trim, read = ["RPUSH", "q", "a", "b"], ["LTRIM", "q", "0", "0"], ["LRANGE", "q", "0", "9"]
-    other = ServerWithClients(random.Random(1), clients=1)
-    other.run(1, lambda rng, i: push)
-    lost = lost_writes_across_terms(
-        (None, [push, ["DEL", "q"]]), (other.state, [trim]), (None, [read]),
-        (State(sharded=True), [read]),
-    )  # fmt: skip
-    assert lost == [["DEL", "q"], push]
+    served = ReplicatedServer(measured=measured)
+    served.send([push])
+    replica = served.snapshot()
+    for sent, node, snapshot in [(["DEL", "q"], "n2", replica), (trim, "n3", None)]:
+        served.send([sent])
+        served.pause(3000)
+        served.promote(node, snapshot)
+    served.send([read])
+    served.pause(3000)
+    served.restart_empty("n4")
+    served.send([read])
+    analysis = served.analysis()
+    assert commands_of(analysis.outcomes.lost) == [push, ["DEL", "q"], trim]
+    assert not analysis.found.wrong
 
 
-def test_a_history_without_a_failover_is_not_replayed_term_by_term(monkeypatch: Any) -> None:
-    monkeypatch.delattr(FailoverExplainer, "explain")
+def test_no_cut_is_tried_in_a_history_without_a_failover(monkeypatch: Any) -> None:
+    monkeypatch.delattr(CutFinder, "resolve")
     recorded = command_history((["INCR", "a"], 1), (["INCR", "a"], 3))
     assert len(Analyzer(RecordedCommands()).of(recorded).found.wrong) == 1

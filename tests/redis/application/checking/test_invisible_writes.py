@@ -1,50 +1,37 @@
-"""Tests that a write counts as unchecked if its loss would not contradict any reply."""
+"""Tests which commands can be lost without contradicting any read of a history."""
 
 from __future__ import annotations
 
 import pytest
 
-from harness.history.operations import History
-from harness.history.recorded_commands import commands_in
-from harness.redis.application.checking.invisible_writes import invisible_writes, unread_metadata
+from harness.redis.application.checking.invisible_writes import InvisibleWrites
 from harness.redis.application.checking.operations import by_database
-from harness.redis.resp import pack
-from targets.engine.models.keyspace import command_bytes
 from targets.engine.models.recorded import RecordedCommands
-from tests.redis.application.recording.recording_builder import Tape
+from tests.support.application.histories import command_history
+
+READS = ["PTTL k", "HPTTL k FIELDS 1 f", "XINFO GROUPS k"]
 
 
-@pytest.mark.parametrize("in_transaction", [False, True])
-@pytest.mark.parametrize("consumer", ["c", "é"])
-@pytest.mark.parametrize("is_listed", [False, True])
-def test_a_deleted_consumer_is_checked_only_if_it_stays_absent(
-    tmp_path, in_transaction, consumer, is_listed
-):
-    tape = Tape(tmp_path / "traffic.bin")
-    tape.open()
-    if in_transaction:
-        tape.exchange("MULTI")
-    tape.exchange(
-        f"XGROUP DELCONSUMER s g {consumer}", b"+QUEUED\r\n" if in_transaction else b":0\r\n"
-    )
-    if in_transaction:
-        tape.exchange("EXEC", b"*1\r\n:0\r\n")
-    name = consumer.encode() if is_listed else b"other"
-    tape.exchange("XINFO CONSUMERS s g", b"*1\r\n" + pack([b"name", name]))
-    pairs = History(list(tape.recording().operations)).pairs()
-    history = by_database(pairs, RecordedCommands())["0"]
-    executed = [(op, [*map(command_bytes, commands_in(op.value[0]))]) for op in history]
-    assert [op for op, _ in invisible_writes(executed)] == history[:is_listed]
+def is_invisible(command, reads):
+    pairs = command_history(*((each.split(), None) for each in reads), f="read").pairs
+    (operations,) = by_database(pairs, RecordedCommands.of("redis 8.8.0")).values()
+    return InvisibleWrites(operations).includes(command.encode().split())
 
 
-@pytest.mark.parametrize("kind", [b"hash", b"list"])
-def test_field_ttls_need_a_read_only_if_the_key_is_still_a_hash(tmp_path, kind):
-    tape, model = Tape(tmp_path / "traffic.bin"), RecordedCommands.of("redis 8.8.0")
-    tape.open()
-    tape.exchange("HEXPIRE k 100 FIELDS 1 f", b"*1\r\n:1\r\n")
-    tape.exchange("TYPE k", b"+%b\r\n" % kind)
-    tape.exchange("PTTL k", b":-1\r\n")
-    history = by_database(History(list(tape.recording(model).operations)).pairs(), model)["0"]
-    executed = [(op, [command_bytes(op.value[0])]) for op in history]
-    unread = unread_metadata(model, b"k", executed, {history[0]: 0}.get)
-    assert [op for op, _ in unread] == history[: kind == b"hash"]
+@pytest.mark.parametrize("command", ["XGROUP DELCONSUMER k g c", "xgroup delconsumer k g é"])
+def test_no_read_shows_the_deletion_of_a_consumer(command):
+    assert is_invisible(command, READS)
+
+
+@pytest.mark.parametrize(
+    ("command", "needed"),
+    [
+        ("expire k 100", "PTTL"), ("SET k 1 ex 100", "PTTL"), ("XACK k g 1-1", "XINFO"),
+        ("HEXPIRE k 100 FIELDS 1 f", "HPTTL"), ("SET k EX", None),
+    ],
+)  # fmt: skip
+def test_a_ttl_or_a_consumer_group_needs_its_own_read(command, needed):
+    assert not is_invisible(command, READS)
+    for omitted in READS:
+        reads = [each for each in READS if each != omitted]
+        assert is_invisible(command, reads) == (omitted.split()[0] == needed)

@@ -9,24 +9,33 @@ from dataclasses import dataclass
 import pytest
 
 from harness.checkers.verdict import UNKNOWN
-from harness.redis.application.checking import failovers
 from tests.redis.application.checking.failover_recording import NEW, OLD, OTHER_OLD, Failover
 from tests.redis.application.recording.recording_builder import bulk
+from tests.support.application.probed_tape import WITH_AND_WITHOUT_POSITIONS
 from tests.support.exploration import seeds
+
+pytestmark = WITH_AND_WITHOUT_POSITIONS
 
 WAIT = {"write_concern": "wait=2"}
 CACHE = {"may_lose": ("cache:*",)}
 
 
 @pytest.fixture
-def run(tmp_path):
-    failover = Failover(tmp_path / "traffic.bin")
+def run(tmp_path, measured):
+    failover = Failover(tmp_path / "traffic.bin", measured=measured)
     failover.start()
     return failover
 
 
 def validity(verdicts):
     return [verdicts[name].valid for name in ("kept-writes", "linearizable", "judged-keys")]
+
+
+def is_invalid_or_lacks_positions(verdict, run):
+    """Without positions, a reply that does not fit may only show that a fork was guessed wrong."""
+    if verdict.valid == UNKNOWN and not run.tape.measured:
+        return "in flight" not in verdict.why
+    return verdict.valid is False
 
 
 # --- write concern
@@ -57,8 +66,8 @@ def test_a_write_without_a_wait_is_not_tolerated_and_is_reported(run):
     assert "no WAIT followed 1 write on the same connection" in verdict.evidence["warnings"][0]
 
 
-def test_a_write_concern_has_no_effect_on_a_driver(tmp_path):
-    run = Failover(tmp_path / "traffic.bin")
+def test_a_write_concern_has_no_effect_on_a_driver(tmp_path, measured):
+    run = Failover(tmp_path / "traffic.bin", measured=measured)
     run.partition()
     run.send("SET order:1 paid")
     run.promote()
@@ -107,7 +116,8 @@ def test_the_limit_applies_to_an_undelivered_write_that_a_read_saw(run, limit_s,
     run.send("GET order:1")
     run.sleep(30)
     run.promote()
-    assert run.check(max_loss_s=limit_s)["linearizable"].valid is valid
+    verdict = run.check(max_loss_s=limit_s)["linearizable"]
+    assert verdict.valid is True if valid else is_invalid_or_lacks_positions(verdict, run)
 
 
 def test_a_wait_that_falls_short_does_not_cover_much_earlier_writes(run):
@@ -122,8 +132,8 @@ def test_a_wait_that_falls_short_does_not_cover_much_earlier_writes(run):
     assert "no WAIT followed 1 write" in verdict.evidence["warnings"][0]
 
 
-def test_a_run_in_which_every_wait_fell_short_is_unknown(tmp_path):
-    run = Failover(tmp_path / "traffic.bin")
+def test_a_run_in_which_every_wait_fell_short_is_unknown(tmp_path, measured):
+    run = Failover(tmp_path / "traffic.bin", measured=measured)
     run.send("SET order:1 paid")
     run.wait(1)
     run.promote()
@@ -189,9 +199,9 @@ def test_a_write_that_uses_both_kinds_of_key_must_be_retained(run, write):
 
 
 def test_an_unobserved_script_may_have_written_any_key(run):
-    run.execute("SET cache:1 page")
     script = "return redis.call('SET', KEYS[1], 'page')"
-    run.tape.exchange(["EVAL", script, "1", "cache:1"])
+    run.tape.request(["EVAL", script, "1", "cache:1"])
+    run.tape.reply(run.execute("SET cache:1 page"))
     run.promote()
     assert run.check(**CACHE)["kept-writes"].valid is False
 
@@ -206,7 +216,7 @@ def test_a_tolerated_loss_does_not_hide_a_wrong_reply(run):
     run.send("SET cache:1 page")
     run.promote()
     run.tape.exchange("GET order:0", bulk(b"invented"), NEW)
-    assert run.check(**CACHE)["linearizable"].valid is False
+    assert is_invalid_or_lacks_positions(run.check(**CACHE)["linearizable"], run)
 
 
 def test_a_tolerated_loss_does_not_hide_a_read_of_a_lost_undelivered_write(run):
@@ -215,22 +225,31 @@ def test_a_tolerated_loss_does_not_hide_a_read_of_a_lost_undelivered_write(run):
     run.tape.close(OTHER_OLD)
     run.send("GET order:1")
     run.promote()
-    assert False in validity(run.check(**CACHE))
+    assert is_invalid_or_lacks_positions(run.check(**CACHE)["linearizable"], run)
 
 
 @pytest.mark.parametrize(("key", "valid"), [("cache:1", True), ("order:1", UNKNOWN)])
-def test_unchecked_writes_matter_only_on_keys_that_must_be_retained(run, key, valid):
+def test_unmodelled_writes_matter_only_on_keys_that_must_be_retained(run, key, valid):
+    """Only positions show that these writes are lost."""
     for _ in range(3):
-        run.tape.exchange(f"JSON.SET {key} $ 1")
+        run.tape.request(f"JSON.SET {key} $ 1")
+        run.tape.advance("n1")
+        run.tape.reply(b"+OK\r\n")
     run.promote()
-    verdict = run.check(**CACHE)["judged-keys"]
-    assert verdict.valid == valid
-    assert ("3 further writes that may be lost" in verdict.why) == (valid is True)
+    verdicts = run.check(**CACHE)
+    if run.tape.measured:
+        assert validity(verdicts) == [valid is True, True, True]
+        assert verdicts["kept-writes"].evidence.get("tolerated", 0) == 3 * (valid is True)
+    else:
+        assert validity(verdicts) == [True, True, valid]
+        assert ("3 further writes that may be lost" in verdicts["judged-keys"].why) == (
+            valid is True
+        )
 
 
 @pytest.mark.parametrize("streamed", [False, True])
-def test_a_pattern_that_matches_no_written_key_gets_a_warning(tmp_path, streamed):
-    run = Failover(tmp_path / "traffic.bin")
+def test_a_pattern_that_matches_no_written_key_gets_a_warning(tmp_path, streamed, measured):
+    run = Failover(tmp_path / "traffic.bin", measured=measured)
     for key in "a", "b", "rare:1", "c":
         run.send(f"SET {key} 1")
     run.promote()
@@ -352,10 +371,12 @@ def oracle(writes, promoted_at, options):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("streamed", [False, True])
-def test_the_policy_tolerates_exactly_the_writes_that_an_oracle_tolerates(tmp_path, streamed):
+def test_the_policy_tolerates_exactly_the_writes_that_an_oracle_tolerates(
+    tmp_path, streamed, measured
+):
     results = []
     for seed in seeds(150):
-        rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin")
+        rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin", measured=measured)
         choices = [
             WAIT, rng.choice([CACHE, CACHE, {"may_lose": ("*",)}]), {"must_keep": ("order:*",)},
             {"max_loss_s": 1.0},
@@ -376,10 +397,7 @@ def test_the_policy_tolerates_exactly_the_writes_that_an_oracle_tolerates(tmp_pa
     assert 0.2 < sum(results) / len(results) < 0.8
 
 
-def test_the_losses_of_an_earlier_failover_are_not_searched_in_a_later_term(run, monkeypatch):
-    """That would take one pass over the later term for each lost key."""
-    undone, undo = [], failovers._UndoLog.undo
-    monkeypatch.setattr(failovers._UndoLog, "undo", lambda log: undone.append(1) or undo(log))
+def test_the_losses_of_an_earlier_failover_are_counted_after_a_later_failover(run):
     for number in range(50):
         run.send(f"SET cache:{number} page")
     run.promote()
@@ -389,11 +407,10 @@ def test_the_losses_of_an_earlier_failover_are_not_searched_in_a_later_term(run,
     verdicts = run.check(**CACHE)
     assert validity(verdicts) == [True, True, True]
     assert verdicts["kept-writes"].evidence["tolerated"] == 50
-    assert len(undone) < 1000
 
 
-def test_writes_between_a_fault_and_its_effect_are_not_lost(tmp_path):
-    run = Failover(tmp_path / "traffic.bin")
+def test_writes_between_a_fault_and_its_effect_are_not_lost(tmp_path, measured):
+    run = Failover(tmp_path / "traffic.bin", measured=measured)
     run.send("SET first 1")
     run.faults.append(run.tape.time)
     run.sleep(1)
@@ -476,23 +493,26 @@ def repetitive_history(run, rng, results_after_partition):
 
 
 @pytest.mark.slow
-def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path):
+def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path, measured):
     for seed in seeds(150):
-        rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin")
+        rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin", measured=measured)
         history = repetitive_history(run, rng, [0, 0, 0, None])
         for _ in range(rng.randint(0, 4)):
             send_with_wait(run, rng, NEW, 2)
         for read in READS:
             run.send(read, NEW)
-        assert validity(run.check(**WAIT)) == [True, True, True], (seed, history)
+        *found, coverage = validity(run.check(**WAIT))
+        assert found == [True, True], (seed, history)
+        # Without positions, writes that cancel out may leave a confirmed write undetermined.
+        assert coverage is True or not measured, (seed, history)
 
 
 @pytest.mark.slow
-def test_a_state_that_requires_the_loss_of_a_confirmed_write_is_invalid(tmp_path):
+def test_a_state_that_requires_the_loss_of_a_confirmed_write_is_invalid(tmp_path, measured):
     violations = 0
     # With seed 5441, the cut at the start of the fault fits the first key but not the others.
     for seed in [*seeds(150), 5441]:
-        rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin")
+        rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin", measured=measured)
         replicated, lost = repetitive_history(run, rng, [0, 0, None, 2])
         final = defaultdict(tuple)
         for line in replicated:

@@ -7,28 +7,46 @@ from __future__ import annotations
 
 import pytest
 
+from harness.checkers.verdict import UNKNOWN
 from harness.redis.application.checking.search import MIN_SEGMENT_OPS
-from tests.redis.application.recording.recording_builder import Tape, bulk
+from tests.redis.application.recording.recording_builder import bulk
+from tests.support.application.probed_tape import ProbedTape
 from tests.support.application.recordings import QUEUED, check_recording, verdicts
 
 SAME_NODE, NEW_PRIMARY = 2, 3  # connection numbers
 
 
 @pytest.fixture
-def tape(tmp_path):
-    tape = Tape(tmp_path / "traffic.bin")
+def measured():
+    return False
+
+
+@pytest.fixture
+def tape(tmp_path, measured):
+    tape = ProbedTape(tmp_path / "traffic.bin", measured=measured)
     tape.open()
     tape.open(SAME_NODE)
-    tape.open(NEW_PRIMARY, "n2")
-    tape.exchange("SET k first")
+    send(tape, "SET k first")
     return tape
+
+
+def send(tape, write, *, delivered=True):
+    tape.request(write)
+    tape.advance("n1")
+    tape.reply(b"+OK\r\n", delivered=delivered)
 
 
 def send_undelivered(tape, command):
     """Record a command whose reply the server sends, but the application never receives."""
-    tape.request(command)
-    tape.reply(b"+OK\r\n", delivered=False)
+    send(tape, command, delivered=False)
     tape.close()
+
+
+def read_first_value(tape, reader, fork):
+    if reader == NEW_PRIMARY:
+        tape.promote("n2", fork)
+        tape.open(NEW_PRIMARY, "n2")
+    tape.exchange("GET k", bulk(b"first"), reader)
 
 
 @pytest.mark.slow
@@ -56,24 +74,35 @@ def test_an_unanswered_write_takes_effect_in_only_one_segment(tape, was_executed
     assert (False in verdicts(tape).values()) == was_executed
 
 
-@pytest.mark.parametrize("reader", [SAME_NODE, NEW_PRIMARY])
+@pytest.mark.parametrize(
+    ("reader", "measured"), [(SAME_NODE, False), (NEW_PRIMARY, False), (NEW_PRIMARY, True)]
+)
 class TestALostWriteWithAnUndeliveredReply:
     @pytest.mark.parametrize("command", ["SET k x", "FLUSHALL"])
     def test_is_not_a_violation(self, tape, reader, command):
+        fork = tape.offset("n1")
         send_undelivered(tape, command)
-        tape.exchange("GET k", bulk(b"first"), reader)
+        read_first_value(tape, reader, fork)
         assert set(verdicts(tape).values()) == {True}
 
     def test_does_not_hide_the_loss_of_an_earlier_write(self, tape, reader):
-        tape.exchange("SET k acknowledged")
+        """Without a change of primary, the loss of both writes appears as a wrong reply."""
+        fork = tape.offset("n1")
+        send(tape, "SET k acknowledged")
         send_undelivered(tape, "SET k x")
-        tape.exchange("GET k", bulk(b"first"), reader)
-        verdict = check_recording(tape)["kept-writes"]
-        assert verdict.valid is False
-        assert "SET k acknowledged" in verdict.why
+        read_first_value(tape, reader, fork)
+        found = check_recording(tape)
+        if reader == SAME_NODE:
+            assert found["linearizable"].valid is False
+        else:
+            assert found["kept-writes"].valid is False
+            assert "SET k acknowledged" in found["kept-writes"].why
 
     def test_is_a_violation_if_the_application_has_read_it(self, tape, reader):
+        """A failover without positions may leave this unknown."""
+        fork = tape.offset("n1")
         send_undelivered(tape, "SET k x")
         tape.exchange("GET k", bulk(b"x"), SAME_NODE)
-        tape.exchange("GET k", bulk(b"first"), reader)
-        assert verdicts(tape)["linearizable"] is False
+        read_first_value(tape, reader, fork)
+        is_guessed = reader == NEW_PRIMARY and not tape.measured
+        assert verdicts(tape)["linearizable"] in ((False, UNKNOWN) if is_guessed else (False,))

@@ -1,6 +1,7 @@
 """Tests that a run is valid only if the loss of any write at risk would have been detected.
 
-A write is at risk if a fault, such as a failover soon after the write, could have lost it.
+A write is at risk if a fault, such as a failover soon after the write, could have lost it. These
+histories have no positions, so only later replies can show that such a write survived.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ import pytest
 from harness.checkers.verdict import UNKNOWN, Verdict, worst
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.events import FaultBegan, FaultEnded
+from harness.redis.application.checking.write_coverage import NO_EVIDENCE
 from tests.support.application.timed_commands import (
     FAILOVER,
     NO_FAILOVER,
@@ -62,14 +64,18 @@ def test_coverage_counts_writes_rather_than_keys() -> None:
 
 PUSH, UNSUPPORTED_COMMAND = (9500, "RPUSH q a", 1), (15_000, "M.TRIM q", "OK")
 BOTH_UNCHECKED = [("M.TRIM", "M.TRIM", False, 1), ("RPUSH", "M.TRIM", True, 1)]
+PUSH_UNDETERMINED = [("RPUSH", NO_EVIDENCE, True, 1)]
 
 
 @pytest.mark.parametrize(
     ("sent", "expected"),
     [
         ([PUSH, UNSUPPORTED_COMMAND], BOTH_UNCHECKED),
-        # LLEN does not read the whole value.
-        ([PUSH, (12_000, "LLEN q", 1), UNSUPPORTED_COMMAND], BOTH_UNCHECKED),
+        # LLEN does not read the whole value, but it shows that the failover retained the push.
+        (
+            [PUSH, (12_000, "LLEN q", 1), UNSUPPORTED_COMMAND],
+            [BOTH_UNCHECKED[0], ("RPUSH", "M.TRIM", False, 1)],
+        ),
         # The read precedes the failover.
         ([PUSH, (9600, "LRANGE q 0 -1", ["a"]), UNSUPPORTED_COMMAND], BOTH_UNCHECKED),
         ([PUSH, (12_000, "LRANGE q 0 -1", ["a"]), UNSUPPORTED_COMMAND], BOTH_UNCHECKED[:1]),
@@ -77,9 +83,16 @@ BOTH_UNCHECKED = [("M.TRIM", "M.TRIM", False, 1), ("RPUSH", "M.TRIM", True, 1)]
             [PUSH, (12_000, "DEL q", 1), UNSUPPORTED_COMMAND],
             [("DEL", "M.TRIM", False, 1), BOTH_UNCHECKED[0]],
         ),
-        ([PUSH, UNSUPPORTED_COMMAND, (16_000, "DEL q", 1)], []),
-        ([PUSH, UNSUPPORTED_COMMAND, (16_000, "SET q 1", "OK"), (17_000, "DEL q", 1)], []),
-        ([PUSH, UNSUPPORTED_COMMAND, (16_000, "SETNX q 1", 1), (17_000, "GETDEL q", "1")], []),
+        # M.TRIM may have met the loss before the key was overwritten.
+        ([PUSH, UNSUPPORTED_COMMAND, (16_000, "DEL q", 1)], PUSH_UNDETERMINED),
+        (
+            [PUSH, UNSUPPORTED_COMMAND, (16_000, "SET q 1", "OK"), (17_000, "DEL q", 1)],
+            PUSH_UNDETERMINED,
+        ),
+        (
+            [PUSH, UNSUPPORTED_COMMAND, (16_000, "SETNX q 1", 1), (17_000, "GETDEL q", "1")],
+            PUSH_UNDETERMINED,
+        ),
         # LLEN reveals the key's value, but does not overwrite it, so both writes stay unchecked
         ([PUSH, UNSUPPORTED_COMMAND, (16_000, "LLEN q", 0)], BOTH_UNCHECKED),
         # M.TRIM gets no reply, but could explain why the pushed element is missing.
@@ -94,7 +107,7 @@ def test_a_later_unknown_command_hides_earlier_writes(
     assert unchecked_groups(found["judged-keys"]) == expected
 
 
-def test_a_flush_overwrites_every_key() -> None:
+def test_a_flush_overwrites_unchecked_writes_but_excuses_no_write_at_risk() -> None:
     sent = [
         PUSH,
         UNSUPPORTED_COMMAND,
@@ -102,7 +115,7 @@ def test_a_flush_overwrites_every_key() -> None:
         (17_000, "RPUSH q b", 1),
         (18_000, "LLEN q", 1),
     ]
-    assert unchecked_groups(check_commands(sent, FAILOVER)["judged-keys"]) == []
+    assert unchecked_groups(check_commands(sent, FAILOVER)["judged-keys"]) == PUSH_UNDETERMINED
 
 
 def test_a_read_of_the_value_does_not_check_a_ttl() -> None:

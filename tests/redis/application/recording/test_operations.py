@@ -389,7 +389,7 @@ def test_the_traffic_summary_counts_connections_commands_and_losses(tape):
     assert tape.recording().seen == TrafficSeen(
         connections=4, commands=4, idle=3, asked={"PING": 1}, written=2, unknown={"JSON.SET": 1},
         lost={"what is said is no RESP": 1, "the server sent an unsolicited reply": 1},
-        whole=False,
+        whole=False, epochs=[],
     )  # fmt: skip
 
 

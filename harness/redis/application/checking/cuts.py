@@ -1,0 +1,276 @@
+"""Finds the forks that no offset measured, from the replies that follow them.
+
+A restart preserves a prefix of the writes, whose end is the *cut*. For each group of related keys,
+the model tries the cuts and keeps those that explain the later replies. Writes before the earliest
+consistent cut survived, writes after the latest are lost, and those in between are undetermined.
+
+All keys share one cut, so each group narrows the cuts that the next group must try. For example,
+`SET a 1`, `SPOP s` and `SET b 1` precede a restart, and `GET b` then returns 1. All three writes
+survived, although the model does not know the contents of `s`.
+
+A cut explains a history, but only `search` proves that no order explains it without a loss.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Container, Iterator, Sequence
+from itertools import groupby, pairwise
+from typing import Any, Final, NamedTuple
+
+from harness.history.columns import OPEN
+from harness.redis.application.checking.branches import Assignment, BranchReplay
+from harness.redis.application.checking.execution import UndoSpan, execute_or_forget
+from harness.redis.application.checking.lineage import Lineage
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import NO_EPOCH, AppOperation, key_groups
+from harness.redis.application.checking.replay import Replay
+
+# The budget of all cuts, in executed commands: this constant, plus a multiple of the history.
+MIN_BUDGET: Final = 200_000
+BUDGET_PER_COMMAND: Final = 2
+SCRIPT_COST: Final = 20  # a script counts as this many commands
+TRIAL_COST: Final = 20  # trying a cut also copies the keys that the later operations write
+# Most wrong cuts fail at once, so a trial replays ever longer prefixes of the later operations.
+FIRST_PREFIX, PREFIX_GROWTH = 4, 8
+
+# Returns whether no order explains some operations, given the unexplained ones; None if undecided.
+Refutes = Callable[[Sequence[AppOperation], Sequence[AppOperation]], bool | None]
+
+
+class _Group:
+    """The operations on a group of related keys, as the forks are resolved in order.
+
+    Attributes:
+        survivors: The writes before the current fork that are not lost, in order of execution.
+        later: The remaining operations, in one list for each epoch.
+        optional: The unanswered writes that the replay did not execute.
+        unexplained: The replies that the replay could not explain.
+        doubtful: The survivors that some fork may have lost.
+    """
+
+    def __init__(self, operations: list[AppOperation], unknown: Collection[bytes]) -> None:
+        self.operations = operations
+        self.unknown = {key for op in operations for key in op.keys if key in unknown}
+        self.survivors: list[AppOperation] = []
+        self.later: list[list[AppOperation]] = []
+        self.optional: list[AppOperation] = []
+        self.unexplained: list[AppOperation] = []
+        self.doubtful: set[AppOperation] = set()
+
+
+class _Cuts(NamedTuple):
+    """The earliest and latest cut that may be right, as numbers of surviving writes."""
+
+    earliest: int
+    latest: int
+
+
+class _SharedCut:
+    """The interval of the history in which the cut of all keys lies."""
+
+    def __init__(self, undetermined: Container[AppOperation]) -> None:
+        self._undetermined = undetermined
+        self._survived_before = -1  # the writes that returned before this index survived
+        self._lost_after = OPEN  # the writes that were invoked after this index are lost
+
+    def candidates(self, writes: Sequence[AppOperation]) -> _Cuts:
+        """Return the cuts of a group's writes that lie in the interval."""
+        open_ = [(at, op) for at, op in enumerate(writes) if op in self._undetermined]
+        earliest = next((at for at, op in open_ if op.ret > self._survived_before), len(writes))
+        latest = next((at for at, op in open_ if op.call > self._lost_after), len(writes))
+        return _Cuts(earliest, max(earliest, latest))
+
+    def narrow(self, writes: Sequence[AppOperation], cuts: _Cuts) -> None:
+        """Restrict the interval to the consistent cuts of a group's writes."""
+        survived = (op.call for op in writes[: cuts.earliest] if op.known)
+        self._survived_before = max([self._survived_before, *survived])
+        self._lost_after = min([self._lost_after, *(op.ret for op in writes[cuts.latest :])])
+
+
+class _TrialReplay(Replay):
+    """A replay that can be undone."""
+
+    def __init__(self, model: ServerModel, keyspace: Keyspace) -> None:
+        super().__init__(model, keyspace, searches=False, independent_keys=True)
+        self._executed = UndoSpan(keyspace)
+
+    def _finalize(self, spans: Sequence[UndoSpan]) -> None:
+        for span in spans:
+            self._executed.add(span)
+
+    def roll_back(self) -> list[AppOperation]:
+        """Restore the keyspace, and return the executed operations."""
+        self._finalize(self._state.spans)
+        self._executed.restore()
+        return self._executed.done
+
+
+class CutFinder:
+    """Decides the undetermined writes of one database, as far as its budget allows."""
+
+    def __init__(
+        self, model: ServerModel, lineage: Lineage, assignment: Assignment, refutes: Refutes
+    ) -> None:
+        self._model, self._lineage, self._assignment = model, lineage, assignment
+        self._refutes = refutes
+        self._budget = MIN_BUDGET
+
+    def resolve(
+        self, operations: Sequence[AppOperation], replay: BranchReplay, unknown: Collection[bytes]
+    ) -> None:
+        """Update the assignment, given the operations and the replay of the surviving branch."""
+        self._budget += BUDGET_PER_COMMAND * _cost(operations)
+        forks: dict[tuple[int, int], list[_Group]] = {}
+        all_groups = list(self._groups(operations, replay, unknown))
+        for group in all_groups:
+            for fork in dict.fromkeys(pairwise(each[0].epoch for each in group.later)):
+                forks.setdefault(fork, []).append(group)
+        for (old, new), groups in sorted(forks.items(), key=lambda each: self._since(each[0][1])):
+            for group in groups:
+                while group.later[1:] and group.later[0][0].epoch != new:
+                    group.survivors += (op for op in group.later.pop(0) if op.may_change_data)
+            # Slots migrate one by one, so their keys share no cut.
+            is_shared = self._lineage.epochs[new].shard == self._lineage.epochs[old].shard
+            for sharing in [groups] if is_shared else ([group] for group in groups):
+                self._resolve_fork(sharing, old)
+        for group in all_groups:
+            self._assignment.undetermined -= set(group.survivors) - group.doubtful
+
+    def _since(self, epoch: int) -> int:
+        return self._lineage.epochs[epoch].since
+
+    def _groups(
+        self, operations: Sequence[AppOperation], replay: BranchReplay, unknown: Collection[bytes]
+    ) -> Iterator[_Group]:
+        """Yield the groups that have an undetermined write or an unexplained reply."""
+        lineage, undetermined = self._lineage, self._assignment.undetermined
+        order = {op.call: at for at, op in enumerate(replay.order())}
+        unexplained = set(replay.unexplained)
+        usable = [
+            op
+            for op in (*operations, *replay.listing_reads)
+            if op.epoch != NO_EPOCH and (op.may_change_data or not lineage.is_after_replacement(op))
+        ]
+        flushes = [op for op in usable if op.whole]
+        for members in key_groups(usable):
+            if undetermined.isdisjoint(members) and unexplained.isdisjoint(members):
+                continue
+            group = _Group(_with_adjacent_flushes(members, flushes), unknown)
+            group.unexplained = [op for op in members if op in unexplained]
+            executed = [op for op in group.operations if op.known or op.call in order]
+            executed.sort(key=lambda op: order.get(op.call, OPEN))
+            if len({lineage.shard_of(op) for op in executed}) == 1:
+                executed.sort(key=lambda op: self._since(op.epoch))
+            group.later = [list(run) for _, run in groupby(executed, key=lambda op: op.epoch)]
+            group.optional = [op for op in group.operations if not (op.known or op.call in order)]
+            yield group
+
+    def _resolve_fork(self, groups: list[_Group], old: int) -> None:
+        """Resolve a fork at the end of the epoch `old`, where all `groups` have the same cut."""
+        shared = _SharedCut(self._assignment.undetermined)
+        own: dict[_Group, _Cuts] = {}
+        is_prefix, is_proven = True, False
+        groups = [group for group in groups if group.survivors]
+        for group in sorted(groups, key=lambda g: (len(g.operations), -g.survivors[-1].call)):
+            writes, candidates = group.survivors, shared.candidates(group.survivors)
+            if candidates.earliest == len(writes) and not group.unexplained:
+                continue
+            cuts = self._consistent_cuts(group, candidates)
+            is_outside = cuts is None and candidates != (0, len(writes))
+            if is_outside:
+                cuts = self._consistent_cuts(group, _Cuts(0, len(writes)))
+            if cuts is None:
+                continue
+            if not group.unexplained:
+                cuts = cuts._replace(latest=len(writes))
+            elif cuts.latest < len(writes):
+                is_refuted = self._refutes(group.operations, group.unexplained)
+                if is_refuted is False:
+                    continue  # another order explains the replies without a loss
+                is_proven = is_proven or bool(is_refuted)
+            own[group], is_prefix = cuts, is_prefix and not is_outside
+            shared.narrow(writes, cuts)
+        for group in groups:
+            writes = group.survivors
+            earliest, latest = own.get(group, _Cuts(0, len(writes)))
+            if is_prefix:
+                earliest = max(earliest, shared.candidates(writes).earliest)
+                latest = min(latest, shared.candidates(writes).latest)
+            group.doubtful.update(writes[earliest:])
+            if is_proven:
+                for op in (op for op in writes[latest:] if op.known):
+                    self._assignment.abandon(op, old)
+                del writes[latest:]
+
+    def _consistent_cuts(self, group: _Group, candidates: _Cuts) -> _Cuts | None:
+        """Return the range of the candidates that explain the later replies; None if none does."""
+        # If several forks lost writes, then no single cut explains all epochs that follow.
+        for epochs in dict.fromkeys((len(group.later), 1)):
+            later = [*group.optional, *(op for each in group.later[:epochs] for op in each)]
+            later.sort(key=lambda op: op.call)
+            found, untried = [], candidates.latest + 1
+            for cuts, start in self._windows(group, candidates):
+                keyspace = self._model.keyspace(group.unknown)
+                keyspace.restore_keys(start)
+                for cut in cuts:
+                    is_known_to_fit = cut == len(group.survivors) and not group.unexplained
+                    if is_known_to_fit or (self._budget > 0 and self._fits(keyspace, later)):
+                        found.append(cut)
+                    self._execute(keyspace, group.survivors[cut : cut + 1])
+                if self._budget <= 0:
+                    break
+                untried = cuts.start
+            if found:
+                is_complete = untried == candidates.earliest
+                return _Cuts(min(found) if is_complete else candidates.earliest, max(found))
+        return None
+
+    def _windows(self, group: _Group, candidates: _Cuts) -> list[tuple[range, dict[bytes, Any]]]:
+        """Split the candidates into windows, each with the contents of the keys at its start.
+
+        Most forks lose few writes, so the latest window comes first and is the smallest.
+        """
+        windows, end = list[range](), candidates.latest + 1
+        while end > candidates.earliest and self._budget > 0:
+            windows.append(range(max(candidates.earliest, end - 2 ** len(windows)), end))
+            end = windows[-1].start
+        keyspace, executed, found = self._model.keyspace(group.unknown), 0, []
+        for cuts in reversed(windows):
+            self._execute(keyspace, group.survivors[executed : cuts.start])
+            executed = cuts.start
+            found.append(
+                (cuts, {key: keyspace.copy(key) for key in {*keyspace.keys, *group.unknown}})
+            )
+        return found[::-1]
+
+    def _execute(self, keyspace: Keyspace, writes: Sequence[AppOperation]) -> None:
+        self._budget -= _cost(writes)
+        for op in writes:
+            execute_or_forget(keyspace, op)
+
+    def _fits(self, keyspace: Keyspace, later: Sequence[AppOperation]) -> bool:
+        """Return whether the replies of `later` fit a keyspace, which stays unchanged."""
+        size = FIRST_PREFIX
+        while True:
+            replay = _TrialReplay(self._model, keyspace)
+            replay.run(later[:size], later[size].call if size < len(later) else OPEN - 1)
+            self._budget -= TRIAL_COST + _cost(replay.roll_back())
+            if replay.unexplained or size >= len(later):
+                return not replay.unexplained
+            size *= PREFIX_GROWTH
+
+
+def _cost(operations: Sequence[AppOperation]) -> int:
+    return sum(SCRIPT_COST if op.f == "script" else 1 for op in operations)
+
+
+def _with_adjacent_flushes(
+    operations: Sequence[AppOperation], flushes: Sequence[AppOperation]
+) -> list[AppOperation]:
+    """Add the flushes just before and after each operation. The others find the keys absent."""
+    adjacent: set[AppOperation] = set()
+    for op in operations if flushes else ():
+        at = bisect_left(flushes, op.call, key=lambda flush: flush.call)
+        adjacent.update(flushes[max(at - 1, 0) : at + 1])
+    return sorted([*operations, *adjacent], key=lambda op: op.call)

@@ -1,0 +1,342 @@
+"""Arranges the epochs of a run in a tree, and finds the branch that contains each write.
+
+A new primary continues the history of its parent up to a *fork*. The path that leads to the final
+primaries is the *surviving* branch, and the writes on all other branches are lost:
+
+    n1  SET a 1   SET b 1 | SET c 1   SET d 1      an abandoned branch
+    n2                    | SET e 1   GET a        the surviving branch
+
+Replication offsets locate a fork exactly. Without them, as after a restart from an AOF, a write is
+*undetermined*: it is provisionally placed on its likeliest branch, and the model must decide.
+
+A recording without positions has one epoch for each observed term of a primary, and no known fork.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_right
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS, terms_of_primaries
+from harness.checkers.durability.write_risk import RiskWindow, risk_windows, slot_migrations
+from harness.history.application_events import Epoch, TrafficSeen
+from harness.history.columns import OPEN
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.operations import NO_EPOCH, AppOperation
+from harness.redis.application.recording.command_classes import BLOCKING
+
+WHOLE: Final = math.inf  # an offset beyond every write of an epoch
+
+
+class Branch:
+    """A sequence of writes without a fork, which may span several epochs.
+
+    Attributes:
+        parent: The branch from which this branch forked; None for the surviving branch.
+        inherited: For each epoch before the fork, the last offset that this branch contains.
+        epochs: The epochs whose operations can observe the writes of this branch.
+        has_unknown_fork: Whether the branch may lack some of the writes that it is assumed to have.
+    """
+
+    def __init__(self, parent: Branch | None = None) -> None:
+        self.parent = parent
+        self.inherited: dict[int, float] = {}
+        self.epochs: set[int] = set()
+        self.has_unknown_fork = False
+
+    @property
+    def depth(self) -> int:
+        return 0 if self.parent is None else self.parent.depth + 1
+
+
+class Placement(NamedTuple):
+    """The branch that contains a write. Unless `is_measured`, the write is undetermined."""
+
+    branch: Branch
+    is_measured: bool
+
+
+class _Fork(NamedTuple):
+    """The last offset of its parent that an epoch contains; None if that is not known."""
+
+    parent: int
+    offset: float | None
+
+
+class _Segment(NamedTuple):
+    """The writes of an epoch up to an offset, after those of the previous segment."""
+
+    until: float
+    branch: Branch
+
+
+class Lineage:
+    """The tree of a run's epochs. An epoch's number is its index in `epochs`.
+
+    Attributes:
+        is_measured: Whether the writes have positions.
+        unmeasured: Why they have none, if the recording says so.
+        surviving: The branch that leads to the final primaries.
+    """
+
+    def __init__(self, recorded: Recorded) -> None:
+        traffic = next((event.what for event in recorded.events.of(TrafficSeen)), TrafficSeen())
+        self._recorded = recorded
+        self.unmeasured = traffic.unmeasured
+        self.is_measured = bool(traffic.epochs) and traffic.unmeasured is None
+        self.epochs = traffic.epochs or [] if self.is_measured else _epochs_of_terms(recorded)
+        self.surviving = Branch()
+        numbers = list(range(len(self.epochs)))
+        if self.is_measured:
+            numbers.sort(key=lambda number: self.epochs[number].since)
+        self._by_node: dict[str, list[int]] = {}
+        self._forks: dict[int, _Fork] = {}
+        for at, number in enumerate(numbers):
+            self._by_node.setdefault(self.epochs[number].node, []).append(number)
+            if (fork := self._fork_of(number, numbers[:at])) is not None:
+                self._forks[number] = fork
+        self._segments: dict[int, list[_Segment]] = {number: [] for number in numbers}
+        self._tails: dict[int, Branch] = {}
+        # By epoch of the surviving branch, the epoch that continues it.
+        self._successors: dict[int, int] = {}
+        # By shard, the time before which an epoch began that may precede an unknown fork.
+        self._uncertain_until: dict[str, float] = {}
+        finals = sorted(numbers, key=lambda number: self.epochs[number].is_final)
+        for final in {self.epochs[number].shard: number for number in finals}.values():
+            self._add_surviving(final)
+        for number in reversed(numbers):
+            if not self._segments[number] or self._segments[number][-1].until < WHOLE:
+                self._add_path(number, Branch(self.surviving))
+
+    # --- building the tree
+
+    def _fork_of(self, number: int, earlier: Sequence[int]) -> _Fork | None:
+        """Return where an epoch forked from another; None if it inherited no recorded write."""
+        epoch = self.epochs[number]
+        for parent, each in enumerate(self.epochs):
+            if each.history == epoch.parent and parent != number:
+                return _Fork(parent, epoch.fork)
+        in_shard = [each for each in earlier if self.epochs[each].shard == epoch.shard]
+        own = [each for each in in_shard if self.epochs[each].node == epoch.node]
+        if own and epoch.process and epoch.parent is None:
+            # Redis chooses a new id when it creates or frees its backlog, and loses nothing.
+            if self.epochs[own[-1]].process == epoch.process:
+                return _Fork(own[-1], WHOLE)
+            in_shard = own  # the process restarted from its own files
+        # An unrelated id proves no loss, because the node may have loaded the data from disk.
+        return _Fork(in_shard[-1], None) if in_shard and not epoch.began_empty else None
+
+    def _path(self, number: int) -> Iterator[_Fork]:
+        """Yield an epoch and its ancestors, each with the last offset that the epoch contains."""
+        fork, seen = _Fork(number, WHOLE), set[int]()
+        while fork.parent not in seen:  # a faulty server can report a cycle
+            seen.add(fork.parent)
+            own = self._forks.get(fork.parent, fork)
+            # A replica adopts a new id before it catches up, so it may lack even older writes.
+            if (
+                fork.offset is not None
+                and own.offset is not None
+                and fork.offset < own.offset < WHOLE
+            ):
+                fork = _Fork(own.parent, fork.offset)
+            else:
+                yield fork
+                fork = own
+
+    def _add_surviving(self, final: int) -> None:
+        shard, path = self.epochs[final].shard, list(self._path(final))
+        self._add_path(final, self.surviving)
+        self._successors.update((old.parent, new.parent) for new, old in pairwise(path))
+        unknown = [
+            self.epochs[new.parent].since for new, old in pairwise(path) if old.offset is None
+        ]
+        is_final = self.epochs[final].is_final
+        self._uncertain_until[shard] = max(unknown, default=-math.inf) if is_final else math.inf
+
+    def _add_path(self, leaf: int, branch: Branch) -> None:
+        """Give a branch the writes that an epoch contains and that no branch has yet."""
+        is_own = True
+        for number, offset in self._path(leaf):
+            until, segments = WHOLE if offset is None else offset, self._segments[number]
+            branch.has_unknown_fork |= offset is None
+            if not is_own:
+                branch.inherited[number] = until
+                continue
+            if segments:
+                is_own = False
+                fork = next((each for each in segments if each.until >= until), segments[-1])
+                branch.parent = None if branch is self.surviving else fork.branch
+                branch.inherited[number] = min(until, fork.until)
+            if not segments or segments[-1].until < until:
+                segments.append(_Segment(until, branch))
+                branch.epochs.add(number)
+        ancestor = branch.parent
+        while ancestor is not None and branch.inherited:
+            ancestor.epochs |= branch.epochs - ancestor.inherited.keys()
+            ancestor = ancestor.parent
+
+    def tail(self, epoch: int) -> Branch:
+        """Return the branch for the lost writes at the end of an epoch of the surviving branch."""
+        if len(segments := self._segments[epoch]) > 1:
+            return segments[1].branch
+        if epoch not in self._tails:
+            branch = self._tails[epoch] = Branch(self.surviving)
+            branch.epochs.add(epoch)
+            branch.has_unknown_fork = True
+            branch.inherited = {fork.parent: WHOLE for fork in self._path(epoch)}
+        return self._tails[epoch]
+
+    # --- operations
+
+    def assign_epochs(self, operations: Iterable[AppOperation]) -> None:
+        """Set the epoch of each operation: from its position, or else from its node and time."""
+        for op in operations:
+            if not self.is_measured:
+                op.position = None
+            if op.position is not None:
+                op.epoch = op.position.epoch
+            elif numbers := self._by_node.get(op.node):
+                at = bisect_right(numbers, op.completion_time, key=lambda n: self.epochs[n].since)
+                op.epoch = numbers[max(at - 1, 0)]
+
+    def shard_of(self, op: AppOperation) -> str | None:
+        return None if op.epoch == NO_EPOCH else self.epochs[op.epoch].shard
+
+    def branches_of(self, op: AppOperation) -> list[Branch]:
+        """Return the branches that contain writes of an operation's epoch, oldest first."""
+        return [each.branch for each in self._segments.get(op.epoch, ())] or [self.surviving]
+
+    def place(self, write: AppOperation) -> Placement:
+        """Return the branch of an answered write, ignoring slot migrations."""
+        if write.epoch == NO_EPOCH:
+            return Placement(self.surviving, not self.is_at_risk(write))
+        epoch, segments = self.epochs[write.epoch], self._segments[write.epoch]
+        successor = self._successors.get(write.epoch)
+        position, first = write.position, segments[0]
+        if first.until == WHOLE and successor is not None:
+            # A stale primary acknowledged the write after its successor had begun.
+            is_stale = self.epochs[successor].node != epoch.node
+            if is_stale and write.pair.invoke.time > self.epochs[successor].since:
+                return Placement(self.tail(write.epoch), False)
+        if not self.is_measured:
+            return Placement(self.surviving, not self.is_at_risk(write))
+        is_certain = epoch.since >= self._uncertain_until[epoch.shard]
+        before = -1 if position is None or position.before is None else position.before
+        after = WHOLE if position is None or position.after is None else position.after
+        earliest = next(each.branch for each in segments if before < each.until)
+        latest = next(each.branch for each in segments if after <= each.until)
+        if earliest is not self.surviving:
+            return Placement(earliest if after == WHOLE else latest, is_certain)
+        if latest is self.surviving:
+            # Without a position, the write's epoch is a guess unless no other epoch follows.
+            return Placement(latest, is_certain and (position is not None or successor is None))
+        # The fork lies within the write's interval. A transaction or a blocking command takes
+        # effect at the end of its interval.
+        is_late = write.f == "exec" or write.value.name.upper().encode() in BLOCKING
+        return Placement(latest if is_late and after < WHOLE else earliest, False)
+
+    @cached_property
+    def _risk_windows(self) -> list[RiskWindow]:
+        return risk_windows(self._recorded, {"read"})
+
+    def is_at_risk(self, write: AppOperation) -> bool:
+        """Return whether a fault could have lost a write, judging by time alone."""
+        return any(
+            window.start <= write.completion_time < window.end and window.node in (None, write.node)
+            for window in self._risk_windows
+        )
+
+    def is_final(self, op: AppOperation) -> bool:
+        """Return whether no failover or restart follows an operation."""
+        if self.is_measured:
+            return op.epoch not in self._replaced_at
+        return all(op.pair.invoke.time >= window.visible_at for window in self._risk_windows)
+
+    @cached_property
+    def _migrations_until(self) -> int:
+        return max((healed for _, healed in slot_migrations(self._recorded)), default=-1)
+
+    def may_have_visited(self, write: AppOperation) -> bool:
+        """Return whether a write's slot may have moved to a shard that failed over, and back."""
+        return write.completion_time < self._migrations_until and any(
+            self.epochs[number].shard != self.shard_of(write)
+            and self.epochs[number].since > write.completion_time
+            for number in self._successors.values()
+        )
+
+    def inherits(self, branch: Branch, write: AppOperation, first: AppOperation) -> bool:
+        """Return whether a write of the parent branch precedes the fork of `branch`.
+
+        `first` is the branch's first operation.
+        """
+        if write.epoch not in branch.inherited:
+            return self.shard_of(write) != self.shard_of(first) and write.call < first.call
+        after = None if write.position is None else write.position.after
+        return after is None or after <= branch.inherited[write.epoch]
+
+    def descends_from(self, op: AppOperation, other: AppOperation) -> bool:
+        """Return whether `op` went to the epoch of `other`, or to one of its descendants."""
+        return op.epoch != NO_EPOCH and any(
+            fork.parent == other.epoch for fork in self._path(op.epoch)
+        )
+
+    @cached_property
+    def _replaced_at(self) -> dict[int, int]:
+        """For each epoch that is not final, the time from which its node may be a stale primary."""
+        surviving = {n for n, each in self._segments.items() if each[0].branch is self.surviving}
+        found = {old: self.epochs[new].since for old, new in self._successors.items()}
+        for number in self._segments.keys() - surviving:
+            epoch, others = self.epochs[number], (self.epochs[each] for each in surviving)
+            rivals = (e.since for e in others if e.shard == epoch.shard and e.until > epoch.since)
+            found[number] = min(rivals, default=OPEN)
+        return {number: min(time, self.epochs[number].until) for number, time in found.items()}
+
+    def is_after_replacement(self, op: AppOperation) -> bool:
+        """Return whether an operation's node may have been replaced by the time of the reply."""
+        return op.completion_time > self._replaced_at.get(op.epoch, math.inf)
+
+
+def _epochs_of_terms(recorded: Recorded) -> list[Epoch]:
+    """Return an epoch for each observed term of a primary, in order."""
+    replies: dict[str, list[int]] = {}
+    for p in recorded.primary_pairs:
+        if p.type == "ok" and p.done is not None and p.done.node:
+            replies.setdefault(p.done.node, []).append(p.done.time)
+    changes = [(at, shard, node) for at, shard, node in terms_of_primaries(recorded) if node]
+    named, any_shard = {node for _, _, node in changes}, changes[0][1] if changes else ""
+    changes += [
+        (min(times), any_shard, node) for node, times in replies.items() if node not in named
+    ]
+    epochs: list[Epoch] = []
+    latest: dict[str, Epoch] = {}
+    for since, shard, node in sorted(changes, key=lambda change: change[0]):
+        times = sorted(replies.get(node, ()))
+        if shard in latest and any(each.node == node for each in epochs):
+            since = _return_time(times, latest[shard].since, since)
+        elif times and times[0] > since - PROMOTION_DETECTION_DELAY_NS:
+            since = min(since, times[0])
+        latest[shard] = Epoch(node=node, shard=shard, history="", since=since, until=OPEN)
+        epochs.append(latest[shard])
+    for final in latest.values():
+        final.is_final = True
+    return epochs
+
+
+def _return_time(times: Sequence[int], after: int, observed: int) -> int:
+    """Estimate when a former primary became the primary again.
+
+    The estimate is the end of the longest gap between the node's replies since it was replaced. The
+    observed time of the promotion may be later than the node's first replies as the new primary.
+
+    Args:
+        times: The times of the node's replies, in ns and sorted.
+        after: The time at which the preceding term began.
+        observed: The time at which the node was observed as the primary again.
+    """
+    end = observed + PROMOTION_DETECTION_DELAY_NS
+    bounds = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]
+    return max(pairwise(bounds), key=lambda pair: pair[1] - pair[0])[1]

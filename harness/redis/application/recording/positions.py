@@ -1,0 +1,170 @@
+"""Places each write in the replication history of its node, from replies to INFO.
+
+The proxy sends `INFO replication` before and after writes, on the application's connection. The two
+offsets bound the write. The same replies, and those that the harness samples, also name the history
+that each primary continues. For example, n2 reports
+
+    master_replid:b  master_replid2:a  second_repl_offset:501
+
+so it has the history `a` of n1 up to offset 500. A write that n1 executed between the offsets 500
+and 540 is not in that history.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from harness.history.application_events import Epoch
+from harness.history.operations import Position
+from harness.redis.application.recording.collector import RecordedOperation
+from harness.redis.resp import error_text
+
+_FIELD: Final = re.compile(
+    rb"\n(role|run_id|master_replid2?|(?:master|second)_repl_offset|repl_backlog_active|log_\w+)"
+    rb":([^\r]*)"
+)
+# INFO shows that a node has had no data since it started if it contains these lines...
+_NEVER_WRITTEN: Final = (b"\nloading:0\r", b"\nrdb_changes_since_last_save:0\r", b"# Keyspace\r")
+# ...and no line that shows a key, a function library, or a save, which resets the count of changes.
+_HAS_DATA: Final = re.compile(rb"\ndb\d+:|\n(?:number_of_libraries|rdb_saves):[1-9]")
+# A server that returns one of these errors will answer a later probe.
+_TRANSIENT_ERRORS: Final = ("BUSY", "LOADING", "NOAUTH", "ERR Can't execute")
+
+
+class Probe(NamedTuple):
+    """A primary's position at one moment. Redis has no offset while it has no backlog."""
+
+    epoch: int
+    offset: int | None
+
+
+class _Replication(NamedTuple):
+    """The replication state in a reply to INFO; see `Epoch` for the fields."""
+
+    history: bytes
+    offset: int | None
+    parent: bytes | None
+    fork: int | None
+
+
+def _replication_in(fields: Mapping[bytes, bytes]) -> _Replication | None:
+    """Return the replication state of Redis or of the reference MemoryDB; None without one."""
+
+    def number(name: bytes) -> int | None:
+        text = fields.get(name, b"")
+        return int(text) if text.isdigit() and len(text) < 20 else None
+
+    if history := fields.get(b"log_history"):
+        parent = fields.get(b"log_parent_history")
+        return _Replication(history, number(b"log_offset"), parent, number(b"log_fork_offset"))
+    # Without a run id, a restart could go unnoticed.
+    if not (history := fields.get(b"master_replid")) or not fields.get(b"run_id"):
+        return None
+    offset = number(b"master_repl_offset") if fields.get(b"repl_backlog_active") == b"1" else None
+    # `second_repl_offset` is the first offset that is not shared, or -1 without a parent.
+    if not (first_own := number(b"second_repl_offset")):
+        return _Replication(history, offset, None, None)
+    return _Replication(history, offset, fields.get(b"master_replid2"), first_own - 1)
+
+
+class EpochLog:
+    """Collects the epochs of a run. Times are on the recorder's clock.
+
+    Attributes:
+        unmeasured: Why some writes have no position; None while all have one.
+    """
+
+    def __init__(self, shards: Mapping[str, str]) -> None:
+        """`shards` has the shard of each node."""
+        self.unmeasured: str | None = None
+        self._shards = shards
+        self._epochs: list[Epoch] = []
+        self._numbers: dict[tuple[str, bytes, bytes], int] = {}
+
+    def observe(self, node: str, info: bytes, time: int, run_id: bytes = b"") -> Probe | None:
+        """Record a reply to INFO, and return its position; None unless the node is a primary.
+
+        `run_id` is needed if the reply has only the section on replication.
+        """
+        fields = {b"run_id": run_id, **dict(_FIELD.findall(info))}
+        # A replica's parent fields describe when it reconnected, not where the history forked.
+        if fields.get(b"role") == b"slave":
+            return None
+        if (found := _replication_in(fields)) is None:
+            self.unmeasured = f"{node} reports no replication id or no run id in INFO"
+            return None
+        number = self._numbers.setdefault(
+            (node, fields[b"run_id"], found.history), len(self._epochs)
+        )
+        if number == len(self._epochs):
+            process, history = fields[b"run_id"].decode("latin-1"), found.history.decode("latin-1")
+            shard = self._shards.get(node, node)
+            self._epochs.append(
+                Epoch(node=node, shard=shard, process=process, history=history, since=time, until=0)
+            )
+        epoch = self._epochs[number]
+        epoch.since, epoch.until = min(epoch.since, time), max(epoch.until, time)
+        if epoch.parent is None and found.parent is not None:
+            epoch.parent, epoch.fork = found.parent.decode("latin-1"), found.fork
+        if not run_id and all(line in info for line in _NEVER_WRITTEN):
+            epoch.began_empty |= epoch.process != "" and not _HAS_DATA.search(info)
+        return Probe(number, found.offset)
+
+    def note_refusal(self, node: str, error: str) -> None:
+        """Record that a node replied to INFO with an error."""
+        if not error.startswith(_TRANSIENT_ERRORS):
+            remedy = "; grant the user +info" * error.startswith("NOPERM")
+            self.unmeasured = f"{node} refused INFO with {error[:100]}{remedy}"
+
+    def mark_final(self, probe: Probe) -> None:
+        self._epochs[probe.epoch].is_final = True
+
+    def in_history_time(self, since: Callable[[int], int]) -> list[Epoch]:
+        """Return the epochs. `since` converts a time of the recorder's clock to history time."""
+        return [replace(e, since=since(e.since), until=since(e.until)) for e in self._epochs]
+
+
+class ConnectionProbes:
+    """Gives each write on a connection the interval between the probes around it.
+
+    Attributes:
+        has_answer: Whether the server has answered a probe.
+    """
+
+    def __init__(self, log: EpochLog, node: str) -> None:
+        self.has_answer = False
+        self._log, self._node = log, node
+        self._run_id = b""  # only the connection's first probe reports it
+        self._latest: Probe | None = None
+        # The writes since the latest probe, each with the time at which MONITOR showed it.
+        self._open: list[tuple[RecordedOperation, int | None]] = []
+
+    def add(self, operations: Iterable[RecordedOperation], executed_ns: int | None) -> None:
+        """Begin the intervals of the writes among the operations of an answered command."""
+        for op in operations:
+            if op.f != "read" and self.has_answer:
+                self._open.append((op, executed_ns))
+                if self._latest is not None:
+                    op.position = Position(self._latest.epoch, self._latest.offset)
+
+    def on_reply(self, info: bytes, time: int) -> None:
+        """Process the reply to a probe, which ends the open intervals."""
+        if info[0] in b"-!":
+            self._log.note_refusal(self._node, error_text(info) or "")
+            return
+        probe = self._log.observe(self._node, info, time, self._run_id)
+        if not self.has_answer:
+            self.has_answer, self._run_id = True, dict(_FIELD.findall(info)).get(b"run_id", b"")
+        before, self._latest = self._latest, probe
+        for op, executed_ns in self._open:
+            if probe is None or before is None or before.epoch != probe.epoch:
+                op.position = None  # the node's role changed, so the write may be in either epoch
+            elif probe.offset is None:
+                op.position = Position(probe.epoch, executed=executed_ns)
+            else:
+                op.position = Position(probe.epoch, before.offset, probe.offset)
+        self._open.clear()

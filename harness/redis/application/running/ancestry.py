@@ -1,0 +1,87 @@
+"""Samples the replication ancestry of the nodes while an application runs.
+
+A node remembers only its previous replication id. The probes on the application's connections miss
+a primary that received no write, so without these samples a chain of failovers could have a gap.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from typing import Final
+
+import redis.exceptions as rx
+
+from harness.redis.application.recording.positions import EpochLog, Probe
+from harness.redis.application.running.existing_servers import control_connection
+from harness.redis.client import ConnectFailed, WrongReply
+from harness.running.context import RunContext
+
+TIMEOUT_S: Final = 2.0
+POLL_S: Final = 0.05  # the interval at which the observed roles are compared
+MAX_SAMPLE_AGE_S: Final = 1.0  # a restart may be too short to show as a role change
+
+
+class AncestrySampler:
+    """Sends INFO to each node at every role change, and periodically.
+
+    Attributes:
+        log: The epochs that were observed.
+    """
+
+    def __init__(self, run: RunContext) -> None:
+        shards = run.target.topology().shards
+        self.log = EpochLog({node: shard.name for shard in shards for node in shard.nodes})
+        self._run = run
+        self._tasks: list[asyncio.Task[None]] = []
+
+    async def start(self) -> bool:
+        """Start sampling if the primaries report their positions, and return whether they do."""
+        target = self._run.target
+        if target.leaderless or target.features.any_node:
+            self.log.unmeasured = "every node of this target accepts writes"
+        elif "INFO" in {*self._run.spec.without, *getattr(target, "missing_commands", ())}:
+            self.log.unmeasured = "INFO is not available"
+        elif not any(await asyncio.gather(*map(self._sample, target.topology().primaries))):
+            self.log.unmeasured = self.log.unmeasured or "no primary replied to INFO"
+        if self.log.unmeasured is None:
+            self._tasks = [asyncio.create_task(self._follow(node)) for node in self._run.env.nodes]
+        return bool(self._tasks)
+
+    async def stop(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def sample_final_primaries(self) -> None:
+        """Mark the epochs to which the final read will go."""
+        primaries = self._run.target.topology().primaries if self._tasks else ()
+        for probe in filter(None, await asyncio.gather(*map(self._sample, primaries))):
+            self.log.mark_final(probe)
+
+    async def _follow(self, node: str) -> None:
+        primaries = self._run.primaries
+        while True:
+            changes = len(primaries.changes), len(primaries.roles)
+            due = time.monotonic() + MAX_SAMPLE_AGE_S
+            await self._sample(node)
+            while changes == (len(primaries.changes), len(primaries.roles)):
+                if time.monotonic() >= due:
+                    break
+                await asyncio.sleep(POLL_S)
+
+    async def _sample(self, node: str) -> Probe | None:
+        """Return a node's position; None if it is not a primary or does not reply."""
+        connection = control_connection(self._run, node)
+        try:
+            async with asyncio.timeout(TIMEOUT_S):
+                await connection.open()
+                (info,) = await connection.calls(("INFO",))
+        except (ConnectFailed, rx.RedisError, OSError, WrongReply):
+            return None
+        finally:
+            await connection.close()
+        if isinstance(info, Exception):
+            self.log.note_refusal(node, str(info))
+            return None
+        return self.log.observe(node, str(info).encode(), time.monotonic_ns())
