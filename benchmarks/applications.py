@@ -1,20 +1,28 @@
 """The CPU time that the harness adds to an application, as a multiple of redis-server's.
 
     python benchmarks/applications.py [--commands 1000000] [--connections 1 8 64]
+    python benchmarks/applications.py --failover [bullmq rate-limiter] [--rate-factor 1 10]
 
 A shop sends pipelines of ten commands on sessions, carts, counters and queues: first directly to a
 redis-server, then as the application of `harness run`. The added time is that of the whole run,
 with all its processes, minus the shop's and minus the server's in the direct run. It includes the
 start, the recorder, the MONITOR observer, the final read, the checks and the report. Needs
 redis-server on PATH.
+
+--failover measures `harness check` for the programs in libraries/ instead. Each runs without
+faults, and with a primary that is partitioned for 1.5 s and then replaced. The ratio compares the
+CPU time of the two checks. The program's ledger counts missing items, and the harness counts lost
+writes; one BullMQ job takes several writes. Needs Node.js, and installs the libraries with npm.
 """
 
 from __future__ import annotations
 
 import argparse
+import json
 import os
 import random
 import shlex
+import shutil
 import socket
 import subprocess
 import sys
@@ -22,8 +30,15 @@ import tempfile
 import time
 from pathlib import Path
 
+from bug_reports import install
+
 USERS = 20_000
 PIPELINE_DEPTH = 10
+HARNESS = sys.executable, "-m", "harness"
+PROGRAMS = Path(__file__).resolve().parent / "libraries"
+LIBRARY_PROGRAMS = {"bullmq": "bullmq_jobs.cjs", "rate-limiter": "rate_limiter.cjs"}
+PACKAGES = "bullmq@6.9.0", "ioredis@5.11.1", "rate-limiter-flexible@11.7.1"
+FAILOVER_ROW = "{:<14}{:>7}{:>10}{:>14}{:>9}{:>13}{:>9}{:>9}{:>7}{:>6}"
 
 
 def random_request(rng: random.Random, number: int) -> bytes:
@@ -84,7 +99,7 @@ def measure_harness_overhead(commands: int, connections: int, folder: Path) -> N
     program = [sys.executable, __file__, "--commands", str(commands)]
     program += ["--connections", str(connections), "--shop", str(shop_cpu_file)]
     run = subprocess.Popen(
-        [sys.executable, "-m", "harness", "run", "--target", "redis", "--nodes", "1", "--quiet",
+        [*HARNESS, "run", "--target", "redis", "--nodes", "1", "--quiet",
          "--results", str(folder), "--application", shlex.join(program)],
         stdout=subprocess.DEVNULL,
     )  # fmt: skip
@@ -96,12 +111,83 @@ def measure_harness_overhead(commands: int, connections: int, folder: Path) -> N
           f"{added_s / server_s:>7.1f}{peak_mb:>6.0f}", flush=True)  # fmt: skip
 
 
+def record_library(program: Path, seconds: int, factor: int, folder: Path, *, lossy: bool) -> None:
+    """Run a library's program, and store the run and the program's ledger in `folder`."""
+    application = ["env", f"SECONDS={seconds}", f"RATE_FACTOR={factor}"]
+    application += [f"LEDGER={folder / 'ledger.json'}", "node", str(program)]
+    command = [*HARNESS, "run", "--target", "redis", "--nodes", "2", "--seed", "1", "--quiet"]
+    command += ["--results", str(folder), "--application", shlex.join(application)]
+    if lossy:
+        at_s, until_s = seconds / 2, seconds / 2 + 2
+        plan = [
+            {"at_s": at_s, "fault": "partition-primary", "arguments": {}, "until_s": until_s},
+            {
+                "at_s": at_s + 1.5,
+                "fault": "failover",
+                "arguments": {"to": "n2"},
+                "until_s": until_s,
+            },
+        ]
+        (folder / "plan.json").write_text(json.dumps(plan))
+        command += ["--plan", str(folder / "plan.json")]
+    run = subprocess.run(command, capture_output=True, text=True, check=False)
+    if run.returncode not in (0, 1, 2) or not (folder / "ledger.json").exists():
+        sys.exit(f"the run of {program.name} did not finish:\n{run.stdout}{run.stderr}")
+
+
+def measure_failover_check(name: str, programs: Path, seconds: int, factor: int) -> None:
+    """Print two table rows: the cost of checking a library's run without and with a failover."""
+    cpu_s = {}
+    for fault in "none", "failover":
+        folder = Path(tempfile.mkdtemp(dir=programs))
+        program = programs / LIBRARY_PROGRAMS[name]
+        record_library(program, seconds, factor, folder, lossy=fault == "failover")
+        check = subprocess.Popen([*HARNESS, "check", folder / "latest"], stdout=subprocess.DEVNULL)
+        cpu_s[fault], peak_mb = wait_for_resource_usage(check)
+        if check.returncode not in (0, 1, 2):
+            sys.exit(f"the check of {name} ended with exit code {check.returncode}")
+        ledger = json.loads((folder / "ledger.json").read_text())
+        checks = json.loads((folder / "latest/results.json").read_text())["claims"]
+        violations = checks["kept-writes"]["evidence"].get("violations_by_id", {})
+        row = FAILOVER_ROW.format(
+            name, factor, fault, ledger["acknowledged"], ledger["missing_count"],
+            violations.get("application-write-lost", 0),
+            ("valid", "invalid", "unknown")[check.returncode],
+            f"{cpu_s[fault]:.1f}", f"{cpu_s[fault] / cpu_s['none']:.1f}", f"{peak_mb:.0f}",
+        )  # fmt: skip
+        print(row, flush=True)
+
+
+def measure_libraries(args: argparse.Namespace, folder: Path) -> None:
+    """Install the libraries, and print the table of --failover."""
+    modules = install(PACKAGES, (args.libraries or folder / "packages").resolve(), python=False)
+    # Node.js prefers the nearest node_modules to NODE_PATH, so the programs must leave the project.
+    programs = shutil.copytree(PROGRAMS, folder / "programs")
+    (programs / "node_modules").symlink_to(modules)
+    print(FAILOVER_ROW.format("library", "factor", "fault", "acknowledged", "missing",
+                              "lost writes", "verdict", "check s", "ratio", "MB"))  # fmt: skip
+    for name in args.failover or LIBRARY_PROGRAMS:
+        for factor in args.rate_factor:
+            measure_failover_check(name, programs, args.seconds, factor)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--commands", type=int, nargs="+", default=[1_000_000])
     parser.add_argument("--connections", type=int, nargs="+", default=[1, 8, 64])
     parser.add_argument("--shop", type=Path, help=argparse.SUPPRESS)
+    group = parser.add_argument_group("real libraries")
+    group.add_argument("--failover", nargs="*", choices=LIBRARY_PROGRAMS, help="[both]")
+    group.add_argument("--seconds", type=int, default=30, help="duration of each run [30]")
+    group.add_argument(
+        "--rate-factor", type=int, nargs="+", default=[1], help="multiples of the base rate [1]"
+    )
+    group.add_argument("--libraries", type=Path, help="keep the installed packages here")
     args = parser.parse_args()
+    if args.failover is not None:
+        with tempfile.TemporaryDirectory() as folder:
+            measure_libraries(args, Path(folder))
+        return
     if args.shop:
         address = os.environ["REDIS_HOST"], int(os.environ["REDIS_PORT"])
         run_shop_workload(address, args.commands[0], args.connections[0])
