@@ -28,6 +28,7 @@ from harness.redis.application.checking.checks import (
 from harness.redis.application.checking.confirmation_results import WithConfirmation, model_defects
 from harness.redis.application.checking.connections import InterruptionChecker, RetriedWritesChecker
 from harness.redis.application.checking.coverage_check import EnoughWritesChecked
+from harness.redis.application.checking.error_replies import ErrorReplies
 from harness.redis.application.checking.replicas import ReplicaValuesChecker
 from harness.redis.application.checking.symptoms.resubscribed import Resubscribed
 from harness.redis.application.checking.symptoms.stale_primary import StalePrimary
@@ -76,6 +77,7 @@ class Application(UsesCommands):
         super().__init__(options)
         self._model = model_of_commands(options.target.answers_as or options.server)
         self.analyzer = Analyzer(self._model)
+        self._error_replies = ErrorReplies()
 
     @staticmethod
     def by_driver(name: str, options: WorkloadOptions) -> Application:
@@ -121,9 +123,8 @@ class Application(UsesCommands):
         remove_long_values(history, self._model)
 
     def notes(self) -> Sequence[str]:
-        """Return the limitations of this run's checks, to print with the verdict."""
-        unjudged: Sequence[str] = self._model.unjudged
-        return unjudged
+        """Return the limitations of this run's checks and its error replies, to print."""
+        return [*self._model.unjudged, *self._error_replies.notes]
 
     def generator(self) -> Generator:
         raise UsageError(
@@ -134,6 +135,7 @@ class Application(UsesCommands):
         """Return the checkers by name."""
         return {
             **self.claims_of_database(),
+            "error-replies": self._error_replies,
             "replica-values": ReplicaValuesChecker(self._model),
             "interrupted": InterruptionChecker(),
             "sent-again": RetriedWritesChecker(),

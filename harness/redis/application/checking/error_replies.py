@@ -1,0 +1,247 @@
+"""The check `error-replies`: whether the servers accepted most of an application's writes.
+
+An application that ignores its errors can run to its end without storing anything. The other checks
+then find no violation, although they tested almost nothing.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import Counter
+from collections.abc import Hashable, Iterator, Sequence
+from typing import Any, Final, NamedTuple
+
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.application_events import TrafficSeen
+from harness.history.client_activity import ClientActivity
+from harness.history.columns import freeze
+from harness.history.operations import Pair, unclassified
+from harness.history.recorded import Recorded
+from harness.history.recorded_commands import command_of, group_of
+from harness.history.sentences import format_count, join_with_and
+from harness.redis.application.checking.formatting import is_error
+from harness.redis.application.checking.symptoms.base import activity_of
+from harness.redis.application.checking.symptoms.recovery import MIN_GRACE_NS, Recovery
+from harness.redis.application.recording.command_classes import DATABASE_WIDE_COMMANDS
+from harness.redis.command_table import COMMANDS
+
+MAX_LISTED_ERRORS: Final = 3
+MAX_STORED_ERRORS: Final = 20
+MAX_MESSAGE_CHARS: Final = 80
+# A command that never succeeded makes a run unknown if it was refused at least this often, and in
+# at least this fraction of all writes. Heartbeats may outnumber the writes that matter.
+MIN_REFUSALS_OF_COMMAND: Final = 10
+MIN_FRACTION_OF_COMMAND: Final = 0.1
+# Errors that a client handles by sending the command again. EXECABORT may hide a redirection.
+_ROUTINE: Final = frozenset({"ASK", "EXECABORT", "MOVED", "NOSCRIPT", "REDIRECT", "TRYAGAIN"})
+# Errors that no outage causes.
+_PERMANENT: Final = frozenset({"CROSSSLOT", "NOPERM", "WRONGTYPE"})
+_WRITES: Final = COMMANDS.named("write")
+_ABORT_PREFIX: Final = "EXECABORT Transaction discarded because of: "  # the real error follows
+_ERROR_CODE: Final = re.compile(r"[A-Z]{3,}\b")
+
+
+class _Error(NamedTuple):
+    """An error reply.
+
+    Attributes:
+        message: The reply's text, or only its code if the history has no text.
+        is_result: The server executed the command, so the error may be intended, as BUSYGROUP is.
+    """
+
+    code: str
+    message: str
+    command: str
+    pair: Pair
+    is_result: bool = False
+
+
+class ErrorReplies:
+    """Counts the error replies, and is unknown if the servers refused most writes.
+
+    A refusal does not count if a fault caused it, or if it is routine and a retry succeeded.
+
+    Attributes:
+        notes: The most frequent errors of the last valid history, to print with the verdict.
+    """
+
+    def __init__(self) -> None:
+        self.notes: list[str] = []
+
+    def applies_to(self, recorded: Recorded) -> bool:
+        """Return False for the runs of earlier releases, which keep their verdicts."""
+        return any(event.what.epochs is not None for event in recorded.events.of(TrafficSeen))
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        errors = [error for pair in recorded.pairs for error in _errors_of(pair)]
+        activity = activity_of(recorded) or ClientActivity()
+        queued = _refusals_in_transactions(activity, errors)
+        self.notes = []
+        if not errors and not queued:
+            evidence: dict[str, Any] = {"errors": [], "refused_writes": 0}
+            return Verdict(valid=True, why="no command on a key got an error", evidence=evidence)
+        writes = _Writes(recorded, Recovery(recorded, activity))
+        refused = Counter((e.code, e.command) for e in errors if writes.is_refusal(e))
+        if writes.has_stopped:
+            refused += Counter(dict(queued.most_common(1)))  # one refusal for each transaction
+        counts = Counter((error.code, error.command) for error in errors) + queued
+        messages = {(error.code, error.command): error.message for error in reversed(errors)}
+        evidence = {
+            "errors": [
+                {"code": code, "command": name, "count": count, "refused": refused[code, name],
+                 "example": messages.get((code, name), code)}
+                for (code, name), count in counts.most_common(MAX_STORED_ERRORS)
+            ],
+            "refused_writes": refused.total(),
+        }  # fmt: skip
+        total = refused.total() + writes.accepted
+        hopeless = Counter({k: n for k, n in refused.items() if k[1] not in writes.commands})
+        if refused.total() > writes.accepted:
+            why = f"the servers refused {refused.total():,} of {format_count(total, 'write')}"
+        elif hopeless.total() >= max(MIN_REFUSALS_OF_COMMAND, MIN_FRACTION_OF_COMMAND * total):
+            names = join_with_and(sorted({name for _, name in hopeless}), MAX_LISTED_ERRORS)
+            why, refused = f"the servers refused every {names}", hopeless
+        else:
+            self.notes = [f"the most frequent error replies were {_describe(counts)}"]
+            return Verdict(valid=True, why=self.notes[0], evidence=evidence)
+        why += f", so the run tested too little: {_describe(refused)}"
+        if " " in (example := messages.get(refused.most_common(1)[0][0], "")):
+            why += f"; for example, {example}"
+        return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+
+
+class _Writes:
+    """The writes that the servers executed, from which it follows which errors are refusals.
+
+    Attributes:
+        accepted: The number of successful writes, including those that a large history omits.
+        commands: The commands that were executed at least once.
+        has_stopped: No write was executed in the last seconds in which the database worked.
+    """
+
+    def __init__(self, recorded: Recorded, recovery: Recovery) -> None:
+        self._recovery = recovery
+        verified = [event.what.verified for event in recorded.events.of(TrafficSeen)]
+        omitted = (item for each in verified if each for item in each.omitted.items())
+        self.accepted = sum(count for f, count in omitted if f != "read")
+        self._is_sampled = self.accepted > 0
+        self.commands: set[str] = set()
+        self._last_by_target: dict[Hashable, int] = {}
+        self._last_by_node: dict[str | None, int] = {}
+        self._last_script = 0
+        for pair in recorded.pairs:
+            if pair.done is not None and pair.type == "ok" and pair.invoke.f != "read":
+                self._add(pair, pair.done.node)
+        self._last = max(self._last_by_node.values(), default=0)
+        self.has_stopped = recovery.working_ns(self._last, recovery.until) >= MIN_GRACE_NS
+        self._injected = [
+            (began.time, math.inf if ended is None else ended.ended or ended.time, code)
+            for began, ended in recorded.events.faults()
+            if began.what.fault == "command" and (code := began.what.did.get("error"))
+        ]
+
+    def _add(self, pair: Pair, node: str | None) -> None:
+        command, time = command_of(pair), pair.invoke.time
+        # The history has a copy of a flush for each group of keys.
+        if command.name.upper().encode() in DATABASE_WIDE_COMMANDS:
+            return
+        self._last_by_node[node] = self._last_by_target[_target(pair)] = time
+        if pair.invoke.f != "write":
+            self._last_script = time
+        if not is_error(command.reply):
+            self.commands.add(_label(pair))
+            # A poll of an empty queue stores nothing.
+            self.accepted += command.reply is not None or pair.invoke.f != "write"
+
+    def is_refusal(self, error: _Error) -> bool:
+        """Return whether an error rejected a write for a reason that the run does not excuse."""
+        code, time = error.code, error.pair.invoke.time
+        if error.pair.invoke.f == "read":
+            return False
+        if error.is_result:
+            is_whole = error.pair.invoke.f != "exec"
+            return is_whole and (code == "WRONGTYPE" or (code != "BUSYGROUP" and not self.accepted))
+        replied = error.pair.outcome.time
+        if any(
+            code == each and since <= replied and time <= end for since, end, each in self._injected
+        ):
+            return False
+        if code in _PERMANENT or (self.has_stopped and time > self._last):
+            return True
+        return not (code in _ROUTINE and self._was_retried(error)) and not self._in_outage(replied)
+
+    def _was_retried(self, error: _Error) -> bool:
+        time, node = error.pair.invoke.time, error.pair.outcome.node
+        if error.code == "NOSCRIPT":  # the keys of a script are known only once it has run
+            return self._last_script > time
+        # A sample may lack the retry, but shows whether the client reaches other nodes.
+        return self._last_by_target.get(_target(error.pair), 0) > time or (
+            self._is_sampled
+            and any(last > time and other != node for other, last in self._last_by_node.items())
+        )
+
+    def _in_outage(self, time: int) -> bool:
+        """Return whether a fault disabled the database at `time`, or shortly before."""
+        recovery, since = self._recovery, time - MIN_GRACE_NS
+        return any(fault.since <= time for fault in recovery.faults) and (
+            any(fault.since <= time and since <= fault.down_until for fault in recovery.faults)
+            or recovery.working_ns(since, time) < min(time, MIN_GRACE_NS)
+        )
+
+
+def _errors_of(pair: Pair) -> Iterator[_Error]:
+    """Yield the errors in an operation's reply. A transaction may have several."""
+    if pair.done is None:
+        return
+    if pair.done.error is not None:
+        message = pair.done.error.removeprefix(unclassified("")).removeprefix(_ABORT_PREFIX)
+        if code := _ERROR_CODE.match(message):
+            yield _Error(code[0], message[:MAX_MESSAGE_CHARS], _label(pair), pair)
+    elif pair.type == "ok" and pair.invoke.f != "other":
+        for args, reply in command_of(pair).results:
+            if isinstance(reply, list | tuple) and is_error(reply):
+                text = str(reply[0][1])[:MAX_MESSAGE_CHARS]
+                yield _Error(text, text, str(args[0]).upper(), pair, is_result=True)
+
+
+def _refusals_in_transactions(
+    activity: ClientActivity, errors: Sequence[_Error]
+) -> Counter[tuple[str, str]]:
+    """Count the writes that were refused after MULTI until the run ended, by code and command.
+
+    These writes are not operations of the history, so only the summary of the clients has them.
+    """
+    recorded = {(error.code, error.command) for error in errors}
+    counts = Counter[tuple[str, str]]()
+    for streak in activity.streaks:
+        kind = streak.code, streak.command
+        is_lasting = streak.ended is None and streak.code.isupper()
+        if is_lasting and streak.command in _WRITES and kind not in recorded:
+            counts[kind] += streak.count
+    return counts
+
+
+def _label(pair: Pair) -> str:
+    """Return the name of a command, or of a transaction with its first command."""
+    command = command_of(pair)
+    if command.name == "EXEC" and command.commands:
+        return f"MULTI with {str(command.commands[0][0]).upper()}"
+    return command.name.upper()
+
+
+def _target(pair: Pair) -> Hashable:
+    """Return a value that is equal for a write and its retry."""
+    return freeze(group_of(pair)), command_of(pair).name
+
+
+def _describe(counts: Counter[tuple[str, str]]) -> str:
+    """Describe the most frequent errors, as in `MOVED (90, mostly to SET) and OOM (1 to SET)`."""
+    by_code: dict[str, Counter[str]] = {}
+    for (code, command), count in counts.items():
+        by_code.setdefault(code, Counter())[command] = count
+    texts = []
+    for code, commands in sorted(by_code.items(), key=lambda each: -each[1].total()):
+        mostly = ", mostly" * (len(commands) > 1)
+        texts.append(f"{code} ({commands.total():,}{mostly} to {commands.most_common(1)[0][0]})")
+    return join_with_and(texts, MAX_LISTED_ERRORS)
