@@ -11,14 +11,22 @@ import contextlib
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
+from msgspec import structs
+
+from harness.checkers import guarantees
+from harness.checkers.coverage import missing_operations
 from harness.checkers.guarantees import applicable_record
 from harness.environments.protocol import CanReplay
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
 from harness.history import events
+from harness.history.application_events import TrafficSeen
 from harness.history.files import encode, read_history
-from harness.history.record import Hashes, Plan, Results, RunRecord
+from harness.history.record import Hashes, Plan, Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
+from harness.history.sentences import join_with_and
+from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.judge import judge as judge_recorded
+from harness.judging.principal import with_principal_results
 from harness.report.page import write_report
 from harness.results import Run, history_hash
 from harness.running.building.assembly import assemble
@@ -28,6 +36,7 @@ from harness.running.execution.runner import Runner
 from harness.running.phases import Phase, RecordingWorkload
 from harness.running.resolution.resolving import complete_record, recorded_guarantees, workload_of
 from harness.spec import APPLICATION, Spec
+from harness.verdicts import UNKNOWN, worst
 from harness.workloads.base import Workload
 
 # The exceptions that checkers raise when a history was recorded by a different workload.
@@ -35,6 +44,8 @@ WORKLOAD_MISMATCH_ERRORS = (ValueError, TypeError, LookupError, AttributeError)
 # How often a run's counterexamples may be replayed on a fault-free server. A replay can show that
 # one was only a defect of the model, and excluding it can reveal further counterexamples.
 MAX_REPLAYS = 3
+# The checks that earlier releases could decide without the positions of an application's writes.
+CHECKS_NEEDING_POSITIONS = ("kept-writes", "linearizable", "judged-keys")
 
 
 @dataclass(frozen=True)
@@ -224,6 +235,8 @@ def load_checked_run(folder: Run) -> CheckedRun:
 def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     """Check a stored run again, even if its folder is read-only.
 
+    A run that was recorded without positions keeps the stored results that now need positions.
+
     Raises:
         UsageError: The history is unreadable or does not match the workload.
     """
@@ -233,11 +246,67 @@ def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
         raise UsageError(str(e)) from e
     except WORKLOAD_MISMATCH_ERRORS as e:
         raise UsageError(f"{folder.history} does not match the workload in test.json: {e}") from e
+    checked = replace(checked, results=_with_stored_results(checked))
     try:
         folder.write_results(checked.results)
     except HistoryError as e:
         checked.results.warnings.append(f"the verdict could not be saved: {e}")
     return checked
+
+
+def _with_stored_results(checked: CheckedRun) -> Results:
+    """Return a recheck's results, with the stored results of the checks that it cannot decide."""
+    results, recorded = checked.results, checked.recorded
+    if not _is_complete_without_positions(recorded):
+        return results
+    try:
+        stored = checked.run.read_results()
+    except HarnessError:  # the run was never checked
+        return results
+    kept = _no_longer_decided(stored, checked)
+    claims = results.claims | kept
+    # A violation that the target's guarantees allow counts only through this separate check.
+    if guarantees.CLAIM in stored.claims and not all(check.judged for check in kept.values()):
+        claims[guarantees.CLAIM] = stored.claims[guarantees.CLAIM]
+    valid = worst(check.valid for check in claims.values() if check.judged)
+    if not kept or valid not in (stored.valid, results.valid):
+        return results
+    warning = (
+        f"kept the stored result of {join_with_and([*kept])}, which this release cannot decide "
+        "again: an earlier release recorded the run without the positions of its writes; repeat "
+        "the run to measure them"
+    )
+    summary = stored if valid == stored.valid else results
+    results = structs.replace(
+        results, claims=claims, warnings=[*results.warnings, warning], valid=valid, why=summary.why,
+        headline=summary.headline, violations=summary.violations, by_settings=summary.by_settings,
+        guarantees=summary.guarantees,
+    )  # fmt: skip
+    return with_principal_results(results, checked.workload, checked.workload.claims(), recorded)
+
+
+def _is_complete_without_positions(recorded: Recorded) -> bool:
+    """Return whether a history is an earlier release's recording, and lacks no line."""
+    return (
+        any(event.what.epochs is None for event in recorded.events.of(TrafficSeen))
+        and bool(recorded.events.of(events.Ended))
+        and not any(missing_operations(recorded))
+    )
+
+
+def _no_longer_decided(stored: Results, checked: CheckedRun) -> dict[str, Verdict]:
+    """Return the stored results of the checks that are unknown only for lack of positions."""
+    now = {name: check.valid for name, check in checked.results.claims.items()}
+    undecided = {
+        name: check
+        for name, check in stored.claims.items()
+        if name in CHECKS_NEEDING_POSITIONS and name in now
+        # Finding no loss does not refute a stored loss while some writes are undetermined.
+        if now[name] == UNKNOWN
+        or (now[name] is True and check.valid is False and now.get("judged-keys") == UNKNOWN)
+    }
+    undecided, _ = apply_blind_spots(undecided, checked.workload.claims(), checked.recorded)
+    return {name: check for name, check in undecided.items() if check.valid != UNKNOWN}
 
 
 def redact_long_values(folder: Run) -> None:
