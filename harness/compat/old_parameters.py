@@ -33,7 +33,6 @@ RENAMED_PARAMETERS: Final = {
     "harness.judging.causes:likely_cause": {"by": "exposed_by", "node": "acked_by"},
     "harness.models.semaphore:never_negative": {"first": "balance", "given": "deposits", "taken": "withdrawals"},
     "harness.points:subscribe_to_marks": {"tell": "listener"},
-    "harness.redis.application.checking.loss_effects:effective_lost_writes": {"writes": "lost"},
     "harness.redis.application.checking.search:connected_key_components": {"doubtful": "suspects"},
     "harness.redis.application.recording.ordering:groups_needing_full_values": {"made": "recorded"},
     "harness.redis.application.recording.values:commands_in": {"words": "args"},
