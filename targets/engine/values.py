@@ -185,6 +185,11 @@ class Stream:
         return len(self.entries)
 
     @property
+    def removed(self) -> int:
+        """The number of entries that were deleted or trimmed."""
+        return self.added - len(self.entries)
+
+    @property
     def first_id(self) -> StreamId:
         return self.entries.peekitem(0)[0] if self.entries else FIRST_ID
 

@@ -52,6 +52,14 @@ def test_every_check_keeps_its_verdict(name: str, tmp_path: Path) -> None:
     pipeline.report(checked)
 
 
+def test_the_model_finds_the_writes_that_a_restart_lost(tmp_path: Path) -> None:
+    """The application took longer to start than the server took to restart."""
+    run = sample("counter-kill", tmp_path)
+    (run.path / "results.json").unlink()
+    claims = pipeline.recheck_run(run).results.claims
+    assert (claims["kept-writes"].valid, claims["linearizable"].valid) == (False, True)
+
+
 @pytest.mark.usefixtures("undecided")
 @pytest.mark.parametrize(("name", "valid"), [("cache-fo", False), ("queue-fo", True)])
 def test_an_undecided_check_keeps_its_result(name: str, valid: bool, tmp_path: Path) -> None:

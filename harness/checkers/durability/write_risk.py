@@ -63,7 +63,7 @@ def risk_windows(recorded: Recorded, reads: Container[str]) -> list[RiskWindow]:
         reads: The kinds of operation that cannot write.
     """
     failover_windows = [window for each in failovers(recorded, reads) for window in each.windows]
-    return [*failover_windows, *_data_reload_windows(recorded)]
+    return [*failover_windows, *data_reload_windows(recorded)]
 
 
 def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
@@ -116,7 +116,7 @@ def slot_migrations(recorded: Recorded) -> Iterator[tuple[int, int]]:
             yield began.time, recorded.ended_at if ended is None else ended.ended or ended.time
 
 
-def _data_reload_windows(recorded: Recorded) -> Iterator[RiskWindow]:
+def data_reload_windows(recorded: Recorded) -> Iterator[RiskWindow]:
     """Yield the at-risk intervals for faults that reload data from disk or another shard.
 
     Such faults put every earlier write at risk of being lost.

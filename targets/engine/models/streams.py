@@ -84,6 +84,7 @@ def _with_uncertainty_handling(rule: Rule) -> Rule:
         if is_error(sent.seen):  # errors such as NOGROUP do not depend on unknown ids or trimming
             return keyspace.check(sent, time_ms=0)
         before = {key: values[key] for key in sent.keys if is_uncertain(values.get(key))}
+        removed = {key: stream.removed for key, stream in before.items()}
         if not sent.entry.write:  # callers do not expect a read to change values in place
             values.update({key: copy_value(value) for key, value in before.items()})
         try:
@@ -102,7 +103,8 @@ def _with_uncertainty_handling(rule: Rule) -> Rule:
             return False
         keyspace.written.update(before)
         for key in before:
-            if type(stream := values.get(key)) is Stream and not prune_uncertainty(stream):
+            stream = values.get(key)
+            if type(stream) is Stream and not prune_uncertainty(stream, removed[key]):
                 keyspace.forget([key], sent.entry.name)
         return is_correct
 

@@ -64,18 +64,20 @@ def note_present(stream: Stream, entry_id: StreamId) -> None:
         stream.trimmable = next(earlier, FIRST_ID)
 
 
-def prune_uncertainty(stream: Stream) -> bool:
+def prune_uncertainty(stream: Stream, removed_before: int) -> bool:
     """Forget the unknown ids, trimming and owners that concerned only removed entries.
 
     Returns False if the stream still refers to the unknown id of a removed entry, which no reply
-    can reveal any more.
+    can reveal any more. `removed_before` is the stream's `removed` before the last command.
     """
     if not stream.entries or stream.trimmable < stream.first_id:
         stream.trimmable = FIRST_ID
     for group in stream.groups.values():
         if UNKNOWN_OWNER in group.consumers and not group.pending_of(UNKNOWN_OWNER):
             del group.consumers[UNKNOWN_OWNER]
-    gone = {entry_id for entry_id in stream.unseen if entry_id not in stream.entries}
+    if stream.removed == removed_before:
+        return True
+    gone = stream.unseen.difference(stream.entries)
     stream.unseen -= gone
     return not gone or (
         gone.isdisjoint((stream.last_id, stream.max_deleted))

@@ -27,7 +27,9 @@ from harness.redis.application.checking.operations import NO_EPOCH, AppOperation
 from harness.redis.application.checking.replay import Replay
 
 # The budget of all cuts, in executed commands: this constant, plus a multiple of the history.
-MIN_BUDGET: Final = 200_000
+MIN_BUDGET: Final = 5_000
+# Unexplained replies add this much, because only a cut can then tell which writes were lost.
+UNEXPLAINED_BUDGET: Final = 200_000
 BUDGET_PER_COMMAND: Final = 2
 SCRIPT_COST: Final = 20  # a script counts as this many commands
 TRIAL_COST: Final = 20  # trying a cut also copies the keys that the later operations write
@@ -120,8 +122,10 @@ class CutFinder:
         self, operations: Sequence[AppOperation], replay: BranchReplay, unknown: Collection[bytes]
     ) -> None:
         """Update the assignment, given the operations and the replay of the surviving branch."""
+        self._budget = max(self._budget, UNEXPLAINED_BUDGET if replay.unexplained else 0)
         self._budget += BUDGET_PER_COMMAND * _cost(operations)
         forks: dict[tuple[int, int], list[_Group]] = {}
+        lost_after: dict[int, int] = {}
         all_groups = list(self._groups(operations, replay, unknown))
         for group in all_groups:
             for fork in dict.fromkeys(pairwise(each[0].epoch for each in group.later)):
@@ -131,11 +135,20 @@ class CutFinder:
                 while group.later[1:] and group.later[0][0].epoch != new:
                     group.survivors += (op for op in group.later.pop(0) if op.may_change_data)
             # Slots migrate one by one, so their keys share no cut.
-            is_shared = self._lineage.epochs[new].shard == self._lineage.epochs[old].shard
-            for sharing in [groups] if is_shared else ([group] for group in groups):
-                self._resolve_fork(sharing, old)
+            if self._lineage.epochs[new].shard == self._lineage.epochs[old].shard:
+                lost_after[old] = min(self._resolve_fork(groups, old), lost_after.get(old, OPEN))
+            else:
+                for group in groups:
+                    self._resolve_fork([group], old)
         for group in all_groups:
             self._assignment.undetermined -= set(group.survivors) - group.doubtful
+        # A proven cut may lie before the writes that seemed to be at risk.
+        self._assignment.undetermined.update(
+            op
+            for op in operations
+            if op.known and op.may_change_data and op not in self._assignment.abandoned
+            if op.call > lost_after.get(op.epoch, OPEN)
+        )
 
     def _since(self, epoch: int) -> int:
         return self._lineage.epochs[epoch].since
@@ -166,11 +179,14 @@ class CutFinder:
             group.optional = [op for op in group.operations if not (op.known or op.call in order)]
             yield group
 
-    def _resolve_fork(self, groups: list[_Group], old: int) -> None:
-        """Resolve a fork at the end of the epoch `old`, where all `groups` have the same cut."""
+    def _resolve_fork(self, groups: list[_Group], old: int) -> int:
+        """Resolve a fork at the end of the epoch `old`, where all `groups` have the same cut.
+
+        Returns the history index of the reply to the first lost write; `OPEN` if none is proven.
+        """
         shared = _SharedCut(self._assignment.undetermined)
         own: dict[_Group, _Cuts] = {}
-        is_prefix, is_proven = True, False
+        is_prefix, is_proven, first_lost = True, False, OPEN
         groups = [group for group in groups if group.survivors]
         for group in sorted(groups, key=lambda g: (len(g.operations), -g.survivors[-1].call)):
             writes, candidates = group.survivors, shared.candidates(group.survivors)
@@ -201,7 +217,9 @@ class CutFinder:
             if is_proven:
                 for op in (op for op in writes[latest:] if op.known):
                     self._assignment.abandon(op, old)
+                    first_lost = min(first_lost, op.ret)
                 del writes[latest:]
+        return first_lost
 
     def _consistent_cuts(self, group: _Group, candidates: _Cuts) -> _Cuts | None:
         """Return the range of the candidates that explain the later replies; None if none does."""

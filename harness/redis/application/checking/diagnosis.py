@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from itertools import accumulate
+from itertools import accumulate, chain
 from typing import Any, Final
 
 import msgspec
@@ -98,13 +98,12 @@ class Diagnosis:
         self._add_stale_reads(branches[surviving], assignment, replay, unknown)
         if not guessed:
             self.found.wrong += replay.miscounts
-        # A reply that does not fit may only show that a guess is wrong.
-        if not self._policy.allows_loss and guessed.isdisjoint(assignment.abandoned):
-            guessed = set()
+        # A reply that does not fit may only show that a guess is wrong. If the guess is that every
+        # write survived, as every write must, then the reply is a violation nonetheless.
+        is_strict = not self._policy.allows_loss and guessed.isdisjoint(assignment.abandoned)
         replay.unexplained = [op for op in replay.unexplained if op not in disputed]
-        self._search_branch(surviving, branches, replay, unknown, guessed)
-        for branch, other in replays:
-            self._search_branch(branch, branches, other, unknown, guessed)
+        for branch, each in chain([(surviving, replay)], replays):
+            self._search_branch(branch, branches, each, unknown, guessed, is_strict=is_strict)
         return replay
 
     def _is_accounted_for(self, write: AppOperation) -> bool:
@@ -128,7 +127,7 @@ class Diagnosis:
             self._model, unknown, abandoned, undetermined, set(replay.unexplained)
         )
         history = self._believed_history(replay.order(), assignment)
-        tracker.run(history, replay.keyspace, self._lineage.is_final)
+        tracker.run(history, replay.keyspace, self._lineage)
         lost, doubtful, changes = [], [], ChangeEvidence(self._model, operations)
         for write, each in tracker.remaining.items():
             is_placed = write not in undetermined and not tracker.disputed
@@ -218,6 +217,10 @@ class Diagnosis:
                 branches = {assignment.abandoned[writes[0]] for writes in seen}
                 if not any(self._fits(read, replay.snapshots.get(b)) for b in branches):
                     self.observed[read] = seen
+            elif not seen and not assignment.undetermined.isdisjoint(missed):
+                self.outcomes.unexplained.append(read)
+                if not self._policy.allows_loss:
+                    self.found.wrong.append(read)
             elif not seen:
                 is_stale = any(op.epoch != read.epoch for op in missed)
                 (self.found.stale if is_stale else self.found.wrong).append(read)
@@ -242,6 +245,8 @@ class Diagnosis:
         replay: BranchReplay,
         unknown: Collection[bytes],
         guessed: Collection[AppOperation],
+        *,
+        is_strict: bool,
     ) -> None:
         """Search for another order that explains the unexplained replies of a branch."""
         if not (replay.unexplained or replay.bound):
@@ -269,9 +274,14 @@ class Diagnosis:
             for key in op.keys
         }
         doubtful = [op for op in found.wrong[wrong:] if op.keys & unsure]
-        found.undecided += [op.keys for op in doubtful]
         self.outcomes.unexplained += doubtful
+        if is_strict and branch is lineage.surviving:
+            unsure = set()
+        found.undecided += [op.keys for op in doubtful if op.keys & unsure]
         found.wrong[wrong:] = [op for op in found.wrong[wrong:] if not op.keys & unsure]
+        blamed = found.lost[lost:]
+        found.lost[lost:] = [each for each in blamed if not each.write.keys & unsure]
+        self.outcomes.undetermined += _delivered(e.write for e in blamed if e.write.keys & unsure)
         self.outcomes.lost += _delivered(each.write for each in found.lost[lost:])
         self._add_expected(operations, unknown, found.wrong[wrong:])
 

@@ -30,7 +30,8 @@ class InvisibleWrites:
 
     def __init__(self, operations: Iterable[AppOperation]) -> None:
         reads = {op.value.name for op in operations if op.is_read}
-        self._arguments = frozenset[bytes]() if "PTTL" in reads else _TTL_WRITES | _TTL_OPTIONS
+        self.includes_ttls = "PTTL" not in reads
+        self._arguments = _TTL_WRITES | _TTL_OPTIONS if self.includes_ttls else frozenset[bytes]()
         self._names = set[bytes]() if "XINFO" in reads else set(_GROUP_WRITES)
         if "HPTTL" not in reads:
             self._names.update(b"H" + name for name in _TTL_WRITES)

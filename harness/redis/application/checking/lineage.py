@@ -22,12 +22,16 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS, terms_of_primaries
-from harness.checkers.durability.write_risk import RiskWindow, risk_windows, slot_migrations
+from harness.checkers.durability.write_risk import (
+    RiskWindow,
+    data_reload_windows,
+    risk_windows,
+    slot_migrations,
+)
 from harness.history.application_events import Epoch, TrafficSeen
 from harness.history.columns import OPEN
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.operations import NO_EPOCH, AppOperation
-from harness.redis.application.recording.command_classes import BLOCKING
 
 WHOLE: Final = math.inf  # an offset beyond every write of an epoch
 
@@ -105,6 +109,8 @@ class Lineage:
         self._successors: dict[int, int] = {}
         # By shard, the time before which an epoch began that may precede an unknown fork.
         self._uncertain_until: dict[str, float] = {}
+        # The same, without restarts, which cannot bring back a write that their node lacked.
+        self._revivable_until: dict[str, float] = {}
         finals = sorted(numbers, key=lambda number: self.epochs[number].is_final)
         for final in {self.epochs[number].shard: number for number in finals}.values():
             self._add_surviving(final)
@@ -151,11 +157,13 @@ class Lineage:
         shard, path = self.epochs[final].shard, list(self._path(final))
         self._add_path(final, self.surviving)
         self._successors.update((old.parent, new.parent) for new, old in pairwise(path))
-        unknown = [
-            self.epochs[new.parent].since for new, old in pairwise(path) if old.offset is None
-        ]
-        is_final = self.epochs[final].is_final
-        self._uncertain_until[shard] = max(unknown, default=-math.inf) if is_final else math.inf
+        uncertain = revivable = -math.inf if self.epochs[final].is_final else math.inf
+        for new, old in pairwise(path):
+            if old.offset is None:
+                uncertain = max(uncertain, self.epochs[new.parent].since)
+                if self.epochs[new.parent].node != self.epochs[old.parent].node:
+                    revivable = max(revivable, self.epochs[new.parent].since)
+        self._uncertain_until[shard], self._revivable_until[shard] = uncertain, revivable
 
     def _add_path(self, leaf: int, branch: Branch) -> None:
         """Give a branch the writes that an epoch contains and that no branch has yet."""
@@ -230,13 +238,14 @@ class Lineage:
         earliest = next(each.branch for each in segments if before < each.until)
         latest = next(each.branch for each in segments if after <= each.until)
         if earliest is not self.surviving:
-            return Placement(earliest if after == WHOLE else latest, is_certain)
+            is_lost = epoch.since >= self._revivable_until[epoch.shard]
+            return Placement(earliest if after == WHOLE else latest, is_lost)
         if latest is self.surviving:
             # Without a position, the write's epoch is a guess unless no other epoch follows.
             return Placement(latest, is_certain and (position is not None or successor is None))
         # The fork lies within the write's interval. A transaction or a blocking command takes
         # effect at the end of its interval.
-        is_late = write.f == "exec" or write.value.name.upper().encode() in BLOCKING
+        is_late = write.f == "exec" or write.may_block
         return Placement(latest if is_late and after < WHOLE else earliest, False)
 
     @cached_property
@@ -255,6 +264,14 @@ class Lineage:
         if self.is_measured:
             return op.epoch not in self._replaced_at
         return all(op.pair.invoke.time >= window.visible_at for window in self._risk_windows)
+
+    def may_fork_between(self, earlier: AppOperation, later: AppOperation) -> bool:
+        if earlier.epoch != later.epoch:
+            return True
+        times = earlier.pair.invoke.time, later.completion_time
+        return not self.is_measured and any(
+            times[0] < window.end and window.visible_at <= times[1] for window in self._risk_windows
+        )
 
     @cached_property
     def _migrations_until(self) -> int:
@@ -311,6 +328,13 @@ def _epochs_of_terms(recorded: Recorded) -> list[Epoch]:
     changes += [
         (min(times), any_shard, node) for node, times in replies.items() if node not in named
     ]
+    # Without INFO, only the injected fault shows that a primary restarted.
+    for window in data_reload_windows(recorded):
+        begun = [each for each in changes if each[0] <= window.end + PROMOTION_DETECTION_DELAY_NS]
+        shard = next((shard for _, shard, node in begun if node == window.node), None)
+        last = max((each for each in begun if each[1] == shard), default=None)
+        if last is not None and last[2] == window.node and last[0] < window.visible_at:
+            changes.append((window.end, last[1], last[2]))
     epochs: list[Epoch] = []
     latest: dict[str, Epoch] = {}
     for since, shard, node in sorted(changes, key=lambda change: change[0]):
@@ -329,8 +353,8 @@ def _epochs_of_terms(recorded: Recorded) -> list[Epoch]:
 def _return_time(times: Sequence[int], after: int, observed: int) -> int:
     """Estimate when a former primary became the primary again.
 
-    The estimate is the end of the longest gap between the node's replies since it was replaced. The
-    observed time of the promotion may be later than the node's first replies as the new primary.
+    The estimate is the end of the longest gap between the node's replies that ends near the
+    observed time, which may be later than the node's first replies as the new primary.
 
     Args:
         times: The times of the node's replies, in ns and sorted.
@@ -339,4 +363,5 @@ def _return_time(times: Sequence[int], after: int, observed: int) -> int:
     """
     end = observed + PROMOTION_DETECTION_DELAY_NS
     bounds = [after, *times[bisect_right(times, after) : bisect_right(times, end)], end]
-    return max(pairwise(bounds), key=lambda pair: pair[1] - pair[0])[1]
+    gaps = [gap for gap in pairwise(bounds) if gap[1] >= observed - PROMOTION_DETECTION_DELAY_NS]
+    return max(gaps, key=lambda gap: gap[1] - gap[0])[1]

@@ -14,7 +14,7 @@ it until a read, then it is either retained or harmless.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Container, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.durability.loss_groups import Change, Effect
@@ -27,6 +27,7 @@ from harness.redis.application.checking.execution import (
     overwritten_unread_keys,
 )
 from harness.redis.application.checking.invisible_writes import InvisibleWrites, may_be_invisible
+from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.resp import Command
@@ -142,7 +143,7 @@ class EffectTracker:
         self,
         model: ServerModel,
         unknown: Collection[bytes],
-        lost: Container[AppOperation],
+        lost: Mapping[AppOperation, Hashable],
         undetermined: Container[AppOperation],
         unexplained: Container[AppOperation],
     ) -> None:
@@ -150,6 +151,7 @@ class EffectTracker:
 
         Args:
             unknown: The keys whose initial value is unknown.
+            lost: The branch of each lost write.
             unexplained: The surviving operations whose replies do not fit the surviving writes.
         """
         self.remaining: dict[AppOperation, LostWrite] = {}
@@ -160,24 +162,14 @@ class EffectTracker:
         self._lost, self._undetermined, self._unexplained = lost, undetermined, unexplained
         self._trails: dict[bytes, _Trail] = {}
 
-    def run(
-        self,
-        operations: Sequence[AppOperation],
-        actual: Keyspace,
-        is_final: Callable[[AppOperation], bool],
-    ) -> None:
-        """Execute operations in order.
-
-        Args:
-            actual: The final contents without the lost writes.
-            is_final: Returns whether no fork follows an operation.
-        """
+    def run(self, operations: Sequence[AppOperation], actual: Keyspace, lineage: Lineage) -> None:
+        """Execute operations in order. `actual` has the final contents without the lost writes."""
         invisible = InvisibleWrites(operations)
         for op in operations:
             if self._trails and op.reads_other_keys and op not in self._lost:
                 self._end(list(self._trails), op, proves=False)
             if op.whole and op not in self._lost:
-                self._on_flush(op)
+                self._on_flush(op, lineage)
             elif op.whole or (op.keys and op.value.name != "WATCH"):
                 self._on_operation(op, invisible)
             elif self._trails and op.known:
@@ -185,7 +177,7 @@ class EffectTracker:
         end_ms = max((op.value.ended_ms for op in operations), default=0)
         self._compare(list(self._trails))
         for key, trail in self._trails.items():
-            is_verified = trail.read_by is not None and is_final(trail.read_by)
+            is_verified = trail.read_by is not None and lineage.is_final(trail.read_by)
             is_verified = is_verified and key not in actual.unknown and not trail.is_invisible
             # No read shows everything, so the key is also compared with the surviving branch.
             if is_verified and any(op in self._lost for op in trail.writes):
@@ -202,11 +194,12 @@ class EffectTracker:
             for trail in self._trails.values():
                 trail.read_by = op
 
-    def _on_flush(self, flush: AppOperation) -> None:
+    def _on_flush(self, flush: AppOperation, lineage: Lineage) -> None:
         self._compare(list(self._trails))
         for trail in self._trails.values():
-            # No fork lies between a flush and the earlier surviving writes of its epoch.
-            trail.writes = [op for op in trail.writes if op.epoch != flush.epoch]
+            trail.writes = [
+                op for op in trail.writes if op in self._lost or lineage.may_fork_between(op, flush)
+            ]
         self._end(list(self._trails), flush, proves=False)
         execute_or_forget(self._keyspace, flush)
 
@@ -216,11 +209,18 @@ class EffectTracker:
         keys = sorted(keyspace.keys if op.whole else op.keys)
         if not is_lost:
             self._compare(keys)
+        for key in trails.keys() & keys if is_lost else ():
+            if (
+                trails[key].expected_until
+                and trails[key].loss.effect_at(op.value.called_ms) is None
+            ):
+                del trails[key]
         met = {key: trails[key] for key in keys if key in trails}
         own = {key: met.get(key) or _Trail(keyspace, key) for key in keys if is_followed}
         was_known = keyspace.unknown.isdisjoint(keys)
         # A key whose value was learned from a reply seems to have expired whenever it is missing.
         without_ttl = [key for key in met if keyspace.until(key) < keyspace.lifetime(key)]
+        lifetimes = {key: keyspace.lifetime(key) for key in own}
         keyspace.written.clear()
         fits = execute_or_forget(keyspace, op)
         if not (met or is_followed):
@@ -235,6 +235,13 @@ class EffectTracker:
             return
         changed = keyspace.written if fits else self._destinations(commands) or op.keys
         changed = changed or self._repeated_keys(op, met)
+        if is_lost and (not fits or (not changed and op.position is not None)):
+            # The write's branch lacked the lost writes of other branches, and that mattered.
+            for key in self._lost_on_other_branches(op, met):
+                self._report(trails.pop(key), op, proves=not fits)
+                keyspace.forget([key])
+                own.pop(key)
+                changed, is_known = {*changed, key}, False
         if not is_known:
             self.untracked.add(op)
         elif not changed:
@@ -245,6 +252,16 @@ class EffectTracker:
             trail.is_invisible |= any(
                 map(may_be_invisible if is_lost else invisible.includes, commands)
             )
+            if invisible.includes_ttls and lifetimes.get(key) and trail.expected_until:
+                trail.is_invisible |= not is_lost and trail.expected_until != lifetimes[key]
+
+    def _lost_on_other_branches(self, op: AppOperation, met: Mapping[bytes, _Trail]) -> list[bytes]:
+        branch = self._lost[op]
+        return [
+            key
+            for key, trail in met.items()
+            if any(self._lost.get(each, branch) is not branch for each in trail.writes)
+        ]
 
     def _meet(
         self, op: AppOperation, met: Mapping[bytes, _Trail], *, fits: bool, is_known: bool

@@ -82,12 +82,17 @@ class AppOperation(msgspec.Struct, eq=False, gc=False):
         return self.writes and not is_unmoved
 
     @property
-    def rank(self) -> tuple[int, bool] | None:
+    def rank(self) -> tuple[int, bool, bool] | None:
         """A sort key for the measured order of the writes in an epoch; None without a position."""
         position = self.position
         if position is None or (position.after is None and position.executed is None):
             return None
-        return position.after or position.executed or 0, not self.may_change_data
+        # Within an interval, a blocking command follows the write that unblocked it.
+        return position.after or position.executed or 0, not self.may_change_data, self.may_block
+
+    @property
+    def may_block(self) -> bool:
+        return self.value.name.upper().encode() in BLOCKING
 
     @property
     def node(self) -> str:

@@ -390,6 +390,7 @@ class _SegmentChecker:
         completed = [
             op for op in self._operations if op.known and op.ret <= suspect.ret and op.f != "read"
         ]
+        completed = [op for op in completed if op.value.name != "WATCH"]
         completed.sort(key=lambda op: -op.ret)
         for op in (
             completed[: min(MAX_DROPPED_CANDIDATES, 1 + DROPPED_BUDGET_OPS // len(completed))]

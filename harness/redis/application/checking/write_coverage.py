@@ -222,7 +222,14 @@ class WriteCoverage:
                 self._mark_unchecked(op, writes[op], reason, [key])
             self.unchecked_keys.update(reason for _, reason in unchecked[:1])
         for op in writes.keys() & undetermined:
-            self._mark_unchecked(op, writes[op], NO_EVIDENCE, op.keys).is_undetermined = True
+            causes = (
+                reason
+                for key in sorted(op.keys)
+                for call, reason in replay.unknown_at.get(key, {}).items()
+                if call >= op.call
+            )
+            reason = next(causes, NO_EVIDENCE)
+            self._mark_unchecked(op, writes[op], reason, op.keys).is_undetermined = True
         for op in filter(_has_ambiguous_error, operations):
             is_at_risk = self._is_at_risk[op.call] = self._lineage.is_at_risk(op)
             self._mark_unchecked(op, op.call, AMBIGUOUS_ERROR, op.keys).is_undetermined = is_at_risk

@@ -500,9 +500,9 @@ class OperationCollector:
         operation = _new_operation(use, numbered, session, exchange)
         operation.at = sent.at
         self.sweeps.append(DatabaseWideOp(operation, databases))
-        # Add the flush to `operations` too, so that its connection records whether the application
-        # received the reply.
-        if name.decode() in FLUSHES:
+        # Add it to `operations` too, so that its connection records its position and whether the
+        # application received the reply.
+        if name.decode() in FLUSHES or swapped:
             self.operations.append(operation)
         operation.type, operation.error, _ = _classify_reply(exchange, "command", writes=True)
         operation.reply = "OK"

@@ -12,6 +12,7 @@ and 540 is not in that history.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final, NamedTuple
@@ -40,6 +41,7 @@ class Probe(NamedTuple):
 
     epoch: int
     offset: int | None
+    time: int
 
 
 class _Replication(NamedTuple):
@@ -84,6 +86,10 @@ class EpochLog:
         self._shards = shards
         self._epochs: list[Epoch] = []
         self._numbers: dict[tuple[str, bytes, bytes], int] = {}
+        # By epoch, when it was first seen empty, and the last probe before its first write. Only
+        # earlier observations count, because FLUSHALL also resets the count of changes.
+        self._empty_at: dict[int, int] = {}
+        self._written_after: dict[int, int] = {}
 
     def observe(self, node: str, info: bytes, time: int, run_id: bytes = b"") -> Probe | None:
         """Record a reply to INFO, and return its position; None unless the node is a primary.
@@ -110,9 +116,14 @@ class EpochLog:
         epoch.since, epoch.until = min(epoch.since, time), max(epoch.until, time)
         if epoch.parent is None and found.parent is not None:
             epoch.parent, epoch.fork = found.parent.decode("latin-1"), found.fork
-        if not run_id and all(line in info for line in _NEVER_WRITTEN):
-            epoch.began_empty |= epoch.process != "" and not _HAS_DATA.search(info)
-        return Probe(number, found.offset)
+        is_unwritten = not run_id and all(line in info for line in _NEVER_WRITTEN)
+        if is_unwritten and epoch.process and not _HAS_DATA.search(info):
+            self._empty_at[number] = min(time, self._empty_at.get(number, time))
+        return Probe(number, found.offset, time)
+
+    def note_write(self, after: Probe) -> None:
+        if after.time < self._written_after.get(after.epoch, math.inf):
+            self._written_after[after.epoch] = after.time
 
     def note_refusal(self, node: str, error: str) -> None:
         """Record that a node replied to INFO with an error."""
@@ -125,6 +136,8 @@ class EpochLog:
 
     def in_history_time(self, since: Callable[[int], int]) -> list[Epoch]:
         """Return the epochs. `since` converts a time of the recorder's clock to history time."""
+        for number, time in self._empty_at.items():
+            self._epochs[number].began_empty = time <= self._written_after.get(number, time)
         return [replace(e, since=since(e.since), until=since(e.until)) for e in self._epochs]
 
 
@@ -149,6 +162,7 @@ class ConnectionProbes:
             if op.f != "read" and self.has_answer:
                 self._open.append((op, executed_ns))
                 if self._latest is not None:
+                    self._log.note_write(self._latest)
                     op.position = Position(self._latest.epoch, self._latest.offset)
 
     def on_reply(self, info: bytes, time: int) -> None:

@@ -334,3 +334,47 @@ def test_without_positions_the_verdict_names_the_permission(tmp_path, line, lost
     shard.replace_primary(lost)
     assert "grant the user +info" in shard.check()["judged-keys"].why
     assert shard.verdict == verdict
+
+
+def test_a_flushall_does_not_show_that_a_node_began_empty(shard):
+    """With save points, FLUSHALL resets the count of changes in INFO."""
+    shard.send("SET order paid")
+    shard.replace_primary(restart=True)
+    shard.send("GET order")
+    shard.send("FLUSHALL")
+    shard.primary.log.clear()
+    shard.check()
+    assert not any(
+        each.began_empty and each.process == "p1" for each in shard.analysis.lineage.epochs
+    )
+    assert shard.reported("lost") == []
+
+
+def test_a_measured_loss_stays_proven_after_a_restart_of_the_new_primary(shard):
+    shard.send("JSON.SET doc $ 1")
+    shard.replace_primary(lost=1)
+    shard.send("SET x 1")
+    shard.replace_primary(restart=True)
+    assert shard.check()["kept-writes"].valid is False
+
+
+def test_losses_that_no_single_cut_explains_leave_durability_unknown(shard):
+    for members in "ab", "cd":
+        for member in members:
+            shard.send(f"SADD z {member}")
+        shard.replace_primary(lost=1, restart=True)
+    assert shard.check()["kept-writes"].valid == UNKNOWN
+    assert shard.verdict is False
+
+
+@pytest.mark.parametrize("restart", [False, True])
+def test_a_read_of_a_tolerated_loss_before_the_next_fork_is_not_stale(shard, restart):
+    shard.send("SET k 1")
+    shard.send("SET k 2")
+    shard.replace_primary(lost=1, restart=True)
+    shard.send("SET x 1")
+    shard.send("GET k")  # follows the last probe of its epoch
+    shard.replace_primary(restart=restart)
+    shard.send("SET k 3")
+    shard.check(may_lose=("k",))
+    assert shard.verdict is not False

@@ -14,7 +14,6 @@ import pytest
 from harness.checkers.verdict import UNKNOWN, Verdict, worst
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.events import FaultBegan, FaultEnded
-from harness.redis.application.checking.write_coverage import NO_EVIDENCE
 from tests.support.application.timed_commands import (
     FAILOVER,
     NO_FAILOVER,
@@ -64,7 +63,7 @@ def test_coverage_counts_writes_rather_than_keys() -> None:
 
 PUSH, UNSUPPORTED_COMMAND = (9500, "RPUSH q a", 1), (15_000, "M.TRIM q", "OK")
 BOTH_UNCHECKED = [("M.TRIM", "M.TRIM", False, 1), ("RPUSH", "M.TRIM", True, 1)]
-PUSH_UNDETERMINED = [("RPUSH", NO_EVIDENCE, True, 1)]
+PUSH_UNDETERMINED = BOTH_UNCHECKED[1:]
 
 
 @pytest.mark.parametrize(
@@ -158,6 +157,21 @@ def test_a_restart_or_a_slot_migration_puts_all_earlier_writes_at_risk(
     began, ended = (9000, FaultBegan(fault=fault, did=did)), (11_000, FaultEnded(fault=fault))
     sent = [*FILLER, (100, "JSON.SET doc $ 1", "OK")]
     assert check_commands(sent, began, ended, primaries)["judged-keys"].valid == valid
+
+
+@pytest.mark.parametrize(
+    ("later", "check", "valid"),
+    [
+        ((12_000, "FLUSHDB", "OK"), "judged-keys", UNKNOWN),
+        ((12_000, "GET order", None), "kept-writes", False),
+        ((12_000, "GET order", "paid"), "kept-writes", True),
+    ],
+)
+def test_a_restart_is_a_fork_even_if_no_node_reports_its_role(later, check, valid):
+    began = FaultBegan(fault="kill", did={"node": "n1"})
+    faults = (9000, began), (11_000, FaultEnded(fault="kill"))
+    sent = [*FILLER, (100, "SET order paid", "OK"), later]
+    assert check_commands(sent, *faults, NO_FAILOVER)[check].valid == valid
 
 
 def test_unchecked_features_are_listed() -> None:
