@@ -84,7 +84,7 @@ def _with_uncertainty_handling(rule: Rule) -> Rule:
         if is_error(sent.seen):  # errors such as NOGROUP do not depend on unknown ids or trimming
             return keyspace.check(sent, time_ms=0)
         before = {key: values[key] for key in sent.keys if is_uncertain(values.get(key))}
-        removed = {key: stream.removed for key, stream in before.items()}
+        removed = {key: each.removed for key, each in before.items() if type(each) is Stream}
         if not sent.entry.write:  # callers do not expect a read to change values in place
             values.update({key: copy_value(value) for key, value in before.items()})
         try:

@@ -323,7 +323,7 @@ class EffectTracker:
         alone = self._model.keyspace(op.keys)
         alone.restore_keys(before)
         alone.execute(op.f, op.value._replace(reply=None), False)
-        return alone.written & before.keys() - alone.unknown
+        return [key for key in before if key in alone.written and key not in alone.unknown]
 
     def _destinations(self, commands: Iterable[Command]) -> Collection[bytes]:
         flows = filter(None, map(self._model.data_flow, commands))
