@@ -7,20 +7,35 @@ back on its searches.
 
 from __future__ import annotations
 
-from harness.redis.application.checking.execution import execute_and_check, execute_or_forget
+from harness.redis.application.checking.execution import (
+    execute_and_check,
+    execute_or_forget,
+    try_execute,
+)
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay_state import ReplayState
 
 
 def execute_in_measured_order(state: ReplayState, op: AppOperation) -> None:
     """Execute a write early, after the writes in flight that precede it, as far as replies fit."""
+    _execute_through(state, op)
+    if op.may_block and op.call not in state.early:
+        # MONITOR shows a blocking command when it begins to wait, and a later write unblocks it.
+        ranked = {each: each.rank for each in state.concurrent_writes(op) if each.known}
+        for _, _, write in sorted((rank, w.call, w) for w, rank in ranked.items() if rank):
+            if op.call not in state.early and write.epoch == op.epoch:
+                _execute_through(state, write)
+                _execute_through(state, op)
+
+
+def _execute_through(state: ReplayState, op: AppOperation) -> None:
     for write in _with_predecessors(state, op):
         for each in (*state.sent_before(write), write):
             if each.call in state.early:
                 continue
             if not each.is_read:
                 _execute_fitting_reads(state, each)
-            if not _execute(state, each):
+            if not _execute(state, each) and not (each is write and each.may_block):
                 return
 
 
@@ -61,12 +76,14 @@ def _execute(state: ReplayState, op: AppOperation) -> bool:
     if state.reexecutions_left <= 0 or keyspace.maybe_expired_keys(op.keys, *op.value.times):
         return False
     state.save(op)
-    is_correct = execute_and_check(keyspace, op)
+    is_correct = try_execute(keyspace, op) if op.may_block else execute_and_check(keyspace, op)
     state.add_unnamed_keys(op)
     if is_correct:
         state.early.add(op.call)
         span.done.append(op)
         return True
+    if op.may_block:
+        return False
     # Mismatches are rare, so repeating the span is cheaper than a savepoint for every write.
     state.reexecutions_left -= len(span.done)
     span.restore()

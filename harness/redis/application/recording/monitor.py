@@ -33,11 +33,11 @@ END_NS: Final = 1 << 62  # a time later than any MONITOR timestamp
 # Tolerance for comparing times, because MONITOR truncates its timestamps to microseconds.
 RESOLUTION_NS: Final = 2_000
 # Matches one line of MONITOR output. The groups are the time, a command that a script executed, the
-# client's port, the arguments (only of a script call or a PING), and the marker GAP or CLOSED. The
-# literal prefix makes the search for the next line fast.
+# client's port, the arguments (only of a script call, PING or INFO), and the marker GAP or CLOSED.
+# The literal prefix makes the search for the next line fast.
 _MONITOR_LINE: Final = re.compile(
     rb"\n\+(?:(\d++\.\d++) \[\d++ (?:lua\] ([^\r]*)|[^ ]*:(\d++)\] "
-    rb'((?i:"(?:eval|fcall|ping")[^\r]*))?|)|(gap|closed))'
+    rb'((?i:"(?:eval|fcall|ping"|info")[^\r]*))?|)|(gap|closed))'
 )
 
 
@@ -148,7 +148,10 @@ class _MonitorOutput:
                     self._script.commands.append(script_command)
                 continue
             client = clients.get(port) or self.client(port)
-            client.times.append(time_ns)
+            if arguments[:2] in (b'"I', b'"i'):
+                arguments = b""  # usually a position probe, which matches no request
+            else:
+                client.times.append(time_ns)
             if self._script is None and not arguments:
                 continue
             # The server may answer a PING while a script runs, so a PING does not show that the
@@ -189,7 +192,7 @@ class MonitoredConnection:
         if self._output.read_ns <= returned:
             self._output.read_past(returned)
         called = exchange.called
-        while times and times[0] <= returned:
+        while exchange.name != b"INFO" and times and times[0] <= returned:
             time_ns = times.popleft()
             if time_ns >= called:
                 return time_ns

@@ -40,6 +40,15 @@ def test_the_execution_time_lies_between_request_and_reply():
     assert monitored.executed_ns(get) == 20 * MS, "without a MONITOR line, the reply time is used"
 
 
+def test_a_position_probe_is_not_taken_for_a_command():
+    lines = [(11, '"INFO" "replication"'), (12, '"info"'), (13, '"SET" "k" "1"'), (14, '"INFO"')]
+    monitored = monitored_connection(*(monitor_line(ms, 7, line) for ms, line in lines))
+    own_info = Exchange(b"INFO", (b"info",), 10 * MS, 0, 20 * MS, b"$0\r\n\r\n")
+    write = Exchange(b"SET", (b"SET", b"k", b"1"), 10 * MS, 0, 20 * MS, b"+OK\r\n")
+    monitored.executed_ns(own_info)
+    assert monitored.executed_ns(write) == pytest.approx(13 * MS, abs=1000)
+
+
 def test_a_trace_contains_the_script_commands_with_unescaped_arguments():
     monitored = monitored_connection(
         monitor_line(11, 8, CALL_IN_MONITOR),
