@@ -10,11 +10,15 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
 from itertools import accumulate
-from typing import Any
+from typing import Any, Final
 
 from harness.redis.application.checking.execution import Savepoint, execute_and_check, try_execute
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
+
+# The search for the first unbounded script does not undo a mismatch on larger keys, because copying
+# a long queue for each of its commands would take quadratic time.
+MAX_COPIED_ELEMENTS: Final = 100
 
 
 def mark_unbounded_scripts(
@@ -70,7 +74,9 @@ def _first_unbounded_script(
     for op in sorted((op for op in operations if position(op) <= last), key=position):
         if op.f == "other" and op.call in candidates:
             return op
-        if op.known:
+        if op.known and sum(map(keyspace.size, op.keys)) > MAX_COPIED_ELEMENTS:
+            execute_and_check(keyspace, op)
+        elif op.known:
             try_execute(keyspace, op)
         elif op.call in candidates:
             _execute_and_undo(keyspace, op)
