@@ -145,8 +145,9 @@ for database in 0, 1:
     assert (seen.empty, seen.before) == (False, {"1": ["list 3"]})
     assert results.valid is True, results.why
     assert results.claims["judged-keys"].why.startswith(
-        "15 of 16 acknowledged writes were checked or later overwritten; no fault could have lost "
-        "the other 1: RPUSH (1) on the key list 3, because of existing data"
+        "15 of 16 acknowledged writes were checked or later overwritten; only their positions show "
+        "that the servers retained the other 1: RPUSH (1) on the key list 3, because of existing "
+        "data"
     )
 
 

@@ -12,7 +12,6 @@ import pytest
 from harness import pipeline
 from harness.history.application_events import Replayed, TrafficSeen
 from harness.history.operations import Op, Pair
-from harness.history.record import Results
 from harness.history.recorded_commands import RecordedCommand
 from harness.history.script_events import ScriptCall, encoded_call
 from harness.redis.application.checking.operations import AppOperation
@@ -52,10 +51,11 @@ SCRIPTS = {
 }
 
 
-def run_application(folder: Path, target: str = "redis", *, lossy: bool = False) -> Results:
+def run_application(folder, target="redis", *, lossy=False, without=()):
     spec = Spec(
         target=target,
         nodes=2 if lossy else 1,
+        without=without,
         application=shlex.join([sys.executable, "-S", "-c", APPLICATION, "3" if lossy else "0.1"]),
         application_variables={"PYTHONPATH": str(Path(__file__).parents[4])},
     )
@@ -92,12 +92,13 @@ def test_a_wrong_model_is_detected(target: str, tmp_path: Path) -> None:
 
 @pytest.mark.real
 @pytest.mark.usefixtures("wrong_model")
-def test_a_lost_write_is_confirmed_despite_a_model_defect(tmp_path: Path) -> None:
-    results = run_application(tmp_path / "run", lossy=True)
+@pytest.mark.parametrize(("without", "confirmation"), [((), "measured"), (("INFO",), "confirmed")])
+def test_a_lost_write_is_confirmed_despite_a_model_defect(tmp_path, without, confirmation):
+    results = run_application(tmp_path / "run", lossy=True, without=without)
     for each in (results, pipeline.recheck_run(Run(tmp_path / "run")).results):
         assert each.claims["kept-writes"].valid is False
-        assert each.claims["kept-writes"].evidence["confirmation"] == "confirmed"
-    assert "confirmed" in stored_outcomes(tmp_path / "run")
+        assert each.claims["kept-writes"].evidence["confirmation"] == confirmation
+    assert not without or "confirmed" in stored_outcomes(tmp_path / "run")
 
 
 @pytest.mark.parametrize(
