@@ -94,6 +94,18 @@ def test_a_record_of_an_earlier_term_commits_only_with_one_of_the_current_term(r
     run(scenario)
 
 
+@pytest.mark.parametrize("has_new_term", [False, True])
+def test_a_synced_record_is_acknowledged_only_in_the_term_of_its_append(run, has_new_term):
+    async def scenario(az):
+        replies = await az.append(1, [record(2, 1)])
+        if has_new_term:
+            assert await az.grants("az3", 2, 1, 2)
+        await az.sync()
+        assert [reply.match for reply in replies] == ([] if has_new_term else [2])
+
+    run(scenario)
+
+
 def test_leadership_is_confirmed_only_by_a_reply_to_the_new_round(run):
     async def scenario(az):
         await az.elect()
