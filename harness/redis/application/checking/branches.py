@@ -16,6 +16,7 @@ from harness.history.columns import OPEN
 from harness.redis.application.checking.lineage import Branch, Lineage
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, as_unanswered
+from harness.redis.application.checking.unnamed_keys import may_use_any_key
 from harness.redis.application.checking.write_coverage import TrackingReplay
 from harness.topology import slot_of
 
@@ -246,10 +247,12 @@ def replay_branches(
     lineage: Lineage,
     branches: dict[Branch, list[AppOperation]],
     unknown: Collection[bytes],
+    presumed: Container[int] = (),
 ) -> Iterator[tuple[Branch, BranchReplay]]:
     """Yield each branch with its finished replay, beginning with the surviving branch.
 
-    `unknown` are the keys whose initial value is unknown.
+    `unknown` are the keys whose initial value is unknown. The first attempt executes the unanswered
+    operations whose invocation indexes are in `presumed`.
     """
     initial = model.keyspace(unknown)
     starts = {lineage.surviving: {key: initial.copy(key) for key in unknown}}
@@ -264,7 +267,7 @@ def replay_branches(
         start = starts.pop(branch, {})
         new_replay = partial(BranchReplay, model, start, forks, lineage.is_after_replacement)
         replay = new_replay()
-        replay.run(operations, executed=())
+        replay.run(operations, executed=presumed)
         if replay.unexplained and replay.overtaken:
             # A much later reply may be the first to show that an unanswered write took effect. Find
             # these writes without regard to time, and then execute them at their proper time.
@@ -297,10 +300,7 @@ def _fork(
 ) -> Fork:
     """Return where a child branch leaves the operations `parent`. The child has those in `used`."""
     keys = {key for op in used for key in op.keys}
-    uses_any_key = any(
-        op.whole or (op.is_scripted and None in map(model.trace_of, op.value.commands))
-        for op in used
-    )
+    uses_any_key = any(may_use_any_key(model, op) for op in used)
     at, inherited = OPEN, []
     for op in parent:
         if op.known and op.may_change_data and (op.whole or not keys.isdisjoint(op.keys)):

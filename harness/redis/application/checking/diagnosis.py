@@ -27,6 +27,7 @@ from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, key_groups
 from harness.redis.application.checking.search import Search
+from harness.redis.application.checking.unnamed_keys import first_unanswered_scripts
 
 # After a lost write, the search for wrong replies is limited to groups of this many operations.
 MAX_OPS_AFTER_LOSS: Final = 200
@@ -82,7 +83,11 @@ class Diagnosis:
         placed = set(assignment.abandoned)
         measured = placed - assignment.undetermined
         branches = assignment.distribute()
-        replays = replay_branches(model, lineage, branches, unknown)
+        # An unanswered script that may write any key explains any later value. Replaying without it
+        # is worth the cost only if the model must decide the fate or the effect of a write.
+        is_all_kept = lineage.is_measured and not placed and not assignment.undetermined
+        presumed = first_unanswered_scripts(operations, model) if is_all_kept else ()
+        replays = replay_branches(model, lineage, branches, unknown, presumed)
         _, replay = next(replays)
         if len(lineage.epochs) > 1 and (assignment.undetermined or replay.unexplained):
             cuts = CutFinder(

@@ -116,8 +116,8 @@ class Replay:
                 return
             while following is not None and following.call < op.ret:
                 self._on_invoke(following)
+                self._unnamed.begin(following)  # may add keys, on which it is then in flight
                 state.begin(following)
-                self._unnamed.begin(following)
                 following = next(calls, None)
             while due and due[-1].closed < op.call:
                 self._lookahead.execute_unanswered(due.pop())

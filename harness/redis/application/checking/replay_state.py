@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import takewhile
 from typing import Final
 
 from harness.redis.application.checking.execution import UndoSpan, may_change
@@ -79,7 +80,12 @@ class ReplayState:
 
         Returns how many of them have not been executed.
         """
-        on_keys = (each for key in op.keys for each in self.in_flight.get(key, {}).values())
+        # Operations are in flight in order of invocation, so skip the backlog that follows `op`.
+        on_keys = (
+            each
+            for key in op.keys
+            for each in takewhile(lambda o: o is not op, self.in_flight.get(key, {}).values())
+        )
         closed = {each: None for each in on_keys if each.closed < op.call}
         for each in closed:
             self.end(each)

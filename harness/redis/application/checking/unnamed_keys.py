@@ -12,6 +12,7 @@ from collections.abc import Iterable, Sequence
 from itertools import accumulate
 from typing import Any, Final
 
+from harness.history.columns import OPEN
 from harness.redis.application.checking.execution import Savepoint, execute_and_check, try_execute
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
@@ -22,14 +23,14 @@ MAX_COPIED_ELEMENTS: Final = 100
 
 
 def mark_unbounded_scripts(
-    operations: Sequence[AppOperation], model: ServerModel, unknown: Iterable[bytes]
+    operations: list[AppOperation], model: ServerModel, unknown: Iterable[bytes]
 ) -> None:
     """Turn the scripts that may have written any key into unmodelled (`other`) operations.
 
     This applies to scripts that have no trace and whose source does not limit their keys, starting
     with the first such script that the model cannot follow. A script is assigned only the keys of
     the operations just before, during and just after it. That suffices because a key stays unknown
-    until an operation uses it.
+    until an operation uses it. Unanswered scripts that add no possible outcome are removed.
 
     Args:
         operations: The operations on one database, in order of invocation. Modified in place.
@@ -44,19 +45,72 @@ def mark_unbounded_scripts(
     answered = [op for op in scripts if op.known]
     calls = [op.call for op in answered]
     ends = list(accumulate((op.ret for op in answered), max))
-    keys = {op.call: set(op.keys) for op in scripts}
+    keys = {op.call: set(op.keys) for op in answered}
     for op in operations:
         before, after = bisect_left(ends, op.call) - 1, bisect_left(calls, op.ret)
         for script in answered[max(before, 0) : after + 1]:
             keys[script.call] |= op.keys
     everything = frozenset(key for op in operations for key in op.keys)
-    stored: dict[frozenset[bytes], Any] = {}  # shared, since a pipeline may have many such scripts
+    backlogs: dict[int, list[AppOperation]] = {}
     for op in scripts:
         # An unanswered script may run at any later time, so it may affect every key.
         op.f, op.keys = "other", frozenset(keys[op.call]) if op.known else everything
+        if op.disconnected:
+            backlogs.setdefault(op.connection, []).append(op)
+    redundant = {op for each in backlogs.values() for op in _trim_backlog(each, operations, model)}
+    operations[:] = [op for op in operations if op not in redundant]
+    stored: dict[frozenset[bytes], Any] = {}  # shared, since a pipeline may have many such scripts
+    for op in scripts:
         if op.keys not in stored:
             stored[op.keys] = tuple((key.decode("latin-1"),) for key in sorted(op.keys))
         op.value = op.value._replace(reply=stored[op.keys])
+
+
+def _trim_backlog(
+    backlog: Sequence[AppOperation], operations: Sequence[AppOperation], model: ServerModel
+) -> Sequence[AppOperation]:
+    """Narrow the keys of a connection's unanswered scripts, and return the redundant scripts.
+
+    The first script makes every key unknown. Another script matters only after an answered
+    operation has made keys known again, so each such operation needs one script, on its keys.
+    """
+    first, *others = backlog
+    if not others:
+        return ()
+    answered = [op for op in operations if op.known and op.call < others[-1].closed]
+    # By epoch, an offset that the server had reached before it could start the first script.
+    reached = {
+        op.position.epoch: op.position.after or 0
+        for op in answered
+        if op.connection == first.connection and op.position is not None
+    }
+
+    def precedes_backlog(op: AppOperation) -> bool:
+        if op.ret < first.call or op.connection == first.connection:
+            return op.call < first.call
+        position = op.position
+        return position is not None and (position.after or OPEN) < reached.get(position.epoch, 0)
+
+    between = [op for op in answered if not precedes_backlog(op)]
+    keys = frozenset(key for op in between for key in op.keys)
+    if not any(may_use_any_key(model, op) for op in between):
+        for script in others:
+            script.keys = keys
+    return others[len(between) :]
+
+
+def may_use_any_key(model: ServerModel, op: AppOperation) -> bool:
+    return op.whole or (op.is_scripted and None in map(model.trace_of, op.value.commands))
+
+
+def first_unanswered_scripts(operations: Sequence[AppOperation], model: ServerModel) -> set[int]:
+    """Return the invocation index of each connection's first unanswered, unbounded script."""
+    scripts = (
+        op
+        for op in reversed(operations)
+        if op.f == "other" and op.disconnected and not model.is_bounded(op.value.args)
+    )
+    return set({op.connection: op.call for op in scripts}.values())
 
 
 def _first_unbounded_script(
