@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import re
 from collections import Counter
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -24,7 +24,6 @@ from harness.redis.application.checking.formatting import is_error
 from harness.redis.application.checking.symptoms.base import activity_of
 from harness.redis.application.checking.symptoms.recovery import MIN_GRACE_NS, Recovery
 from harness.redis.application.recording.command_classes import DATABASE_WIDE_COMMANDS
-from harness.redis.command_table import COMMANDS
 
 MAX_LISTED_ERRORS: Final = 3
 MAX_STORED_ERRORS: Final = 20
@@ -37,7 +36,6 @@ MIN_FRACTION_OF_COMMAND: Final = 0.1
 _ROUTINE: Final = frozenset({"ASK", "EXECABORT", "MOVED", "NOSCRIPT", "REDIRECT", "TRYAGAIN"})
 # Errors that no outage causes.
 _PERMANENT: Final = frozenset({"CROSSSLOT", "NOPERM", "WRONGTYPE"})
-_WRITES: Final = COMMANDS.named("write")
 _ABORT_PREFIX: Final = "EXECABORT Transaction discarded because of: "  # the real error follows
 _ERROR_CODE: Final = re.compile(r"[A-Z]{3,}\b")
 
@@ -76,16 +74,13 @@ class ErrorReplies:
     def check(self, recorded: Recorded, /) -> Verdict:
         errors = [error for pair in recorded.pairs for error in _errors_of(pair)]
         activity = activity_of(recorded) or ClientActivity()
-        queued = _refusals_in_transactions(activity, errors)
         self.notes = []
-        if not errors and not queued:
+        if not errors:
             evidence: dict[str, Any] = {"errors": [], "refused_writes": 0}
             return Verdict(valid=True, why="no command on a key got an error", evidence=evidence)
         writes = _Writes(recorded, Recovery(recorded, activity))
         refused = Counter((e.code, e.command) for e in errors if writes.is_refusal(e))
-        if writes.has_stopped:
-            refused += Counter(dict(queued.most_common(1)))  # one refusal for each transaction
-        counts = Counter((error.code, error.command) for error in errors) + queued
+        counts = Counter((error.code, error.command) for error in errors)
         messages = {(error.code, error.command): error.message for error in reversed(errors)}
         evidence = {
             "errors": [
@@ -95,8 +90,14 @@ class ErrorReplies:
             ],
             "refused_writes": refused.total(),
         }  # fmt: skip
+        intended = {(e.code, e.command) for e in errors if e.is_result and e.code not in _PERMANENT}
         total = refused.total() + writes.accepted
-        hopeless = Counter({k: n for k, n in refused.items() if k[1] not in writes.commands})
+        # A program may expect ERR every time, as when it polls with RENAME.
+        hopeless = Counter(
+            (code, name)
+            for code, name in refused.elements()
+            if name not in writes.commands and (code, name) not in intended
+        )
         if refused.total() > writes.accepted:
             why = f"the servers refused {refused.total():,} of {format_count(total, 'write')}"
         elif hopeless.total() >= max(MIN_REFUSALS_OF_COMMAND, MIN_FRACTION_OF_COMMAND * total):
@@ -151,6 +152,7 @@ class _Writes:
             self._last_script = time
         if not is_error(command.reply):
             self.commands.add(_label(pair))
+            self.commands.update(str(args[0]).upper() for args in command.commands)
             # A poll of an empty queue stores nothing.
             self.accepted += command.reply is not None or pair.invoke.f != "write"
 
@@ -160,8 +162,7 @@ class _Writes:
         if error.pair.invoke.f == "read":
             return False
         if error.is_result:
-            is_whole = error.pair.invoke.f != "exec"
-            return is_whole and (code == "WRONGTYPE" or (code != "BUSYGROUP" and not self.accepted))
+            return error.pair.invoke.f != "exec" and code != "BUSYGROUP"
         replied = error.pair.outcome.time
         if any(
             code == each and since <= replied and time <= end for since, end, each in self._injected
@@ -205,23 +206,6 @@ def _errors_of(pair: Pair) -> Iterator[_Error]:
                 yield _Error(text, text, str(args[0]).upper(), pair, is_result=True)
 
 
-def _refusals_in_transactions(
-    activity: ClientActivity, errors: Sequence[_Error]
-) -> Counter[tuple[str, str]]:
-    """Count the writes that were refused after MULTI until the run ended, by code and command.
-
-    These writes are not operations of the history, so only the summary of the clients has them.
-    """
-    recorded = {(error.code, error.command) for error in errors}
-    counts = Counter[tuple[str, str]]()
-    for streak in activity.streaks:
-        kind = streak.code, streak.command
-        is_lasting = streak.ended is None and streak.code.isupper()
-        if is_lasting and streak.command in _WRITES and kind not in recorded:
-            counts[kind] += streak.count
-    return counts
-
-
 def _label(pair: Pair) -> str:
     """Return the name of a command, or of a transaction with its first command."""
     command = command_of(pair)
@@ -232,7 +216,7 @@ def _label(pair: Pair) -> str:
 
 def _target(pair: Pair) -> Hashable:
     """Return a value that is equal for a write and its retry."""
-    return freeze(group_of(pair)), command_of(pair).name
+    return freeze(group_of(pair))
 
 
 def _describe(counts: Counter[tuple[str, str]]) -> str:

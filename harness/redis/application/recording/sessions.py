@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Final, NamedTuple, Protocol
 
 from harness.redis.application.recording.reply_matching import Exchange
-from harness.redis.command_table import NEVER_QUEUED
+from harness.redis.command_table import COMMANDS, NEVER_QUEUED
 from harness.redis.resp import Command, decode
 
 
@@ -74,6 +74,7 @@ class Session:
         self._queue: list[SentCommand] | None = None
         # Whether a queued command, such as SELECT, changes the session's state.
         self._queued_change = False
+        self._is_refused = False  # whether the server has refused to queue a write
         self._listener = listener
 
     @property
@@ -95,6 +96,10 @@ class Session:
             if not failed:
                 self._queue.append(SentCommand(self.database, exchange.words, exchange.at))
                 self._queued_change = self._queued_change or name in _STATE_CHANGE_HANDLERS
+            elif not self._is_refused and _is_refused_write(exchange):
+                # EXEC only returns EXECABORT, so the history would lack the reason.
+                self._is_refused = True
+                self._listener.command(self, exchange)
             return
         change = _STATE_CHANGE_HANDLERS.get(name)
         if name == b"EXEC":
@@ -132,7 +137,7 @@ class Session:
         return commands
 
     def _on_multi(self, args: Command) -> None:
-        self._queue, self._queued_change = [], False
+        self._queue, self._queued_change, self._is_refused = [], False, False
 
     def _on_discard(self, args: Command) -> None:
         self._queue = None
@@ -151,6 +156,15 @@ class Session:
     def _on_reset(self, args: Command) -> None:
         self._on_discard(args)
         self.database, self.readonly = 0, False
+
+
+def _is_refused_write(failed: Exchange) -> bool:
+    """Return whether a write that could not be queued would also have been refused on its own.
+
+    The generic ERR may concern only the transaction, so the model would not expect it.
+    """
+    is_generic = (failed.reply or b"").startswith(b"-ERR ")
+    return not is_generic and COMMANDS.find(failed.words).may_write
 
 
 def _is_well_formed(change: Exchange) -> bool:

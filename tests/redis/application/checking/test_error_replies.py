@@ -66,6 +66,30 @@ def test_a_command_that_is_always_refused_is_not_hidden_by_heartbeats(run, reply
     assert ("CROSSSLOT (20 to MSET)" in verdict.why) is (valid == UNKNOWN)
 
 
+@pytest.mark.parametrize("code", ["OOM", "NOREPLICAS", "MISCONF", "NOPERM", "CROSSSLOT"])
+@pytest.mark.parametrize(("refused", "valid"), [(19, UNKNOWN), (2, True)])
+def test_writes_that_cannot_be_queued_are_refusals(run, code, refused, valid):
+    client = run.connect(0)
+    for number, time in enumerate(every(1, 0.1, END_S)):
+        replies = b"+QUEUED\r\n", b"*2\r\n" + OK + OK
+        if number < refused:
+            replies = f"-{code} refused\r\n".encode(), b"-EXECABORT Transaction discarded\r\n"
+        run.call(time, client, "MULTI")
+        run.calls([time + 0.01, time + 0.02], client, "SET k 1", replies[0])
+        run.call(time + 0.03, client, "EXEC", replies[1])
+    verdict = check(run)
+    assert verdict.valid == valid
+    assert verdict.evidence["refused_writes"] == refused
+
+
+@pytest.mark.parametrize(("accepted", "valid"), [(1, UNKNOWN), (30, True)])
+def test_invalid_arguments_matter_if_most_writes_have_them(run, accepted, valid):
+    client = run.connect(0)
+    run.calls([0.01 * (n + 1) for n in range(accepted)], client, "SET k 1")
+    run.calls(every(1, 1, END_S), client, "SETEX k 0 1", b"-ERR invalid expire time\r\n")
+    assert check(run).valid == valid
+
+
 def test_polls_and_flushes_do_not_count_as_accepted_writes(run):
     client = run.connect(0)
     run.calls(every(0.1, 0.01, 5), client, "LPOP jobs", NULL)
