@@ -37,10 +37,12 @@ class ChangeEvidence:
         if write.f == "other":
             return is_alone or not has_offsets
         if write.f == "write":
-            is_empty = write.value.reply in (None, 0, ())
-            # A command that stores an empty result deletes its destination.
-            is_store = write.value.name.upper().endswith("STORE")
-            return not is_empty or (is_alone and (is_store or self._creates_data(write)))
+            if write.value.reply in (None, 0, ()):
+                # A command that stores an empty result deletes its destination.
+                is_store = write.value.name.upper().endswith("STORE")
+                return is_alone and (is_store or self._creates_data(write))
+            if _reply_shows_change(write.value):
+                return True
         return is_alone or self._creates_data(write)
 
     def _creates_data(self, write: AppOperation) -> bool:
@@ -50,6 +52,19 @@ class ChangeEvidence:
             for command in self._model.trace_of(args) or [args]:
                 empty.execute("write", RecordedCommand(command, None, *write.value.times), False)
         return bool(empty.written)
+
+
+def _reply_shows_change(command: RecordedCommand) -> bool:
+    """Return whether a non-empty reply counts changes, or contains the data that was taken.
+
+    Other replies prove nothing: LTRIM returns OK, and GETEX a value, with or without a change.
+    """
+    if isinstance(command.reply, int):
+        return command.reply > 0
+    name = command.name.upper()
+    if name == "XREADGROUP":
+        return command.args[-1] == ">"
+    return "POP" in name or "MOVE" in name or name in ("GETDEL", "RENAME")
 
 
 def _is_same_request(first: AppOperation, second: AppOperation) -> bool:

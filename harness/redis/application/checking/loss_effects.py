@@ -30,6 +30,7 @@ from harness.redis.application.checking.invisible_writes import InvisibleWrites,
 from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.command_table import COMMANDS
 from harness.redis.resp import Command
 
 # Tags with which `ServerModel.differences` says what changed in a key: its TTL, a consumer group or
@@ -168,8 +169,10 @@ class EffectTracker:
         for op in operations:
             if self._trails and op.reads_other_keys and op not in self._lost:
                 self._end(list(self._trails), op, proves=False)
+            if op.whole:
+                self._before_flush(op, lineage)
             if op.whole and op not in self._lost:
-                self._on_flush(op, lineage)
+                execute_or_forget(self._keyspace, op)
             elif op.whole or (op.keys and op.value.name != "WATCH"):
                 self._on_operation(op, invisible)
             elif self._trails and op.known:
@@ -194,14 +197,14 @@ class EffectTracker:
             for trail in self._trails.values():
                 trail.read_by = op
 
-    def _on_flush(self, flush: AppOperation, lineage: Lineage) -> None:
+    def _before_flush(self, flush: AppOperation, lineage: Lineage) -> None:
+        """End all trails, also if the flush is lost together with their writes."""
         self._compare(list(self._trails))
         for trail in self._trails.values():
             trail.writes = [
                 op for op in trail.writes if op in self._lost or lineage.may_fork_between(op, flush)
             ]
         self._end(list(self._trails), flush, proves=False)
-        execute_or_forget(self._keyspace, flush)
 
     def _on_operation(self, op: AppOperation, invisible: InvisibleWrites) -> None:
         keyspace, trails, is_lost = self._keyspace, self._trails, op in self._lost
@@ -232,6 +235,10 @@ class EffectTracker:
             self._meet(op, met, fits=fits, is_known=is_known)
         self._follow_data(met, commands)
         if not is_followed:
+            return
+        # The model treats PFCOUNT as a write, but the count that it caches is not data.
+        if op.f != "script" and not any(COMMANDS.find(c).may_write for c in op.value.commands):
+            self.unchanged.add(op)
             return
         changed = keyspace.written if fits else self._destinations(commands) or op.keys
         changed = changed or self._repeated_keys(op, met)
@@ -352,7 +359,7 @@ class EffectTracker:
         for key in keys:
             trail = self._trails.pop(key)
             if trail.loss.effect_at(op.value.ended_ms) is not None or (proves and len(keys) == 1):
-                self._report(trail, op, proves=proves)
+                self._report(trail, None if op in self._lost else op, proves=proves)
 
     def _report(self, trail: _Trail, shown: AppOperation | None, *, proves: bool) -> None:
         """Move the writes of a trail and of its sources to `remaining`."""

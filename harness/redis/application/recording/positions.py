@@ -152,6 +152,7 @@ class ConnectionProbes:
         self.has_answer = False
         self._log, self._node = log, node
         self._run_id = b""  # only the connection's first probe reports it
+        self._refusal: str | None = None  # it matters only if the connection writes
         self._latest: Probe | None = None
         # The writes since the latest probe, each with the time at which MONITOR showed it.
         self._open: list[tuple[RecordedOperation, int | None]] = []
@@ -159,6 +160,8 @@ class ConnectionProbes:
     def add(self, operations: Iterable[RecordedOperation], executed_ns: int | None) -> None:
         """Begin the intervals of the writes among the operations of an answered command."""
         for op in operations:
+            if op.f != "read" and self._refusal is not None:
+                self._log.note_refusal(self._node, self._refusal)
             if op.f != "read" and self.has_answer:
                 self._open.append((op, executed_ns))
                 if self._latest is not None:
@@ -168,8 +171,10 @@ class ConnectionProbes:
     def on_reply(self, info: bytes, time: int) -> None:
         """Process the reply to a probe, which ends the open intervals."""
         if info[0] in b"-!":
-            self._log.note_refusal(self._node, error_text(info) or "")
+            self._refusal = error_text(info) or ""
             return
+        if not self.has_answer and b"\nrun_id:" not in info and b"\nlog_history:" not in info:
+            return  # CLIENT REPLY suppressed the reply to the first probe, which the proxy repeats
         probe = self._log.observe(self._node, info, time, self._run_id)
         if not self.has_answer:
             self.has_answer, self._run_id = True, dict(_FIELD.findall(info)).get(b"run_id", b"")

@@ -290,8 +290,9 @@ def test_a_lost_write_is_superseded_if_it_is_undone_or_a_surviving_write_replace
         [["GET", "c"], ["GET", "b"], *later, ["EXISTS", "a"]], measured=measured,
     ).outcomes  # fmt: skip
     lost = commands_of(outcomes.lost)
-    if ["FLUSHDB"] in writes:  # the lost flush cancels out the write to the new key a
-        assert lost == [first, *writes[1:], last]
+    if not measured and ["FLUSHDB"] in writes:  # no reply depends on the writes before the flush
+        assert lost == [*writes[1:], last]
+        assert commands_of(outcomes.undetermined) == [first]
     elif not measured and later == [["FLUSHDB"]]:  # no reply ever shows the key a
         assert lost == [first, SET_B, last]
         assert commands_of(outcomes.undetermined) == [SET_A]

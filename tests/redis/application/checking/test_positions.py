@@ -262,6 +262,54 @@ def test_a_command_that_the_model_lacks_is_measured(shard, lost):
     assert found["kept-writes"].evidence.get("confirmation") == ("measured" if lost else None)
 
 
+@pytest.mark.parametrize("lost", [0, 2])
+def test_a_lost_flush_excuses_no_lost_write(shard, lost):
+    for line in ("DEL kept", "SET order paid", "FLUSHDB"):
+        shard.send(line)
+    shard.replace_primary(lost)
+    shard.check()
+    assert shard.reported("lost") == ["SET order paid"] * bool(lost)
+    assert shard.verdict is (not lost)
+
+
+def test_the_cached_count_of_a_hyperloglog_is_not_a_lost_write(shard):
+    shard.send("PFADD visitors a")
+    old = shard.replace_primary()
+    shard.send("PFCOUNT visitors", primary=old)
+    shard.check()
+    assert shard.verdict is True
+
+
+@pytest.mark.parametrize(
+    ("line", "is_proven"),
+    [("LTRIM l 0 99", False), ("LINSERT l BEFORE x y", False), ("LPOP l", True),
+     ("RPUSH l b", True)],
+)  # fmt: skip
+def test_in_a_shared_interval_only_the_reply_shows_a_change_to_an_unknown_key(
+    shard, line, is_proven
+):
+    shard.send("RPUSH l a")
+    shard.send("JSON.SET l $ 1")
+    old, tape = shard.replace_primary(), shard.tape
+    for each in ("SET cache 1", line):
+        tape.request(each, 1)
+        tape.reply(old.execute(each), 1)
+    tape.add(frames.POSITION, 1, old.info())
+    shard.check()
+    assert (line in shard.reported("lost")) is is_proven
+
+
+@pytest.mark.parametrize("is_denied", [False, True])
+def test_a_reader_without_positions_does_not_affect_the_writers(shard, is_denied):
+    shard.tape.open(99, "n1")
+    shard.tape.add(frames.POSITION, 99, b"-NOPERM info\r\n" if is_denied else shard.primary.info())
+    shard.tape.request("GET kept", 99)
+    shard.tape.reply(bulk(b"1"), 99)
+    shard.send("JSON.SET doc $ 1")
+    shard.replace_primary(lost=1)
+    assert shard.check()["kept-writes"].valid is False
+
+
 def test_a_write_without_effect_is_not_lost(shard):
     shard.send("SADD z a")
     shard.send("SET cache 1")
