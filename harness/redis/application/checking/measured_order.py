@@ -7,6 +7,9 @@ back on its searches.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable, Set
+from itertools import chain, takewhile
+
 from harness.redis.application.checking.execution import (
     execute_and_check,
     execute_or_forget,
@@ -17,15 +20,39 @@ from harness.redis.application.checking.replay_state import ReplayState
 
 
 def execute_in_measured_order(state: ReplayState, op: AppOperation) -> None:
-    """Execute a write early, after the writes in flight that precede it, as far as replies fit."""
+    """Execute an operation early, after the writes that precede it, as far as the replies fit."""
+    if op.is_read:
+        if op.keys and state.is_contended(op.keys):
+            _execute_after_observed_writes(state, op)
+        return
     _execute_through(state, op)
-    if op.may_block and op.call not in state.early:
+    if op.position is not None and op.may_block and op.call not in state.early:
         # MONITOR shows a blocking command when it begins to wait, and a later write unblocks it.
-        ranked = {each: each.rank for each in state.concurrent_writes(op) if each.known}
-        for _, _, write in sorted((rank, w.call, w) for w, rank in ranked.items() if rank):
-            if op.call not in state.early and write.epoch == op.epoch:
+        for write in _in_measured_order(state.concurrent_writes(op), op.epoch):
+            if op.call not in state.early:
                 _execute_through(state, write)
                 _execute_through(state, op)
+
+
+def _in_measured_order(operations: Iterable[AppOperation], epoch: int) -> list[AppOperation]:
+    """Return the operations that have a measured order in an epoch, in that order."""
+    ranked = (op for op in operations if op.known and op.epoch == epoch and op.rank)
+    return sorted(ranked, key=lambda op: (op.rank, op.call))
+
+
+def _execute_after_observed_writes(state: ReplayState, read: AppOperation) -> None:
+    """Execute a read, after as many of the writes in flight on its keys as its reply requires."""
+    if _execute_read(state, read):
+        return
+    concurrent = [op for op in state.concurrent_writes(read) if op.connection != read.connection]
+    writes = _in_measured_order(concurrent, read.epoch)
+    # An unordered write or an expiry may explain the reply instead.
+    if len(writes) < len(concurrent) or not _is_stable(state, read):
+        return
+    for write in writes:
+        _execute_through(state, write)
+        if write.call not in state.early or _execute_read(state, read):
+            return
 
 
 def _execute_through(state: ReplayState, op: AppOperation) -> None:
@@ -40,34 +67,62 @@ def _execute_through(state: ReplayState, op: AppOperation) -> None:
 
 
 def _with_predecessors(state: ReplayState, op: AppOperation) -> list[AppOperation]:
-    """Return a write and the unexecuted writes that precede it on related keys, in order."""
-    rank = op.rank
-    if rank is None:
+    """Return a write and the unexecuted writes that precede it on related keys, in order.
+
+    A pipeline relates its keys, because none of its commands can overtake another.
+    """
+    if (rank := op.rank) is None:
         return []
-    ranks, pending = {op: rank}, [op]
-    while pending:
-        later = pending.pop()
-        for each in state.concurrent_writes(later):
-            rank = each.rank if each.known and each.epoch == op.epoch else None
-            if rank is not None and rank < ranks[later] and each not in ranks:
-                ranks[each] = rank
-                pending.append(each)
-    return sorted(ranks, key=lambda each: (ranks[each], each.call))
+    found, keys = [op], set(op.keys).union(*(each.keys for each in state.sent_before(op)))
+    unrelated = _pipeline_heads(state, keys, lambda each: (each.rank or ()) < rank)
+    while related := [head for head in unrelated if _uses_any(head, keys)]:
+        unrelated = [head for head in unrelated if not _uses_any(head, keys)]
+        found += chain.from_iterable(related)
+        keys.update(*(each.keys for head in related for each in head))
+    return _in_measured_order(found, op.epoch)
 
 
 def _execute_fitting_reads(state: ReplayState, write: AppOperation) -> None:
     """Execute the reads in flight on a write's keys whose replies fit before the write."""
-    keyspace = state.keyspace
-    for key in sorted(write.keys):
-        for read in state.in_flight[key].values():
-            if not read.is_read or read.call in state.early or state.sent_before(read):
-                continue
-            # A read changes a key that has expired or whose value is unknown.
-            may_expire = keyspace.maybe_expired_keys(read.keys, 0, read.value.returned_ms)
-            is_stable = not may_expire and keyspace.unknown.isdisjoint(read.keys)
-            if is_stable and execute_and_check(keyspace, read):
-                state.early.add(read.call)
-                state.spans[-1].done.append(read)
+    for reads in _pipeline_heads(state, write.keys, lambda each: each.is_read):
+        for read in reads if _uses_any(reads, write.keys) else ():
+            if not _execute_read(state, read):
+                break
+
+
+def _pipeline_heads(
+    state: ReplayState, keys: Set[bytes], may_precede: Callable[[AppOperation], bool]
+) -> list[list[AppOperation]]:
+    """Return each connection's next unexecuted operations, as long as `may_precede` holds.
+
+    The result is empty if no two operations in flight compete for one of `keys`.
+    """
+    if not state.is_contended(keys):
+        return []
+    unexecuted = (
+        (op for op in pipeline if op.known and op.call not in state.early)
+        for pipeline in state.pipelines.by_connection()
+    )
+    return [head for each in unexecuted if (head := list(takewhile(may_precede, each)))]
+
+
+def _uses_any(operations: Iterable[AppOperation], keys: Set[bytes]) -> bool:
+    return any(op.whole or not keys.isdisjoint(op.keys) for op in operations)
+
+
+def _is_stable(state: ReplayState, read: AppOperation) -> bool:
+    """Return whether a read has no effect. It changes a key that has expired or is unknown."""
+    may_expire = state.keyspace.maybe_expired_keys(read.keys, 0, read.value.returned_ms)
+    return not may_expire and state.keyspace.unknown.isdisjoint(read.keys)
+
+
+def _execute_read(state: ReplayState, read: AppOperation) -> bool:
+    """Execute a read early if its reply fits; return whether it has been executed."""
+    is_ready = read.call not in state.early and _is_stable(state, read)
+    if is_ready and execute_and_check(state.keyspace, read):
+        state.early.add(read.call)
+        state.spans[-1].done.append(read)
+    return read.call in state.early
 
 
 def _execute(state: ReplayState, op: AppOperation) -> bool:

@@ -121,7 +121,7 @@ class Replay:
                 following = next(calls, None)
             while due and due[-1].closed < op.call:
                 self._lookahead.execute_unanswered(due.pop())
-            if op.position is not None and op.call not in state.early:
+            if self._has_positions and op.call not in state.early:
                 execute_in_measured_order(state, op)
             if op.call in state.early:
                 state.early.discard(op.call)
@@ -162,7 +162,7 @@ class Replay:
         """Execute an operation whose reply has just arrived."""
         state, keyspace, reordering = self._state, self._state.keyspace, self._reordering
         state.save(op)
-        in_flight = bool(state.flushes) or any(len(state.in_flight[key]) > 1 for key in op.keys)
+        in_flight = state.is_contended(op.keys)
         self._track_contended_keys(op, in_flight=in_flight)
         if in_flight or keyspace.maybe_expired_keys(op.keys, *op.value.times):
             correct = self._lookahead.explains(op)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import takewhile
 from typing import Final
 
@@ -126,6 +126,10 @@ class ReplayState:
         for span in spans:
             joined.add(span)
         return joined
+
+    def is_contended(self, keys: Iterable[bytes]) -> bool:
+        """Return whether a flush is in flight, or several operations on one of the keys."""
+        return bool(self.flushes) or any(len(self.in_flight.get(key, ())) > 1 for key in keys)
 
     def concurrent_writes(self, op: AppOperation) -> list[AppOperation]:
         """Return the unexecuted writes in flight on an operation's keys."""

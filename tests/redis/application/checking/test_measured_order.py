@@ -1,0 +1,54 @@
+"""Tests that positions order concurrent pipelines without a search."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from harness.history.operations import Position
+from harness.redis.application.checking.operations import by_database
+from harness.redis.application.checking.replay import Replay
+from targets.engine.models.recorded import RecordedCommands
+from tests.redis.application.checking.test_pipelines import pipelined_history
+
+CONNECTIONS, DEPTH = 8, 6
+
+
+def contended_pipelines(model, rng):
+    """Return pipelines on four keys that are sent, executed and answered in unrelated orders.
+
+    Each SET writes its own replication offset.
+    """
+    data, commands = {}, []
+    for begin in range(0, 1000, 200):
+        sent, answered = (rng.sample(range(CONNECTIONS), CONNECTIONS) for _ in range(2))
+        for connection in range(CONNECTIONS):
+            for i in range(DEPTH):
+                key = f"k{rng.randrange(4)}"
+                command = ["GET", key], data.get(key)
+                if rng.random() < 0.5:
+                    data[key] = str(len(commands) + 1)
+                    command = ["SET", key, data[key]], "OK"
+                called = begin + DEPTH * sent[connection] + i
+                returned = begin + 100 + DEPTH * answered[connection] + i
+                commands.append((connection, called, returned, *command))
+    (operations,) = by_database(pipelined_history(*commands).pairs, model).values()
+    for op in operations:
+        if not op.is_read:
+            offset = int(op.value.args[2])
+            op.position = Position(0, offset - 1, offset)
+    return operations
+
+
+@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("has_stale_read", [False, True])
+def test_positions_explain_exactly_the_correct_replies(seed, has_stale_read):
+    model = RecordedCommands()
+    operations = contended_pipelines(model, random.Random(seed))
+    read = max((op for op in operations if op.is_read), key=lambda op: op.ret)
+    if has_stale_read:
+        read.value = read.value._replace(reply=None)
+    replay = Replay(model, model.keyspace(), searches=False)
+    replay.run(operations)
+    assert bool(replay.unexplained) is has_stale_read
