@@ -149,9 +149,7 @@ class Reordering:
                 o.call: o for key in keys for o in self._state.in_flight.get(key, {}).values()
             }
             unexecuted = [
-                o
-                for o in in_flight.values()
-                if o.keys <= keys and o.call not in self._state.early and self._state.may_execute(o)
+                o for o in in_flight.values() if o.keys <= keys and o.call not in self._state.early
             ]
             related = [o for o in span.done if o.whole or not keys.isdisjoint(o.keys)]
             if any(o.whole for o in related):

@@ -16,7 +16,7 @@ may explain it (see `search`).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Sequence
+from collections.abc import Container, Sequence
 from typing import Final
 
 from harness.history.columns import OPEN
@@ -61,7 +61,6 @@ class Replay:
         keyspace: Keyspace,
         *,
         searches: bool = True,
-        may_execute: Callable[[AppOperation], bool] = lambda op: True,
         independent_keys: bool = False,
     ) -> None:
         """Prepare a replay that starts from the state in `keyspace`.
@@ -70,7 +69,6 @@ class Replay:
             model: The model of the server.
             keyspace: The initial state, which the replay modifies.
             searches: Whether to run a short search for another order if a reply does not fit.
-            may_execute: Returns whether an operation in flight may still be executed.
             independent_keys: Whether an operation may overtake its connection's operations on other
                 keys.
         """
@@ -79,13 +77,14 @@ class Replay:
         self.miscounts: list[AppOperation] = []
         self.overtaken = 0
         self._searches, self._has_positions = searches, False
-        self._state = ReplayState(keyspace, may_execute, independent_keys=independent_keys)
+        self._state = ReplayState(keyspace, independent_keys=independent_keys)
         self._lookahead = Lookahead(self._state)
         self._reordering = Reordering(model, self._state)
         self._unnamed = UnnamedKeyTracker(keyspace)
         # The keys whose existence may depend on the order of concurrent writes, each with the
         # history index of the last such write's reply.
         self._contended: dict[bytes, int] = {}
+        self._final_order: list[AppOperation] = []
 
     def run(
         self,
@@ -147,6 +146,10 @@ class Replay:
         spans.append(UndoSpan(self._state.keyspace))
         self._finalize(spans[:-max_spans])
         del spans[:-max_spans]
+
+    def order(self) -> list[AppOperation]:
+        """Return the executed operations in the order of their execution."""
+        return [*self._final_order, *(op for span in self._state.spans for op in span.done)]
 
     @property
     def bound(self) -> list[AppOperation]:
@@ -249,7 +252,8 @@ class Replay:
         """A hook that is called after each reply, while its operation still counts as in flight."""
 
     def _finalize(self, spans: Sequence[UndoSpan]) -> None:
-        """A hook that receives the operations that no search will reorder any more."""
+        """Record the order of the operations that no search will reorder any more."""
+        self._final_order += (op for span in spans for op in span.done)
 
 
 def _reply_position(op: AppOperation) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from itertools import takewhile
 from typing import Final
 
@@ -31,23 +31,15 @@ class ReplayState:
         reexecutions_left: The remaining budget for executing operations more than once.
     """
 
-    def __init__(
-        self,
-        keyspace: Keyspace,
-        may_execute: Callable[[AppOperation], bool],
-        *,
-        independent_keys: bool,
-    ) -> None:
+    def __init__(self, keyspace: Keyspace, *, independent_keys: bool) -> None:
         """Create the state of a replay that has not started yet.
 
         Args:
             keyspace: The initial contents of the database.
-            may_execute: Returns whether an operation in flight may still be executed.
             independent_keys: Whether an operation may overtake its connection's operations on other
                 keys.
         """
         self.keyspace = keyspace
-        self.may_execute = may_execute
         self.operations: Sequence[AppOperation] = ()
         self.in_flight: dict[bytes, dict[int, AppOperation]] = {}
         self.flushes: dict[int, AppOperation] = {}
@@ -136,11 +128,7 @@ class ReplayState:
         found = {o.call: o for key in op.keys for o in self.in_flight.get(key, {}).values()}
         found |= self.flushes
         found.pop(op.call, None)
-        return [
-            o
-            for o in found.values()
-            if o.call not in self.early and not o.is_read and self.may_execute(o)
-        ]
+        return [o for o in found.values() if o.call not in self.early and not o.is_read]
 
     def sent_before(self, op: AppOperation) -> list[AppOperation]:
         """Return the unexecuted operations that precede an operation in its pipeline."""

@@ -209,19 +209,15 @@ class Search:
     ) -> bool:
         """Check a key group, and return whether that found no violation and was decided."""
         before = self.found.count
-        self._check_segments(keys, operations, self._initial_state(keys, unknown))
-        return self.found.count == before
-
-    def _check_segments(
-        self, keys: frozenset[bytes], operations: Sequence[AppOperation], state: Any
-    ) -> None:
+        state = self._initial_state(keys, unknown)
         for subset, initial in self._split_into_segments(keys, operations, state):
             explained = (
                 min((op.ret for op in subset if op.call in self._unexplained), default=0) - 1
             )
             if not _SegmentChecker(self._model, self.found, initial, subset, explained).check():
                 self.found.undecided.append(keys)
-                return
+                break
+        return self.found.count == before
 
     def _split_into_segments(
         self, keys: frozenset[bytes], operations: Sequence[AppOperation], state: Any

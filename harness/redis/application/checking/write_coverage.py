@@ -27,7 +27,7 @@ import msgspec
 
 from harness.history.recorded_commands import group_of
 from harness.history.script_events import AMBIGUOUS_ERROR
-from harness.redis.application.checking.execution import UndoSpan, overwritten_keys
+from harness.redis.application.checking.execution import overwritten_keys
 from harness.redis.application.checking.formatting import command_name, key_text
 from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.model import Keyspace, ServerModel
@@ -85,15 +85,6 @@ class TrackingReplay(Replay):
         # If data from before the run is copied to another key, that key becomes unknown too, and is
         # reported with the same reason.
         keyspace.reasons.update(dict.fromkeys(keyspace.unknown, EXISTING_DATA))
-        self._order: list[AppOperation] = []
-
-    def _finalize(self, spans: Sequence[UndoSpan]) -> None:
-        """Append the operations that can no longer be reordered to the execution order."""
-        self._order += (op for span in spans for op in span.done)
-
-    def order(self) -> list[AppOperation]:
-        """Return the executed operations in the order of their execution."""
-        return [*self._order, *(op for span in self._state.spans for op in span.done)]
 
     def _after_reply(self, op: AppOperation) -> None:
         """Record why the value of each of an operation's keys was unknown, if it was."""

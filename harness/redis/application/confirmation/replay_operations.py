@@ -7,7 +7,6 @@ from typing import Final
 
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.blocking import narrow_blocking
-from harness.redis.application.checking.execution import UndoSpan
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, by_database
 from harness.redis.application.checking.replay import Replay
@@ -46,7 +45,9 @@ def operations_to_replay(
             narrow_blocking(operations, model)
             selected = _operations_affecting(operations, keys)[:budget]
             budget -= len(selected)
-            yield _ExecutionOrderReplay(model).execution_order(selected)
+            replay = Replay(model, model.keyspace())
+            replay.run(selected)
+            yield replay.order()
 
 
 def _operations_affecting(
@@ -72,19 +73,3 @@ def _operations_affecting(
         for op in operations
         if op.whole or (not keys.isdisjoint(op.keys) and (op.keys <= keys or not op.is_read))
     ]
-
-
-class _ExecutionOrderReplay(Replay):
-    """A replay in the model that records the order in which it executes the operations."""
-
-    def __init__(self, model: ServerModel) -> None:
-        super().__init__(model, model.keyspace())
-        self._order: list[AppOperation] = []
-
-    def execution_order(self, operations: Sequence[AppOperation]) -> list[AppOperation]:
-        self.run(operations)
-        self._finalize(self._state.spans)
-        return self._order
-
-    def _finalize(self, spans: Sequence[UndoSpan]) -> None:
-        self._order += [op for span in spans for op in span.done]

@@ -11,6 +11,7 @@ from harness.redis.application.checking.operations import by_database
 from harness.redis.application.checking.replay import Replay
 from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.checking.test_pipelines import pipelined_history
+from tests.support.application.histories import application
 
 CONNECTIONS, DEPTH = 8, 6
 
@@ -52,3 +53,16 @@ def test_positions_explain_exactly_the_correct_replies(seed, has_stale_read):
     replay = Replay(model, model.keyspace(), searches=False)
     replay.run(operations)
     assert bool(replay.unexplained) is has_stale_read
+
+
+def test_later_pops_order_the_unanswered_pushes_that_have_no_position():
+    jobs = [f"job{n}" for n in range(10)]
+    sent = [(2 + n, n, 20 + n, ["RPUSH", "q", job], None) for n, job in enumerate(jobs)]
+    sent.append((1, 40, 41, ["RPUSH", "q", "last"], len(jobs) + 1))
+    random.Random(1).shuffle(jobs)
+    sent += [(1, 50 + 2 * n, 51 + 2 * n, ["LPOP", "q"], job) for n, job in enumerate(jobs)]
+    recorded = pipelined_history(*sent)
+    for op in recorded.history:
+        if op.type == "ok" and op.value[1][1] is None:
+            op.type, op.value[1][3] = "info", None
+    assert application().claims()["linearizable"].check(recorded).valid is True
