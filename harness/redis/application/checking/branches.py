@@ -236,10 +236,14 @@ class BranchReplay(TrackingReplay):
     def _on_reply(self, op: AppOperation) -> None:
         if op.may_change_data or not self._is_after_replacement(op):
             super()._on_reply(op)
-        elif not self._lookahead.explains(op) and all(
-            self._written_until.get(key, 0) < op.call for key in op.keys
-        ):
+        elif not self._lookahead.explains(op) and not self._overlaps_writes(op):
             self.stale.append(op)
+
+    def _overlaps_writes(self, read: AppOperation) -> bool:
+        """Return whether concurrent writes may explain a reply that the lookahead rejected."""
+        # The lookahead decides one unanswered write, but a backlog can exhaust its budget.
+        backlog = sum(read.call < op.closed < OPEN for op in self._state.concurrent_writes(read))
+        return backlog > 1 or any(self._written_until.get(key, 0) >= read.call for key in read.keys)
 
 
 def replay_branches(
