@@ -116,10 +116,12 @@ class ScriptedKeyspace(Keyspace):
     Attributes:
         programs: The recorded scripts. Set by the model that creates the keyspace.
         unbounded: A script may have written any key, including keys that this keyspace lacks.
+        trusts_traces: A script with a trace is not interpreted, so its reply is not checked.
     """
 
     programs: RecordedScripts
     unbounded = False
+    trusts_traces = False
     # The keys that the running script's recorded commands name, or else the keys that it declares.
     _operation_keys: Sequence[bytes] = ()
 
@@ -154,7 +156,7 @@ class ScriptedKeyspace(Keyspace):
         words, seen, times = value.args, value.reply, value.times
         command = command_bytes(words)
         interpretation = None
-        if program is not None and not (trace and trace.shortened):
+        if program is not None and not (trace and (trace.shortened or self.trusts_traces)):
             interpretation = ScriptInterpretation(
                 self, program, trace and trace.commands, times, self.snapshot_unnamed_keys
             )

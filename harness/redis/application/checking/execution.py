@@ -129,6 +129,14 @@ def execute_or_forget(keyspace: Keyspace, op: AppOperation) -> bool:
     return correct
 
 
+def fast_forward(keyspace: Keyspace, op: AppOperation) -> None:
+    """Execute an operation whose reply another pass checks, without interpreting traced scripts."""
+    # Only the interpretation shows whether a script found a key expired.
+    keyspace.trusts_traces = not keyspace.maybe_expired_keys(op.keys, *op.value.times)
+    execute_or_forget(keyspace, op)
+    keyspace.trusts_traces = False
+
+
 def is_partial(keyspace: Keyspace, op: AppOperation) -> bool:
     """Return whether an executed operation has a script that was not interpreted to its end."""
     runs = (keyspace.script_runs.get((args, op.value.times)) for args in op.value.commands)

@@ -22,6 +22,7 @@ from harness.history.columns import OPEN
 from harness.redis.application.checking.execution import (
     execute_or_forget,
     executed_commands,
+    fast_forward,
     is_partial,
     overwritten_keys,
     overwritten_unread_keys,
@@ -95,6 +96,8 @@ class _Trail:
     """The followed writes whose effect is still in a key.
 
     Attributes:
+        branches: The branches of the lost writes.
+        has_unacknowledged: Whether one of the writes was not acknowledged.
         sources: The trails of the keys from which data has moved into this key.
         before: The key's snapshot before the first write; None if its value was unknown.
         is_compared: Whether `change` covers all lost writes so far.
@@ -106,6 +109,8 @@ class _Trail:
         """Begin a trail. Unless `is_known`, the key has already changed."""
         self.key = key
         self.writes: list[AppOperation] = []
+        self.branches: set[Hashable] = set()
+        self.has_unacknowledged = False
         self.sources: dict[_Trail, None] = {}
         self.before = keyspace.copy(key) if is_known and key not in keyspace.unknown else None
         self.actual_until = self.expected_until = keyspace.lifetime(key)
@@ -117,11 +122,14 @@ class _Trail:
     def loss(self) -> KeyLoss:
         return KeyLoss(self.expected_until, self.actual_until, self.change)
 
-    def add(self, write: AppOperation, lifetime: int, *, is_lost: bool) -> None:
-        """Follow a write, after which the key expires at `lifetime`."""
+    def add(self, write: AppOperation, lifetime: int, lost_on: Hashable | None) -> None:
+        """Follow a write, after which the key expires at `lifetime`. `lost_on` is its branch."""
         self.writes.append(write)
         self.expected_until, self.read_by = lifetime, None
-        self.is_compared = self.is_compared and not is_lost
+        self.has_unacknowledged |= not write.is_acknowledged
+        if lost_on is not None:
+            self.branches.add(lost_on)
+            self.is_compared = False
 
     def note_surviving_write(self, write: AppOperation, lifetime: int) -> None:
         """Record a surviving write, after which the key expires at `lifetime`."""
@@ -183,7 +191,7 @@ class EffectTracker:
             is_verified = trail.read_by is not None and lineage.is_final(trail.read_by)
             is_verified = is_verified and key not in actual.unknown and not trail.is_invisible
             # No read shows everything, so the key is also compared with the surviving branch.
-            if is_verified and any(op in self._lost for op in trail.writes):
+            if is_verified and trail.branches:
                 is_verified = not self._model.differences(
                     actual.copy(key), self._keyspace.copy(key)
                 )
@@ -219,6 +227,9 @@ class EffectTracker:
             ):
                 del trails[key]
         met = {key: trails[key] for key in keys if key in trails}
+        if not (met or is_followed):
+            (execute_or_forget if op in self._unexplained else fast_forward)(keyspace, op)
+            return
         own = {key: met.get(key) or _Trail(keyspace, key) for key in keys if is_followed}
         was_known = keyspace.unknown.isdisjoint(keys)
         # A key whose value was learned from a reply seems to have expired whenever it is missing.
@@ -226,8 +237,6 @@ class EffectTracker:
         lifetimes = {key: keyspace.lifetime(key) for key in own}
         keyspace.written.clear()
         fits = execute_or_forget(keyspace, op)
-        if not (met or is_followed):
-            return
         is_known = was_known and keyspace.unknown.isdisjoint(keys)
         is_known = is_known and all(map(keyspace.lifetime, without_ttl))
         commands = [] if op.is_read else executed_commands(self._model, keyspace, op)
@@ -255,7 +264,7 @@ class EffectTracker:
             self.unchanged.add(op)
         for key in sorted(changed):
             trail = trails.setdefault(key, own.get(key) or _Trail(keyspace, key, is_known=False))
-            trail.add(op, keyspace.lifetime(key), is_lost=is_lost)
+            trail.add(op, keyspace.lifetime(key), self._lost.get(op))
             trail.is_invisible |= any(
                 map(may_be_invisible if is_lost else invisible.includes, commands)
             )
@@ -263,12 +272,7 @@ class EffectTracker:
                 trail.is_invisible |= not is_lost and trail.expected_until != lifetimes[key]
 
     def _lost_on_other_branches(self, op: AppOperation, met: Mapping[bytes, _Trail]) -> list[bytes]:
-        branch = self._lost[op]
-        return [
-            key
-            for key, trail in met.items()
-            if any(self._lost.get(each, branch) is not branch for each in trail.writes)
-        ]
+        return [key for key, trail in met.items() if trail.branches - {self._lost[op]}]
 
     def _meet(
         self, op: AppOperation, met: Mapping[bytes, _Trail], *, fits: bool, is_known: bool
@@ -284,7 +288,7 @@ class EffectTracker:
         )
         others = [key for key in met if key not in replaced]
         if op in self._unexplained:
-            if is_known and any(w in self._lost for each in met.values() for w in each.writes):
+            if is_known and any(trail.branches for trail in met.values()):
                 self.disputed.append(op)
             else:
                 self._end(others, op, proves=False)
@@ -323,7 +327,7 @@ class EffectTracker:
         before = {
             key: trail.before
             for key, trail in met.items()
-            if trail.before is not None and not all(each.is_acknowledged for each in trail.writes)
+            if trail.before is not None and trail.has_unacknowledged
         }
         if not before or not op.is_acknowledged or "POP" in op.value.name.upper():
             return ()
@@ -373,6 +377,7 @@ class EffectTracker:
                 self.remaining[write] = found._replace(losses={**found.losses, each.key: each.loss})
             pending += each.sources
             each.writes, each.sources = [], {}
+            each.branches, each.has_unacknowledged = set(), False
 
 
 def _classify_change(differences: Mapping[Hashable, Any]) -> Change:

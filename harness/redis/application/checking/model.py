@@ -37,6 +37,7 @@ class Keyspace(Protocol):
             contents. The caller of `execute` clears this mapping.
         has_unnamed_keys: Whether keys may exist that no operation has named.
         unbounded: Whether a script may have written any key.
+        trusts_traces: Whether a script's trace is applied without checking the script.
     """
 
     watches: dict[str, frozenset[bytes]]
@@ -47,6 +48,7 @@ class Keyspace(Protocol):
     used: dict[bytes, Any]
     has_unnamed_keys: bool
     unbounded: bool
+    trusts_traces: bool
     skipped: set[str]  # The names of the commands with at least one unchecked reply.
     script_runs: dict[Any, ScriptRun]  # by the arguments and times of the call
     # The last command whose reply was compared, and the reply that the model computed for it.

@@ -13,7 +13,12 @@ from itertools import accumulate
 from typing import Any, Final
 
 from harness.history.columns import OPEN
-from harness.redis.application.checking.execution import Savepoint, execute_and_check, try_execute
+from harness.redis.application.checking.execution import (
+    Savepoint,
+    execute_and_check,
+    fast_forward,
+    try_execute,
+)
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 
@@ -38,7 +43,7 @@ def mark_unbounded_scripts(
         unknown: The keys that may have had a value before the first operation.
     """
     candidates = {op.call: op for op in operations if not model.is_bounded(op.value.args)}
-    first = _first_unbounded_script(operations, candidates, model.keyspace(unknown))
+    first = _first_unbounded_script(operations, candidates, model, unknown)
     if first is None:
         return
     scripts = [op for op in candidates.values() if op.ret > first.call]
@@ -114,7 +119,10 @@ def first_unanswered_scripts(operations: Sequence[AppOperation], model: ServerMo
 
 
 def _first_unbounded_script(
-    operations: Sequence[AppOperation], candidates: dict[int, AppOperation], keyspace: Keyspace
+    operations: Sequence[AppOperation],
+    candidates: dict[int, AppOperation],
+    model: ServerModel,
+    unknown: Iterable[bytes],
 ) -> AppOperation | None:
     """Return the first of the script calls `candidates` that may have written any key.
 
@@ -124,11 +132,14 @@ def _first_unbounded_script(
     def position(op: AppOperation) -> int:
         return op.ret if op.known else op.call
 
+    keyspace = model.keyspace(unknown)
     last = max(map(position, candidates.values()), default=-1)
     for op in sorted((op for op in operations if position(op) <= last), key=position):
         if op.f == "other" and op.call in candidates:
             return op
-        if op.known and sum(map(keyspace.size, op.keys)) > MAX_COPIED_ELEMENTS:
+        if op.known and op.f == "script" and not may_use_any_key(model, op):
+            fast_forward(keyspace, op)
+        elif op.known and sum(map(keyspace.size, op.keys)) > MAX_COPIED_ELEMENTS:
             execute_and_check(keyspace, op)
         elif op.known:
             try_execute(keyspace, op)
