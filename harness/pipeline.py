@@ -46,6 +46,14 @@ WORKLOAD_MISMATCH_ERRORS = (ValueError, TypeError, LookupError, AttributeError)
 MAX_REPLAYS = 3
 # The checks that earlier releases could decide without the positions of an application's writes.
 CHECKS_NEEDING_POSITIONS = ("kept-writes", "linearizable", "judged-keys")
+WITHOUT_POSITIONS = (
+    "which this release cannot decide again: an earlier release recorded the run without the "
+    "positions of its writes; repeat the run to measure them"
+)
+WITHOUT_VALUES = (
+    "because the history lacks the long values that show which lost writes were superseded; repeat "
+    "the run with --keep-values to store them"
+)
 
 
 @dataclass(frozen=True)
@@ -257,13 +265,16 @@ def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
 def _with_stored_results(checked: CheckedRun) -> Results:
     """Return a recheck's results, with the stored results of the checks that it cannot decide."""
     results, recorded = checked.results, checked.recorded
-    if not _is_complete_without_positions(recorded):
+    if not _is_complete_recording(recorded):
         return results
     try:
         stored = checked.run.read_results()
     except HarnessError:  # the run was never checked
         return results
-    kept = _no_longer_decided(stored, checked)
+    if any(event.what.epochs is None for event in recorded.events.of(TrafficSeen)):
+        kept, reason = _no_longer_decided(stored, checked), WITHOUT_POSITIONS
+    else:
+        kept, reason = _decided_with_long_values(stored, checked), WITHOUT_VALUES
     claims = results.claims | kept
     # A violation that the target's guarantees allow counts only through this separate check.
     if guarantees.CLAIM in stored.claims and not all(check.judged for check in kept.values()):
@@ -271,11 +282,7 @@ def _with_stored_results(checked: CheckedRun) -> Results:
     valid = worst(check.valid for check in claims.values() if check.judged)
     if not kept or valid not in (stored.valid, results.valid):
         return results
-    warning = (
-        f"kept the stored result of {join_with_and([*kept])}, which this release cannot decide "
-        "again: an earlier release recorded the run without the positions of its writes; repeat "
-        "the run to measure them"
-    )
+    warning = f"kept the stored result of {join_with_and([*kept])}, {reason}"
     summary = stored if valid == stored.valid else results
     results = structs.replace(
         results, claims=claims, warnings=[*results.warnings, warning], valid=valid, why=summary.why,
@@ -285,13 +292,25 @@ def _with_stored_results(checked: CheckedRun) -> Results:
     return with_principal_results(results, checked.workload, checked.workload.claims(), recorded)
 
 
-def _is_complete_without_positions(recorded: Recorded) -> bool:
-    """Return whether a history is an earlier release's recording, and lacks no line."""
+def _is_complete_recording(recorded: Recorded) -> bool:
+    """Return whether a history is an application's recording, and lacks no line."""
     return (
-        any(event.what.epochs is None for event in recorded.events.of(TrafficSeen))
+        bool(recorded.events.of(TrafficSeen))
         and bool(recorded.events.of(events.Ended))
         and not any(missing_operations(recorded))
     )
+
+
+def _decided_with_long_values(stored: Results, checked: CheckedRun) -> dict[str, Verdict]:
+    """Return the stored result of `kept-writes` if redaction hides that writes were superseded."""
+    old, new = stored.claims.get("kept-writes"), checked.results.claims.get("kept-writes")
+    if old is None or new is None or checked.record.spec.keep_values:
+        return {}
+    before, now = (each.evidence.get("superseded_writes", 0) for each in (old, new))
+    # Redaction turns a write into an unmodelled operation, whose loss always counts.
+    if now >= before or not any(pair.invoke.f == "other" for pair in checked.recorded.pairs):
+        return {}
+    return apply_blind_spots({"kept-writes": old}, checked.workload.claims(), checked.recorded)[0]
 
 
 def _no_longer_decided(stored: Results, checked: CheckedRun) -> dict[str, Verdict]:
