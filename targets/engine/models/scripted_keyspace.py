@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
+from harness.history.columns import freeze
 from harness.history.recorded_commands import RecordedCommand
 from harness.history.script_events import (
     AMBIGUOUS_ERROR,
@@ -63,6 +64,13 @@ class RecordedScripts:
         self._texts = {sha: argument_bytes(text) for sha, text in scripts.items() if sha[:1] != "#"}
         self._calls: dict[int, ScriptCall] = {}
         self._traces: dict[int, Trace] = {}
+        # Traces repeat most of their commands and arguments, so equal objects are stored once.
+        self._shared: dict[Any, Any] = {}
+
+    def _intern(self, command: Iterable[Any]) -> tuple[Any, ...]:
+        args = tuple(self._shared.setdefault(arg, arg) for arg in command)
+        interned: tuple[Any, ...] = self._shared.setdefault(args, args)
+        return interned
 
     def call(self, words: Sequence[Any]) -> ScriptCall | None:
         """Return the recorded details of a script call, such as the commands that it ran.
@@ -72,7 +80,9 @@ class RecordedScripts:
         """
         number = call_number(words)
         if number is not None and number not in self._calls:
-            self._calls[number] = decoded_call(self._scripts.get(f"#{number}", ""))
+            call = self._calls[number] = decoded_call(self._scripts.get(f"#{number}", ""))
+            if call.trace is not None:
+                call.trace = [self._intern(map(freeze, command)) for command in call.trace]
         return None if number is None else self._calls[number]
 
     def program(self, words: Sequence[Any]) -> Program | None:
@@ -94,7 +104,7 @@ class RecordedScripts:
         if call is None or call.trace is None:
             return None
         if id(call) not in self._traces:
-            commands = [*map(command_bytes, call.trace)]
+            commands = [self._intern(command_bytes(command)) for command in call.trace]
             keys = (k for c in commands for k in command_keys_or_none(find(self.table, c), c) or ())
             self._traces[id(call)] = Trace(commands, tuple(dict.fromkeys(keys)), call.shortened)
         return self._traces[id(call)]

@@ -75,7 +75,9 @@ def test_the_effect_of_a_loss_names_the_part_of_the_value_that_differs(
     pairs = command_history(*((command.split(), None) for command in [*retained, *lost])).pairs
     (operations,) = by_database(pairs, model).values()
     operations = [*map(as_unanswered, operations)]  # so that any reply fits
-    tracker = EffectTracker(model, (), set(operations[len(retained) :]), (), ())
+    tracker = EffectTracker(
+        model, (), dict.fromkeys(operations[len(retained) :], "abandoned"), (), ()
+    )
     tracker.run(operations, model.keyspace(), lambda op: True)
     assert {each.losses[b"k"].effect_at(0) for each in tracker.remaining.values()} == {effect}
 
