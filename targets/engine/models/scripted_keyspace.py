@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
-from harness.history.columns import freeze
 from harness.history.recorded_commands import RecordedCommand
 from harness.history.script_events import (
     AMBIGUOUS_ERROR,
@@ -68,7 +67,8 @@ class RecordedScripts:
         self._shared: dict[Any, Any] = {}
 
     def _intern(self, command: Iterable[Any]) -> tuple[Any, ...]:
-        args = tuple(self._shared.setdefault(arg, arg) for arg in command)
+        hashable = (tuple(arg) if type(arg) is list else arg for arg in command)
+        args = tuple(self._shared.setdefault(arg, arg) for arg in hashable)
         interned: tuple[Any, ...] = self._shared.setdefault(args, args)
         return interned
 
@@ -82,7 +82,7 @@ class RecordedScripts:
         if number is not None and number not in self._calls:
             call = self._calls[number] = decoded_call(self._scripts.get(f"#{number}", ""))
             if call.trace is not None:
-                call.trace = [self._intern(map(freeze, command)) for command in call.trace]
+                call.trace = [self._intern(command) for command in call.trace]
         return None if number is None else self._calls[number]
 
     def program(self, words: Sequence[Any]) -> Program | None:
