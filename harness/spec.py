@@ -152,6 +152,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         fault_parameters: The fixed parameters of each fault in `nemesis`, as text. Parameters that
             are passed in `nemesis`, as in `slow:delay_ms=50`, move here.
         application_must_pass: The application's result also decides the exit code.
+        fail_on: The ids of the application's checks whose warnings count as failures. Implies
+            `application_must_pass`.
         may_lose: Glob patterns of an application's keys whose writes may be lost.
         must_keep: Glob patterns of keys whose writes must not be lost, regardless of `may_lose`
             and `max_loss_s`.
@@ -221,6 +223,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     database: Description | None = None
     client_program: str | None = None
     overtime_s: float = 0.0
+    fail_on: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         if self.database is not None:
@@ -232,6 +235,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         self._overwrite_fields(
             environment=environment_of(self.environment, self.place, self.addresses),
             workload=self.workload or default_workload(self.application, self.driver),
+            application_must_pass=self.application_must_pass or bool(self.fail_on),
         )
         self._parse_nemesis()
         commands = (" ".join(name.upper().split()) for name in ",".join(self.without).split(","))
@@ -404,6 +408,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 "--driver and --application cannot be combined: --driver runs a built-in workload, "
                 "and --application runs your own",
             ),
+            (self.is_recorded or not self.fail_on, "--fail-on requires --application or --driver"),
             (
                 self.is_recorded or not self.application_must_pass,
                 "--application-must-pass requires --application or --driver",
@@ -534,6 +539,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             args += ["--driver", self.client_program]
         if self.without:
             args += ["--without", ",".join(self.without)]
+        for check in self.fail_on:
+            args += ["--fail-on", check]
         for pattern in self.may_lose:
             args += ["--may-lose", pattern]
         for pattern in self.must_keep:

@@ -10,6 +10,13 @@ APPLICATION_MUST_PASS_OPTION = click.option(
     help="Exit with the worse of two results: the database's verdict, and the application's "
     "result (its exit code and the client-side checks).  [default: only the verdict counts]",
 )
+FAIL_ON_OPTION = click.option(
+    "--fail-on",
+    multiple=True,
+    metavar="ID",
+    help="Treat the warnings of this client-side check, such as sent-again, as failures. Implies "
+    "--application-must-pass. Can be repeated.",
+)
 MAY_LOSE_OPTION = click.option(
     "--may-lose",
     multiple=True,

@@ -49,7 +49,7 @@ NOT_IN_FILES: Final = ("resume", "file")
 OFTEN_MISPLACED: Final = (
     *MATRIX_AXES, "time-limit", "seed", "runs", "junit", "nodes", "expect", "env", "rate",
     "concurrency", "application", "max-unavailable", "max-loss", "max-recovery", "max-p99",
-    "require-ok", "write-concern", "application-must-pass", "may-lose", "must-keep",
+    "require-ok", "write-concern", "application-must-pass", "fail-on", "may-lose", "must-keep",
 )  # fmt: skip
 APPLICATION_FLAGS: Final = ("--application", "--application-variable", "--may-lose", "--must-keep")
 # For an option on the command line, by parameter name: the settings of a file that it replaces.
@@ -251,6 +251,7 @@ class _Translator:
             # Without an application, none can fail. The key is not reported as ignored, because
             # `harness init` sets it for an application that the user adds later.
             settings.pop("--application-must-pass", None)
+            settings.pop("--fail-on", None)
 
     def _select_faults(self, settings: dict[str, Setting], typed: Mapping[str, Any]) -> None:
         """Add the faults' parameters to --nemesis, and drop unselected custom faults, in place."""

@@ -12,6 +12,7 @@ from click.core import ParameterSource
 
 from harness.cli.application_options import (
     APPLICATION_MUST_PASS_OPTION,
+    FAIL_ON_OPTION,
     MAY_LOSE_OPTION,
     MUST_KEEP_OPTION,
 )
@@ -78,7 +79,7 @@ GROUPS = {
     "--binary --seed --junit",
     "Workload and clients": "--concurrency --rate --timeout --write-concern --keys --value-size "
     "--clients --client-processes --driver",
-    "Your application": "--application-must-pass --for --application-variable --may-lose "
+    "Your application": "--application-must-pass --fail-on --for --application-variable --may-lose "
     "--must-keep --keep-values",
     "Faults": "--interval --rest --overtime --storm --plan --beyond-tolerance --fault-command "
     "--fault-commands",
@@ -148,6 +149,7 @@ def require_single_value(
     "environment variables; see docs/guides/my-application.md.",
 )
 @APPLICATION_MUST_PASS_OPTION
+@FAIL_ON_OPTION
 @MAY_LOSE_OPTION
 @MUST_KEEP_OPTION
 @click.option(

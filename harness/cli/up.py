@@ -11,6 +11,7 @@ import click
 
 from harness.cli.application_options import (
     APPLICATION_MUST_PASS_OPTION,
+    FAIL_ON_OPTION,
     MAY_LOSE_OPTION,
     MUST_KEEP_OPTION,
 )
@@ -66,7 +67,7 @@ SECRET_VARIABLES = (
     },
     groups={
         "Common options": "--target --nodes --name --export --reuse",
-        "Checks at `harness down`": "--application-must-pass --write-concern --max-loss "
+        "Checks at `harness down`": "--application-must-pass --fail-on --write-concern --max-loss "
         "--may-lose --must-keep --max-unavailable",
         "Faults": "--fault-command",
         **SERVER_GROUPS,
@@ -118,6 +119,7 @@ SECRET_VARIABLES = (
 @TLS_CA_OPTION
 @TLS_CERT_OPTION
 @APPLICATION_MUST_PASS_OPTION
+@FAIL_ON_OPTION
 @click.option(
     "--write-concern",
     default=None,

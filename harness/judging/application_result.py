@@ -26,7 +26,7 @@ TIME_TO_RECOVER: Final = "time-to-recover"  # only measures, and never fails
 def with_application_result(results: Results, spec: Spec) -> Results:
     """Return the results with the application's result added, also to the headline and warnings."""
     checks = {
-        name: check
+        name: _fail_on_warnings(name, check) if name in spec.fail_on else check
         for name, check in results.claims.items()
         if check.of_application or (spec.driver is not None and name in SHARED_CHECKS)
     }
@@ -36,12 +36,28 @@ def with_application_result(results: Results, spec: Spec) -> Results:
     # A shared check may already be the subject of the verdict's headline.
     is_repeated = any(checks[name].judged for name in result.checks[:1]) and results.headline
     sentence = result.headline.partition(": ")[0] if is_repeated else result.headline
+    unused = [
+        f"--fail-on {name} has no effect, because this run has no such check"
+        for name in spec.fail_on
+        if name not in checks
+    ]
     return replace(
         results,
+        claims=results.claims | checks,
         application=result,
         headline=_join_headlines(results, result, sentence),
-        warnings=[*results.warnings, *result.possible],
+        warnings=[*results.warnings, *unused, *result.possible],
     )
+
+
+def _fail_on_warnings(name: str, check: Verdict) -> Verdict:
+    """Return a check as failed if it has findings without proof."""
+    findings = [text.removeprefix("possible: ") for text in possible_of(check)]
+    if not findings or check.valid is False:
+        return check
+    why = f"{'; '.join(findings)} (a warning that fails because of --fail-on {name})"
+    evidence = {key: value for key, value in check.evidence.items() if key != "possible"}
+    return replace(check, valid=False, why=why, headline=findings[0], evidence=evidence)
 
 
 def _join_headlines(results: Results, application: ApplicationResult, sentence: str) -> str:
@@ -60,7 +76,11 @@ def _result_of(checks: Mapping[str, Verdict], spec: Spec) -> ApplicationResult:
     decisive = [] if valid is True else [name for name in checks if checks[name].valid == valid]
     # A client-side check names the symptom, so it explains more than the exit code does.
     decisive.sort(key=lambda name: name == APPLICATION)
-    possible = [with_guide(text, check) for check in checks.values() for text in possible_of(check)]
+    possible = [
+        warning_text(name, text, check)
+        for name, check in checks.items()
+        for text in possible_of(check)
+    ]
     was_stopped = APPLICATION in checks and checks[APPLICATION].evidence.get("unfinished", False)
     start = _outcome_clause(subject, valid, was_stopped=was_stopped)
     if decisive:
@@ -156,6 +176,11 @@ def with_guide(text: str, check: Verdict) -> str:
     """Append the section of the manual on a check's findings, if any, to a sentence about them."""
     guide = guide_of(check)
     return f"{text} (see {guide})" if guide else text
+
+
+def warning_text(name: str, finding: str, check: Verdict) -> str:
+    """Return a finding without proof, with the id by which users can fail on it or accept it."""
+    return with_guide(f"{finding} [{name}]", check)
 
 
 def format_result_counts(runs_by_label: Mapping[str, int]) -> str:

@@ -19,6 +19,7 @@ from harness.history.migrations import reject_newer_format
 from harness.history.record import Results
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
+from harness.judging.application_result import possible_of
 from harness.spec import Spec
 from harness.verdicts import CODES, PASSED, UNDECIDED, worst, worst_code
 
@@ -143,7 +144,8 @@ class Gate:
         )
         matches = [(k, k.claims(claims)) for k in entries]
         known = {name: k for k, ids in matches for name in ids if claims[name].valid is False}
-        passed = [k for k, ids in matches if ids and all(claims[n].valid is True for n in ids)]
+        clean = {n for n, claim in claims.items() if claim.valid is True and not possible_of(claim)}
+        passed = [k for k, ids in matches if ids and clean.issuperset(ids)]
         code, why, headline = results.exit_code, results.why, results.headline or results.why
         application = results.application
         if application is not None and code != results.verdict_exit_code:

@@ -10,6 +10,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+# The checks of an application or a client library that can warn, and that --fail-on accepts.
+CLIENT_TITLES: Final[Mapping[str, str]] = {
+    "application": "Exit code of the application",
+    "callers": "Time that callers waited for a reply",
+    "resubscribed": "Subscriptions are renewed",
+    "sent-again": "Retried writes",
+    "stale-primary": "Clients leave a replaced primary",
+    "stalled": "Consumers resume after faults",
+    "stuck": "Errors end when the database has recovered",
+}
 TITLES: Final[Mapping[str, str]] = {
     # Checks of workloads
     "aborts": "Transactions abort only on conflict",
@@ -46,8 +56,7 @@ TITLES: Final[Mapping[str, str]] = {
     "ttl": "Keys expire on time",
     "unlike-the-model": "Replies match the command model",
     # Checks of applications and drivers
-    "application": "Exit code of the application",
-    "callers": "Time that callers waited for a reply",
+    **CLIENT_TITLES,
     "driver": "Library calls take effect at most once",
     "error-replies": "Most writes are accepted",
     "fresh-cache": "Client-side caches return no stale values",
@@ -56,11 +65,6 @@ TITLES: Final[Mapping[str, str]] = {
     "kept-writes": "Acknowledged writes are retained",
     "others": "Traffic from other clients",
     "replica-values": "Replicas return only values that were written",
-    "resubscribed": "Subscriptions are renewed",
-    "sent-again": "Retried writes",
-    "stale-primary": "Clients leave a replaced primary",
-    "stalled": "Consumers resume after faults",
-    "stuck": "Errors end when the database has recovered",
     "time-to-recover": "Time to recover, as callers saw it",
     # Checks of any run
     "availability": "Availability",

@@ -162,7 +162,10 @@ def test_json_has_both_results_and_explains_the_exit_code(run):
 def test_possible_finding_is_a_warning_that_fails_nothing(run):
     code, out, (checked,) = run(f"--junit j.xml --summary s.md {MUST_PASS}", POSSIBLE)
     assert code == 0
-    assert with_installed_pages(f"warning   possible: INCR ran twice (see {GUIDE})") in out
+    assert (
+        with_installed_pages(f"warning   possible: INCR ran twice [sent-again] (see {GUIDE})")
+        in out
+    )
     assert "The application passed, with 1 possible problem" in out
     for path in (Path("j.xml"), Path("s.md"), checked.run.report):
         assert "possible: INCR ran twice" in path.read_text()

@@ -6,12 +6,14 @@ import msgspec
 import pytest
 
 from harness.cli.output.verdict import headline_sentences
+from harness.errors import UsageError
 from harness.history import History
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
 from harness.judging.application_result import with_application_result
 from harness.judging.baseline import Gate, KnownFailure
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
+from harness.running.resolution.rules import check_fail_on
 from harness.spec import APPLICATION, Spec
 from harness.verdicts import UNKNOWN
 from tests.support.application_results import GUIDE, client_check, exit_check, results_of
@@ -40,6 +42,33 @@ def test_result_follows_from_how_the_program_ended(repeat_s, ended, result, code
     assert ("passed" in results.headline) == (code == 0)
     may_hang = result == "stopped" and "runs" in ended
     assert ["last run hung" in each for each in results.warnings] == [True] * may_hang
+
+
+@pytest.mark.parametrize("valid", [True, UNKNOWN])
+def test_a_warning_fails_and_is_accepted_by_its_id(valid):
+    checks = {"stalled": client_check(valid, "why", "possible: idle"), "stuck": client_check(True)}
+    spec = Spec(application="app", fail_on=("stalled", "stuck"))
+    results = results_of(spec, True, **checks)
+    assert (results.valid, results.exit_code, results.warnings) == (True, 1, [])
+    assert results.application.checks == ["stalled"]
+    assert "--fail-on stalled" in results.application.why
+    for accepted, code in ("stalled", 0), ("stuck", 1):
+        assert Gate(baseline=[KnownFailure(claim=accepted)]).outcome(spec, results).code == code
+
+
+def test_other_warnings_pass_and_keep_their_baseline_entry():
+    spec = Spec(application="app", fail_on=("callers",))
+    results = results_of(spec, True, stalled=client_check(True, "why", "possible: idle"))
+    outcome = Gate(baseline=[KnownFailure(claim="stalled")]).outcome(spec, results)
+    assert (outcome.code, outcome.notes) == (0, [])
+    assert "--fail-on callers has no effect" in results.warnings[0]
+
+
+def test_fail_on_is_validated():
+    with pytest.raises(UsageError, match="did you mean 'sent-again'"):
+        check_fail_on(Spec(application="app", fail_on=("send-again",)))
+    with pytest.raises(UsageError, match="--fail-on requires --application"):
+        Spec(fail_on=("stalled",))
 
 
 def test_output_of_a_stopped_program_is_labelled_or_omitted():
@@ -96,7 +125,7 @@ def test_result_is_the_worst_check_and_the_headline_names_its_symptom(seed):
         worst = [name for name, check in checks.items() if check.valid == application.valid]
         first = next((name for name in worst if name != APPLICATION), APPLICATION)
         assert f": {first} symptom" in application.headline
-    possible = [text for check in checks.values() for text in check.evidence["possible"]]
+    possible = [f"{text} [{n}]" for n in checks for text in checks[n].evidence["possible"]]
     assert results.warnings == [f"{text} (see {GUIDE})" for text in possible]
     assert msgspec.json.decode(msgspec.json.encode(results), type=Results) == results
 

@@ -22,6 +22,7 @@ from harness.judging.application_result import (
     guide_of,
     possible_of,
     result_name,
+    warning_text,
     with_guide,
 )
 from harness.judging.headline import accepted_losses
@@ -163,8 +164,8 @@ def suggested_step(results: Results, record: RunRecord) -> Advice | None:
 def _other_warnings(results: Results, printed: Mapping[str, Verdict]) -> list[str]:
     """Return the warnings, without the possible findings that a printed check already states."""
     stated = {
-        with_guide(text, check)
-        for check in printed.values()
+        warning_text(name, text, check)
+        for name, check in printed.items()
         for text in possible_of(check)
         if text not in further_possible_of(check)
     }

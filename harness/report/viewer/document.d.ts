@@ -157,6 +157,8 @@ declare namespace data {
    *     fault_parameters: The fixed parameters of each fault in `nemesis`, as text. Parameters that
    *         are passed in `nemesis`, as in `slow:delay_ms=50`, move here.
    *     application_must_pass: The application's result also decides the exit code.
+   *     fail_on: The ids of the application's checks whose warnings count as failures. Implies
+   *         `application_must_pass`.
    *     may_lose: Glob patterns of an application's keys whose writes may be lost.
    *     must_keep: Glob patterns of keys whose writes must not be lost, regardless of `may_lose`
    *         and `max_loss_s`.
@@ -226,6 +228,7 @@ declare namespace data {
     database: Description | null;
     client_program: string | null;
     overtime_s: number;
+    fail_on: Array<string>;
   }
 
   /**

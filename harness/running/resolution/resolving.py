@@ -122,6 +122,7 @@ def resolve(
         kinds = dict.fromkeys(each.fault for each in plan)
         faults = [catalogue.fault(kind, spec.fault_commands) for kind in kinds]
     rules.check_clients(spec, environment)
+    rules.check_fail_on(spec)
     if spec.is_recorded:
         load("harness.workloads", APPLICATION).check_program(spec)
     return Resolved(
