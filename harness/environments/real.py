@@ -16,6 +16,7 @@ from harness.environments.network.kernel import KernelNetwork
 from harness.environments.nodes import CLIENT, link_end_names, undeclared_port_error
 from harness.environments.plugins import announced_hosts
 from harness.environments.ports import LOOPBACK
+from harness.environments.private_hosts import HOST_NAME
 from harness.environments.protocol import (
     PRIMARY,
     CanStart,
@@ -37,6 +38,7 @@ class RealTimeEnvironment:
         given: The options with which the environment was created.
         proxy: The fault proxy. Each client host reaches each process through its own port.
         guard: Cleans up if the harness is killed.
+        hosts_file: The applications' private hosts file, if their endpoint is a host name.
     """
 
     simulated = False
@@ -61,6 +63,7 @@ class RealTimeEnvironment:
         self.followed: str | None = None
         self._keeps_connections = False
         self.trusted: Path | None = None
+        self.hosts_file: Path | None = None
         self._recording_path: Path | None = None
         # The proxy's port for applications, by process.
         self._application_ports: dict[str, int] = {}
@@ -104,6 +107,10 @@ class RealTimeEnvironment:
         # hosts, so that no fault is wasted on unused links.
         self.client_hosts = self.client_hosts[:1]
 
+    def name_endpoint(self) -> None:
+        """Make the endpoint a host name, whose address `follow` changes. Call it before `open`."""
+        self.hosts_file = self._run_dir / "hosts"
+
     def forward_unchanged(self) -> None:
         """Neither record nor rewrite the applications' traffic. Call it between `admit` and `open`.
 
@@ -114,7 +121,8 @@ class RealTimeEnvironment:
     def public_address(self, process: str) -> Address:
         """Return the proxy's address for applications, or else the process's direct address."""
         port = self._application_ports.get(process)
-        return self.control_address(process) if port is None else (LOOPBACK, port)
+        host = HOST_NAME if process == PRIMARY and self.hosts_file else LOOPBACK
+        return self.control_address(process) if port is None else (host, port)
 
     def client_address(self, process: str) -> Address:
         if self.admits:
@@ -146,7 +154,7 @@ class RealTimeEnvironment:
         # Before the first `follow`, the endpoint leads to an arbitrary node, not a former primary.
         reset = self.followed is not None and self._parses_traffic and not self._keeps_connections
         self._application_ports[PRIMARY] = await self.proxy.follow(
-            self.client_hosts[0], process, reset=reset
+            self.client_hosts[0], process, reset=reset, hosts=self.hosts_file
         )
 
     @asynccontextmanager
@@ -177,6 +185,8 @@ class RealTimeEnvironment:
         await asyncio.to_thread(clean_earlier_runs)
         await self.guard.open()
         await self.proxy.open()
+        if self.hosts_file is not None:  # it includes the machine's entries, which may be private
+            await self.guard.register("hosts", ["rm", "-f", "--", str(self.hosts_file)])
         if self.trusted is not None:
             plain = isinstance(self, CanStart)  # servers that the harness starts use no TLS
             await self.proxy.require_tls(self.trusted, None if plain else self._credentials)

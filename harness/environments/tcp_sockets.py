@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 # Constants from <linux/netlink.h>, <linux/sock_diag.h> and <linux/inet_diag.h>.
 _SOCK_DIAG, _BY_FAMILY, _DUMP_REQUEST, _INFO = 4, 20, 0x301, 2
-_ESTABLISHED, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN = 1, 4, 5, 8, 10
+_ESTABLISHED, _SYN_SENT, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN = 1, 2, 4, 5, 8, 10
 _STATES: Final = sum(1 << s for s in (_ESTABLISHED, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN))
 _REQUEST: Final = struct.Struct("=IHH8xBBBxI48x")  # nlmsghdr and inet_diag_req_v2
 _HEADER: Final = struct.Struct("=IH")  # the length and the type of a message
@@ -43,13 +43,24 @@ class TcpSocket(NamedTuple):
 
 def tcp_sockets(inodes: Container[int]) -> Iterator[TcpSocket]:
     """Yield the TCP sockets that have one of these inodes. Raises OSError."""
+    return _sockets(_STATES, inodes)
+
+
+def connecting_sockets() -> Iterator[TcpSocket]:
+    """Yield the TCP sockets that are waiting for the reply to a SYN. Raises OSError."""
+    return _sockets(1 << _SYN_SENT)
+
+
+def _sockets(states: int, inodes: Container[int] | None = None) -> Iterator[TcpSocket]:
     # Parse only after both dumps, so that a short connection has less time to close.
-    for batch in [*_dump(socket.AF_INET), *_dump(socket.AF_INET6)]:
+    for batch in [*_dump(socket.AF_INET, states), *_dump(socket.AF_INET6, states)]:
         at = 0
         while at < len(batch):
             length, kind = _HEADER.unpack_from(batch, at)
-            if kind == _BY_FAMILY and (inode := _INODE.unpack_from(batch, at)[0]) in inodes:
-                yield _parse(inode, batch[at : at + length])
+            if kind == _BY_FAMILY:
+                inode = _INODE.unpack_from(batch, at)[0]
+                if inodes is None or inode in inodes:
+                    yield _parse(inode, batch[at : at + length])
             at += _aligned(length)
 
 
@@ -90,9 +101,9 @@ def _describe(descriptor: int) -> TcpSocket | None:
         sock.detach()
 
 
-def _dump(family: int) -> Iterator[bytes]:
+def _dump(family: int, states: int) -> Iterator[bytes]:
     """Yield the kernel's batches of messages, each of which describes one socket."""
-    query = family, socket.IPPROTO_TCP, 1 << (_INFO - 1), _STATES
+    query = family, socket.IPPROTO_TCP, 1 << (_INFO - 1), states
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _SOCK_DIAG) as kernel:
         kernel.send(_REQUEST.pack(_REQUEST.size, _BY_FAMILY, _DUMP_REQUEST, *query))
         while True:

@@ -16,10 +16,13 @@ from harness.history.observations import CONNECTION_ATTEMPTS, BlindSpot
 # Failures that have no error code, because the server sent no reply.
 REFUSED: Final = "refused"
 NO_REPLY: Final = "no reply"
+CONNECTING: Final = "connecting"  # an unanswered connection attempt, counted at every poll
 Span = tuple[int, int]
 MIN_GRACE_NS: Final = 3_000_000_000  # a shorter symptom never proves that a client failed
 # Follows the node in `BlindSpot.where` if the missing attempts are those on half-open connections.
 HALF_OPEN: Final = "/half-open"
+# Follows the process in `BlindSpot.where` if attempts hung at a Sentinel or at a node not in use.
+HANGING_ELSEWHERE: Final = "/hanging"
 
 
 def unobserved_attempts(where: str, since: int, until: int | None) -> BlindSpot:
@@ -30,6 +33,9 @@ def unobserved_attempts(where: str, since: int, until: int | None) -> BlindSpot:
     if where.endswith(HALF_OPEN):
         node = where.removesuffix(HALF_OPEN)
         what = f"requests on half-open connections to {node} could not be observed"
+    elif where.endswith(HANGING_ELSEWHERE):
+        node = where.removesuffix(HANGING_ELSEWHERE)
+        what = f"connection attempts to {node} hung, and callers may have been waiting for them"
     return BlindSpot(
         observation=CONNECTION_ATTEMPTS, what=what, where=where, since=since, until=until
     )
@@ -47,7 +53,7 @@ class CallerOutage(msgspec.Struct, frozen=True, kw_only=True):
         until: When the last failed attempt ended. The callers may have been idle afterwards.
         recovered: When the next command succeeded; None if none did.
         idle: The longest pause between two failed attempts.
-        cause: The most frequent failure: an error code, `REFUSED` or `NO_REPLY`.
+        cause: The most frequent failure: an error code, `REFUSED`, `CONNECTING` or `NO_REPLY`.
     """
 
     shard: str
@@ -62,7 +68,7 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
     """Failures of one kind at one node, with no success of the failing command in between.
 
     Attributes:
-        code: The error code, `REFUSED` or `NO_REPLY`.
+        code: The error code, `REFUSED`, `CONNECTING` or `NO_REPLY`.
         command: The name of the command, with the start of a script's SHA-1.
         times: A sample of the times of the failures, including the first and the last. For
             `NO_REPLY`, when the command was sent and when its connection ended.
@@ -74,6 +80,8 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
         opened: When the connection was opened, if the streak is that of one connection. The command
             may then have succeeded on other connections.
         ended: When the command next succeeded; None if it never did.
+        last_opened: When the newest failing connection was opened; 0 in earlier releases.
+        longest_wait: For `CONNECTING`, the longest time that one attempt was seen waiting.
     """
 
     code: str
@@ -86,6 +94,8 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
     success_time: int = 0
     opened: int | None = None
     ended: int | None = None
+    last_opened: int = 0
+    longest_wait: int = 0
 
 
 class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):

@@ -15,12 +15,16 @@ import random
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
+from itertools import product
 from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 
 from msgspec import Meta
 
 from harness.db import Database, HasBus
+from harness.environments.application_faults import ProxiesApplications
 from harness.environments.direct_traffic import DirectFlow, DirectTrafficWatch
+from harness.environments.fault_proxy.control import ProxyControl
+from harness.environments.fault_proxy.hanging import can_hang
 from harness.environments.nodes import link_end_name, link_end_names
 from harness.environments.processes import local_trees
 from harness.environments.protocol import CanAnnounce, Environment, Grudge, HasNamedPorts
@@ -29,6 +33,7 @@ from harness.history.sentences import FaultSentence, format_count
 from harness.nemesis import grudges, victims
 from harness.nemesis.availability import (
     ANY_LINKS,
+    APPLICATIONS,
     LOG,
     NODE_LINKS,
     Requirement,
@@ -234,6 +239,19 @@ def check_grudge(grudge: dict[str, list[str]], system: System[Any, Any]) -> None
                 )
 
 
+def check_connect(connect: str, system: System[Any, Any]) -> None:
+    """Raise `UsageError` if connection attempts should hang, but cannot."""
+    if connect != "hang":
+        return
+    if reason := APPLICATIONS.check(system.target, system.env):
+        raise UsageError(f"connect=hang: {reason}")
+    if not (isinstance(system.env, ProxiesApplications) and can_hang()):
+        raise UsageError(
+            "connect=hang needs the fault proxy on a Linux kernel that can drop connection "
+            "attempts; run the harness in a Linux virtual machine, or remove the parameter"
+        )
+
+
 class Partition(Definition):
     """Partition the network in a shape that is chosen at random."""
 
@@ -251,9 +269,15 @@ class Partition(Definition):
             "the links to block: a map from each host, process or role to the senders whose "
             "packets it drops",
         ),
+        "connect": Parameter(
+            Annotated[Literal["accept", "hang"], Meta(extra={"check": check_connect})],
+            "whether an application's connection attempts across the partition are accepted and "
+            "then silent, or hang (default: accept)",
+            optional=True,
+        ),
     }
-    records = ("kind", "primaries", "grudge")
-    measures = ("bytes_held", "by_link", "direct_links")
+    records = ("kind", "primaries", "grudge", "connect")
+    measures = ("bytes_held", "by_link", "direct_links", "syns_dropped")
     example: ClassVar[Mapping[str, Any] | None] = {"kind": "primary"}
     effective_if = "the partition held back or dropped traffic, and no traffic bypassed it"
     # the fixed shape of a `partition-KIND` preset; None for a random shape
@@ -261,19 +285,26 @@ class Partition(Definition):
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
-        return FaultSentence(grudges.describe(did["grudge"]))
+        detail = "while connection attempts got no reply" if did.get("connect") == "hang" else ""
+        return FaultSentence(grudges.describe(did["grudge"]), detail)
 
     def narrowed(self, given: Arguments) -> Definition:
-        kind = given.get("kind")
+        kind = given.get("kind", "client" if given.get("connect") == "hang" else None)
         if self.kind is not None or not isinstance(kind, str) or kind not in SHAPES:
             return self
         # With an explicit grudge, the kind is only a label, so its requirements do not apply.
         return self if "grudge" in given else _make_preset_class(kind)()
 
     def validate_arguments(self, given: Arguments) -> None:
-        if given.keys() == {"grudge"}:
+        names = given.keys() - {"connect"}
+        if given.get("connect") == "hang" and "grudge" not in names and self.kind != "client":
+            raise UsageError(
+                "connect=hang acts on an application's links, which this shape does not block: use "
+                "partition-client, or a 'grudge' that includes the client host c1"
+            )
+        if names == {"grudge"}:
             raise UsageError("set both 'kind' and 'grudge' (the links to block), or only 'kind'")
-        if given.keys() == {"kind"} and self.kind not in (None, given["kind"]):
+        if names == {"kind"} and self.kind not in (None, given["kind"]):
             raise UsageError(f"the kind of this fault is {self.kind}: use the fault partition")
 
     def draw(self, chance: DrawContext, system: System[Environment, Database]) -> Arguments:
@@ -311,6 +342,8 @@ class Partition(Definition):
             system, grudge, {"kind": kind, "primaries": topology.primaries}
         )
         async with rolled_back_on_failure(partition):
+            if arguments.get("connect") == "hang":
+                await partition.hang_connects()
             await system.network.apply(system.grudge())
         return partition
 
@@ -391,16 +424,38 @@ class ActivePartition:
         self._blocked_links = grudges.blocked_links(grudge)
         self._counters_before = before
         self._is_healed = False
+        self._hanging_proxy: ProxyControl | None = None
         self._watch: DirectTrafficWatch | None = None
         # Unlike a firewall, a proxy blocks only the connections that are made to it.
         if getattr(system.env, "proxies_peers", False) and local_trees(system.env):
             self._watch = DirectTrafficWatch(lambda: local_trees(system.env))
 
+    async def hang_connects(self) -> None:
+        """Drop the applications' attempts to connect across the partition. Raises `Skipped`."""
+        env = self._system.env
+        assert isinstance(env, ProxiesApplications), "see check_connect"
+        host = env.client_hosts[0]
+        # A handshake needs both directions.
+        isolated = [p for p in env.processes if {(host, p), (p, host)} & self._blocked_links]
+        if not isolated:
+            raise Skipped(f"connect=hang needs a partition that includes the client host {host}")
+        for process, peer in product(isolated, env.processes):
+            if peer != process and env.public_address(process) == env.address(
+                process, seen_from=peer
+            ):
+                raise Skipped(f"connect=hang would also affect nodes, which share {process}'s port")
+        self._hanging_proxy, self.did["connect"] = env.proxy, "hang"
+        await env.proxy.start_hanging(self._number, isolated)
+
     async def heal(self) -> Effect:
         """Heal the partition. Its effect is the number of bytes held on the blocked links."""
         network = self._system.network
         direct = self._stop_watching()
+        attempts: dict[str, int] = {}
         try:
+            if self._hanging_proxy is not None:
+                attempts["syns_dropped"] = await self._hanging_proxy.stop_hanging(self._number)
+                self._hanging_proxy = None
             after = await network.stats()
         finally:
             # Remove the grudge only once: on a retry, its number may belong to another partition.
@@ -416,10 +471,10 @@ class ActivePartition:
         }
         total = sum(held.values())
         by_link = {f"{a}>{b}": n for (a, b), n in held.items() if n > 0}
-        measured = {"bytes_held": total, "by_link": by_link}
+        measured = {"bytes_held": total, "by_link": by_link, **attempts}
         if direct:
             return Effect(False, {**measured, "direct_links": direct})
-        return Effect(total > 0, measured)
+        return Effect(total > 0 or any(attempts.values()), measured)
 
     def _stop_watching(self) -> list[str]:
         """Return the direct connections that crossed the partition, as `CLIENT>SERVER:PORT`."""

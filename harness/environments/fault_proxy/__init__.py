@@ -6,6 +6,7 @@ Modules:
     links: Accepts connections and hands them to the C++ forwarding code.
     callers: Finds the process that opened a connection.
     applications: Ports for external programs, and the recording of their traffic.
+    hanging: Drops and records their connection attempts during a partition.
     tls: Terminates TLS for those programs, with a CA from `certificates`.
 """
 
@@ -17,3 +18,6 @@ CA: Final = "ca.pem"
 BUNDLE: Final = "bundle.pem"  # the CA and the system's trusted certificates
 # Follows a node's name in the recording when a port whose refusals were unobserved opens again.
 REOPENED: Final = " reopened"
+# In the recording of an unanswered connection attempt, separates the node's name from the time that
+# the attempt has waited so far, in ns.
+HANGING: Final = " hanging "

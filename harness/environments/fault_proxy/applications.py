@@ -7,6 +7,7 @@ import errno
 import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
+from ipaddress import IPv4Address
 from itertools import product
 from pathlib import Path
 from socket import socket
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 from harness.environments.fault_proxy.links import AcceptHandler, Link, Pair, Port, resolve_host
 from harness.environments.fault_proxy.tls import TlsTerminator
 from harness.environments.ports import LOOPBACK
+from harness.environments.private_hosts import point_name
 from harness.native._core import Traffic
 
 if TYPE_CHECKING:
@@ -53,6 +55,8 @@ class ApplicationPorts:
         # the proxy port that always forwards to the current primary
         self._primary_port: Port | None = None
         self._primary: Pair | None = None  # the link to the current primary
+        # If the endpoint is a host name: the port of each process that the name has led to.
+        self._named_ports: dict[str, Port] = {}
         self._recording_path: str | None = None  # the recording to delete if the harness is killed
 
     async def do_public(self, source: str, sink: str, hosts: Sequence[str] | None) -> int:
@@ -100,19 +104,41 @@ class ApplicationPorts:
         for rewriter, (hosts, port) in product(self._rewriters, self._public[sink][1]):
             rewriter.add(sink, hosts, port, (LOOPBACK, new))
 
-    async def do_follow(self, source: str, sink: str, reset: bool = True) -> int:
+    async def do_follow(
+        self, source: str, sink: str, reset: bool = True, hosts: str | None = None
+    ) -> int:
         """Point the applications' port for the current primary at `sink`; return its number.
 
         With `reset`, connections to the former primary are reset, as by a load balancer. Otherwise
-        they stay open, as when a DNS record changes.
+        they stay open, as when a DNS record changes. With `hosts`, the path of a private hosts
+        file, the endpoint is a name that changes its address.
         """
         former, self._primary = self._primary, (source, sink)
-        if self._primary_port is None:
+        if hosts is not None:
+            self._primary_port = await self._named_port(source, sink)
+            point_name(Path(hosts), self._primary_port.host)
+        elif self._primary_port is None:
             self._primary_port = Port(self._accept_for_primary)
             await self._primary_port.open()
-        elif reset and former is not None and former != self._primary:
+        if reset and former is not None and former != self._primary:
             self._traffic.reset_all(self._links[former].there.number)
         return self._primary_port.number
+
+    async def _named_port(self, source: str, sink: str) -> Port:
+        """Return the endpoint's port on a loopback address that always leads to `sink`."""
+        if sink not in self._named_ports:
+            host = str(IPv4Address(LOOPBACK) + len(self._named_ports))
+            number = 0 if self._primary_port is None else self._primary_port.number
+            port = Port(partial(self._accept, (source, sink)), address=(host, number))
+            await port.open()
+            self._named_ports[sink] = port
+        return self._named_ports[sink]
+
+    def endpoint_ports(self) -> Mapping[str, Port]:
+        """Return the ports of the endpoint, by the process that each leads to."""
+        if self._named_ports or self._primary is None or self._primary_port is None:
+            return self._named_ports
+        return {self._primary[1]: self._primary_port}
 
     async def _accept_for_primary(self, sock: socket) -> None:
         assert self._primary is not None

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from harness.environments.fault_proxy import BUNDLE, CA
+from harness.environments.private_hosts import HOST_NAME
 
 VALIDITY: Final = datetime.timedelta(days=30)
 SKEW: Final = datetime.timedelta(days=1)  # allows for clock skew in containers
@@ -98,7 +99,11 @@ def _ca_extensions(key: Key) -> list[tuple[x509.ExtensionType, bool]]:
 
 
 def _server_extensions(key: Key, ca: Key) -> list[tuple[x509.ExtensionType, bool]]:
-    names = [x509.DNSName("localhost"), *(x509.IPAddress(ip_address(host)) for host in HOSTS)]
+    names = [
+        x509.DNSName("localhost"),
+        x509.DNSName(HOST_NAME),
+        *(x509.IPAddress(ip_address(host)) for host in HOSTS),
+    ]
     return [
         (x509.BasicConstraints(ca=False, path_length=None), True),
         (x509.SubjectAlternativeName(names), False),

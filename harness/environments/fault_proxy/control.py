@@ -157,13 +157,27 @@ class ProxyControl:
         """
         await self.send_command("record", path=str(path), **limits)
 
-    async def follow(self, source: str, sink: str, *, reset: bool = True) -> int:
+    async def follow(
+        self, source: str, sink: str, *, reset: bool = True, hosts: Path | None = None
+    ) -> int:
         """Point the applications' port for the current primary at `sink`; return its number.
 
         Args:
             reset: Whether to reset the connections to the former primary.
+            hosts: The private hosts file, if the endpoint is a name that changes its address.
         """
-        return int(await self.send_command("follow", source=source, sink=sink, reset=reset))
+        path = None if hosts is None else str(hosts)
+        return int(
+            await self.send_command("follow", source=source, sink=sink, reset=reset, hosts=path)
+        )
+
+    async def start_hanging(self, partition: int, processes: Sequence[str]) -> None:
+        """Leave the applications' attempts to connect to some processes unanswered."""
+        await self.send_command("start_hanging", partition=partition, processes=processes)
+
+    async def stop_hanging(self, partition: int) -> int:
+        """Undo `start_hanging`, and return the number of dropped SYN packets."""
+        return int(await self.send_command("stop_hanging", partition=partition))
 
     async def heard(self) -> TrafficCounts:
         """Return the counts of the traffic recorded so far."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import struct
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -18,6 +19,9 @@ from harness.native._core import Traffic
 
 BACKLOG: Final = 512
 ACCEPT_RETRY_S: Final = 1.0
+# From <linux/in.h>, <asm/socket.h> and <linux/sock_diag.h>.
+IP_MINTTL, SO_MEMINFO = 21, 55
+MEMINFO_DROPS: Final = struct.Struct("=32xI")
 AddressInfo = tuple[int, int, int, str, Any]  # a result of `socket.getaddrinfo`
 Pair = tuple[str, str]  # the names of the source and the destination process
 AcceptHandler = Callable[[socket.socket], Awaitable[None]]
@@ -43,10 +47,18 @@ class Port:
 
     Args:
         refusals: Records the connection attempts while the port is closed.
+        address: A loopback address, and the port's number; 0 for any free port.
     """
 
-    def __init__(self, accepted: AcceptHandler, refusals: RefusalRecorder | None = None) -> None:
-        self.number = 0
+    def __init__(
+        self,
+        accepted: AcceptHandler,
+        refusals: RefusalRecorder | None = None,
+        address: Address = (LOOPBACK, 0),
+    ) -> None:
+        self.host, self.number = address
+        self._dropped: int | None = None  # the listener's count, while it drops attempts
+        self._has_dropped = False
         self._accepted = accepted
         self._refusals = refusals
         self._listening: asyncio.Task[None] | None = None
@@ -58,7 +70,7 @@ class Port:
             sock = socket.socket()
             try:
                 sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                sock.bind((LOOPBACK, self.number))
+                sock.bind((self.host, self.number))
             except OSError:
                 sock.close()
                 raise
@@ -73,6 +85,21 @@ class Port:
             self._listening = asyncio.create_task(self._listen(listener))
             if self._refusals is not None:
                 self._refusals.stop()
+
+    @property
+    def is_for_applications(self) -> bool:
+        """Whether the port leads to a node and is reserved for applications."""
+        return self._refusals is not None and not self._refusals.shared
+
+    def drop_attempts(self, drop: bool) -> int:
+        """Ignore or answer connection attempts. Return the SYNs dropped since the last call."""
+        if self._listening is None:
+            return 0
+        set_dropping(self._bound_socket(), drop)
+        before, total = self._dropped, dropped_packets(self._bound_socket())
+        self._dropped = total if drop else None
+        self._has_dropped |= drop
+        return 0 if before is None else total - before
 
     def expect_applications(self) -> None:
         """Note that applications know this port, so that they may try it while it is closed."""
@@ -99,6 +126,8 @@ class Port:
             except OSError:  # out of file descriptors
                 await asyncio.sleep(ACCEPT_RETRY_S)
                 continue
+            if self._has_dropped:  # a handshake in flight inherits the listener's setting
+                set_dropping(sock, False)
             task = asyncio.ensure_future(self._accepted(sock))
             # the event loop keeps only weak references to tasks
             self._accept_tasks.add(task)
@@ -109,8 +138,18 @@ class Port:
             self._listening.cancel()
             await asyncio.gather(self._listening, return_exceptions=True)
             self._bound_socket().close()
-            self._listening = self._socket = None
+            self._listening = self._socket = self._dropped = None
             self._refuse()
+
+
+def set_dropping(sock: socket.socket, drop: bool) -> None:
+    """Drop incoming packets by requiring a high TTL, which unlike a filter needs no privilege."""
+    sock.setsockopt(socket.IPPROTO_IP, IP_MINTTL, 255 if drop else 0)
+
+
+def dropped_packets(sock: socket.socket) -> int:
+    counters = sock.getsockopt(socket.SOL_SOCKET, SO_MEMINFO, MEMINFO_DROPS.size)
+    return int(MEMINFO_DROPS.unpack(counters)[0])
 
 
 class Link:

@@ -56,7 +56,7 @@ class RefusalRecorder:
     """
 
     def __init__(self, traffic: Traffic, node: str, *, shared: bool = False) -> None:
-        self._traffic, self._node, self._shared = traffic, node, shared
+        self._traffic, self._node, self.shared = traffic, node, shared
         self._observer: socket.socket | None = None
         self._is_attempt: Callable[[bytes], bool] = bool
         self._is_blind = False
@@ -64,13 +64,13 @@ class RefusalRecorder:
 
     def copy(self) -> RefusalRecorder:
         """Return a recorder for another port of the same node."""
-        return RefusalRecorder(self._traffic, self._node, shared=self._shared)
+        return RefusalRecorder(self._traffic, self._node, shared=self.shared)
 
     def start(self, port: int) -> None:
         """Begin to record, because the port has been closed."""
         if not self.has_applications:
             return
-        observable = sys.platform == "linux" and not self._shared
+        observable = sys.platform == "linux" and not self.shared
         if observable:
             self._observer, self._is_attempt = _observe_resets(port), bool
         if self._observer is None:

@@ -28,13 +28,14 @@ import json
 import os
 import signal
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from socket import socket
 from typing import Any
 
 from harness.environments.fault_proxy.applications import ApplicationPorts
 from harness.environments.fault_proxy.callers import identify_caller, is_caller_connected
+from harness.environments.fault_proxy.hanging import HangingConnects
 from harness.environments.fault_proxy.links import AcceptHandler, Flow, Link, Pair, Port
 from harness.environments.fault_proxy.refusals import RefusalRecorder
 from harness.environments.nodes import CLIENT, link_end_name, link_end_names
@@ -61,6 +62,7 @@ class Proxy:
         self.guarded: dict[int, str] = {}  # process names by process group id
         self.trees: dict[int, ProcessTree] = {}  # the servers' process trees, by group id
         self.programs = ApplicationPorts(self.traffic, self.links, self._open_application_port)
+        self.hanging = HangingConnects(self.traffic, self._application_ports)
         self.starting = 0  # the number of processes that are starting and not yet registered
 
     def flow(self, source: str, sink: str) -> Flow:
@@ -168,6 +170,17 @@ class Proxy:
         self.traffic.cut([flow.number for flow in self.flows.values() if flow.cut])
         for link in self.links.values():
             link.notify_healed()
+
+    def _application_ports(self) -> Iterator[tuple[str, Port]]:
+        yield from self.programs.endpoint_ports().items()
+        for sink, ports in self.ports.items():
+            yield from ((sink, port) for port in ports if port.is_for_applications)
+
+    async def do_start_hanging(self, partition: int, processes: Sequence[str]) -> None:
+        self.hanging.start(partition, processes)
+
+    async def do_stop_hanging(self, partition: int) -> int:
+        return self.hanging.stop(partition)
 
     async def do_shape(
         self,

@@ -38,6 +38,7 @@ from harness.running.building.plan import (
     read_whole_plan,
 )
 from harness.running.execution.driver_worker import DriverProcess, DriverWorker
+from harness.running.execution.endpoint import name_endpoint
 from harness.running.execution.user_program import find_executable
 from harness.running.execution.worker import Worker, WorkerOptions, routing_of
 from harness.running.resolution import rules
@@ -124,6 +125,8 @@ def build(
         resolved = resolved.with_sentinels()
     spec = resolved.spec
     target = _create_database(resolved, env, folder)
+    if spec.dns_ttl_s is not None:
+        name_endpoint(env, target)
     moves_slots = spec.nemesis != ALL and any(
         f.traits.moves_slots for f in resolved.faults.values()
     )

@@ -17,8 +17,10 @@ import contextlib
 from typing import TYPE_CHECKING, Final
 
 from harness.db import Database, MovesSlots
-from harness.environments.protocol import CanMoveEndpoint, ServesApplications
-from harness.errors import EnvironmentFailed
+from harness.environments import private_hosts
+from harness.environments.protocol import CanMoveEndpoint, Environment, ServesApplications
+from harness.environments.real import RealTimeEnvironment
+from harness.errors import EnvironmentFailed, UsageError
 
 if TYPE_CHECKING:
     from harness.running.context import RunContext
@@ -40,6 +42,20 @@ def _follows_without_reset(target: Database) -> bool:
     """Return whether the target is a one-shard cluster whose old primary stops serving itself."""
     is_fenced = "fenced" in target.features.promises
     return is_fenced and isinstance(target, MovesSlots) and has_endpoint(target)
+
+
+def name_endpoint(env: Environment, target: Database) -> None:
+    """Make the endpoint a host name that changes its address. Raises `UsageError`."""
+    if not (needs_fixed_address(target) or _follows_without_reset(target)):
+        raise UsageError(
+            f"--dns-ttl: the clients of target {target.name} discover the primaries, and follow no "
+            "host name; use a target with a single endpoint, such as redis"
+        )
+    if not isinstance(env, RealTimeEnvironment):
+        raise UsageError(f"--dns-ttl: --env {env.name} has no fault proxy; use --env local")
+    if reason := private_hosts.why_unavailable():
+        raise UsageError(f"--dns-ttl: {reason}")
+    env.name_endpoint()
 
 
 def leads_to(env: ServesApplications, target: Database, primary: str) -> bool:

@@ -18,6 +18,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from harness.environments.protocol import ServesApplications, TrafficCounts
+from harness.environments.real import RealTimeEnvironment
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Doubt
 from harness.nemesis.schedule import schedule_faults
@@ -27,6 +28,7 @@ from harness.redis.application.running.program import Program
 from harness.redis.application.running.traffic import recorded
 from harness.redis.application.running.variables import variables
 from harness.running.context import RunContext
+from harness.running.execution.endpoint import update_endpoint
 from harness.running.healing import heal_once
 
 POLL_S: Final = 0.05  # The polling interval while waiting for the application's first write.
@@ -50,6 +52,9 @@ async def apply(run: RunContext) -> None:
         variables(env, run.target, run.spec.application_variables),
         lambda pid, guard: env.guard_group(pid, guard=guard),
     )
+    if isinstance(env, RealTimeEnvironment) and env.hosts_file is not None:
+        program.use_hosts_file(env.hosts_file)
+        await update_endpoint(env, run.target)  # before the program can cache a replica's address
     run.begin("apply", "running the application")
     async with recorded(run, env):
         application = _ApplicationRun(run, env, program)
@@ -165,10 +170,9 @@ class _ApplicationRun:
     async def _observe(self) -> None:
         """Heal the faults, wait for the database, and give the application time to recover."""
         await heal_once(self._run)
-        self._run.begin(
-            "apply", f"observing the application for {OBSERVATION_S:g} s without faults"
-        )
-        await wait(OBSERVATION_S, self._finished)
+        seconds = OBSERVATION_S + (self._run.spec.dns_ttl_s or 0)
+        self._run.begin("apply", f"observing the application for {seconds:g} s without faults")
+        await wait(seconds, self._finished)
 
     def ended(self) -> ApplicationEnded:
         """Return the event that describes how the application ended."""

@@ -4,10 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Final
 
+from harness.environments.private_hosts import launcher
 from harness.redis.application.running.variables import users_environment
 from harness.running.execution.user_program import FLAG, Guard, UserProgram
 from harness.running.execution.user_program import find_executable as find_executable
+
+# Netty, the resolver of Lettuce and Redisson, otherwise reads the hosts file only once, and a
+# correct client would seem to cache the address forever. The interval is in ns.
+NETTY_REFRESH_OPTION: Final = "-Dio.netty.hostsFileRefreshInterval=1000000"
 
 
 class Program(UserProgram):
@@ -18,3 +24,9 @@ class Program(UserProgram):
     ) -> None:
         environment = {**users_environment(), **variables}
         super().__init__(command, log, environment, guard, flag, variables.get("REDIS_PASSWORD"))
+
+    def use_hosts_file(self, hosts: Path) -> None:
+        """Make the program and its descendants resolve names with a private hosts file."""
+        self._argv = [*launcher(hosts), *self._argv]
+        options = self._env.get("JAVA_TOOL_OPTIONS", "")
+        self._env["JAVA_TOOL_OPTIONS"] = f"{NETTY_REFRESH_OPTION} {options}".strip()

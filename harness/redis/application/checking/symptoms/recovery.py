@@ -57,6 +57,9 @@ class Recovery:
         until: The last time at which the application is known to have been running.
         working: The intervals before `until` in which every shard had a primary that clients could
             reach, in order.
+        dns_ttl_s: How long a client may cache the endpoint's address; None without a host name.
+        cached: The intervals in which a cached address may lead to a former primary. They are
+            excluded from `working`.
     """
 
     def __init__(self, recorded: Recorded, activity: ClientActivity) -> None:
@@ -68,6 +71,9 @@ class Recovery:
         self.faults = list(self._faults(recorded))
         down: list[Interval] = [(fault.since, fault.down_until) for fault in self.faults]
         down += self._without_primary(activity)
+        self.dns_ttl_s = ttl_s = recorded.record.spec.dns_ttl_s if recorded.record else None
+        self.cached = [(p.time, p.time + ttl_s * SECOND_NS) for p in self.promotions if ttl_s]
+        down += self.cached
         self.working = _complement(down, self.until)
         self._calm = _complement([*down, *((f.since, f.healed) for f in self.faults)], self.until)
 

@@ -6,8 +6,11 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
+from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.client_activity import (
+    CONNECTING,
     HALF_OPEN,
+    HANGING_ELSEWHERE,
     NO_REPLY,
     REFUSED,
     ClientActivity,
@@ -31,8 +34,10 @@ from harness.redis.application.checking.symptoms.recovery import (
 )
 
 MIN_REPEATS: Final = 2
+# Libraries commonly wait 10 s for a connection, so only a longer wait proves a missing timeout.
+MAX_CONNECT_NS: Final = 10_500_000_000
 # Failures that mean that the client uses the wrong node.
-_WRONG_NODE: Final = frozenset({"ASK", "MOVED", "READONLY", "REDIRECT", REFUSED})
+_WRONG_NODE: Final = frozenset({"ASK", "MOVED", "READONLY", "REDIRECT", REFUSED, CONNECTING})
 # Errors about an object that the application may have deleted on purpose, even during a fault.
 _MAY_BE_INTENDED: Final = frozenset({"NOGROUP", "Function not found"})
 
@@ -53,7 +58,22 @@ class StuckOnError(ClientCheck):
         if spot.where.endswith(HALF_OPEN):  # a hang is proven only if nothing succeeds afterwards
             silence_ns = recovery.calm_ns(max(since, activity.last_success), recovery.until)
             return spot.until is None and silence_ns >= MAX_GRACE_NS
+        if spot.where.endswith(HANGING_ELSEWHERE):
+            since = max(since, activity.last_success)
+            return recovery.working_ns(since, spot.until or recovery.until) >= MAX_CONNECT_NS
         return recovery.working_ns(since, spot.until or recovery.until) >= MIN_GRACE_NS
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        verdict, activity = super().check(recorded), activity_of(recorded)
+        if verdict.valid is True and activity is not None:
+            recovery = Recovery(recorded, activity)
+            if any(_ended_while_cached(each, recovery) for each in activity.streaks):
+                verdict.valid = UNKNOWN
+                verdict.why = (
+                    "the client was still using the old primary when it ended, too soon after the "
+                    "failover to exceed --dns-ttl; run the application for longer"
+                )
+        return verdict
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         if not recovery.faults:
@@ -72,7 +92,7 @@ class StuckOnError(ClientCheck):
             if streak.code == NO_REPLY:
                 found = _hang(streak, recovery, activity.last_success)
             else:
-                found = _repeated_error(streak, recovery)
+                found = _repeated_error(streak, recovery, discovers=activity.discovers)
             if found is not None:
                 other = worst.get((streak.code, streak.node), found)
                 worst[streak.code, streak.node] = max(
@@ -97,11 +117,57 @@ def _failing_ns(streak: ErrorStreak, recovery: Recovery) -> int:
     return total
 
 
-def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
+def _is_ongoing(streak: ErrorStreak, recovery: Recovery) -> bool:
+    return streak.ended is None and streak.times[-1] >= recovery.until - 2 * SECOND_NS
+
+
+def _ended_while_cached(streak: ErrorStreak, recovery: Recovery) -> bool:
+    """Return whether the cache time hides if a client would have left the old primary."""
+    return (
+        streak.code in _WRONG_NODE
+        and streak.opened is None
+        and _is_ongoing(streak, recovery)
+        and any(streak.times[-1] < end + MAX_GRACE_NS for _, end in recovery.cached)
+    )
+
+
+def _cached_address(streak: ErrorStreak, recovery: Recovery) -> str:
+    """Return a clause if the client connected to an address whose cache time had expired."""
+    earlier = [each for each in recovery.promotions if each.time < streak.last_opened]
+    moves = [each for each in earlier if streak.node in (each.old, each.new)]
+    if recovery.dns_ttl_s is None or not moves or moves[-1].new == streak.node:
+        return ""
+    age_ns = streak.last_opened - moves[-1].time
+    if age_ns < (recovery.dns_ttl_s + 1) * SECOND_NS:  # the name moves after a poll
+        return ""
+    return (
+        f"the client cached the address of {streak.node}, and still opened connections to it "
+        f"{secs(age_ns)} after the host name had moved (--dns-ttl {recovery.dns_ttl_s:g}s); "
+    )
+
+
+def _describe_failures(streak: ErrorStreak) -> tuple[str, str]:
+    """Return what a client was stuck on, and a clause with the evidence."""
+    if streak.code == REFUSED:
+        return (
+            "refused connections",
+            f"{streak.node} refused {format_count(streak.count, 'attempt')}",
+        )
+    if streak.code == CONNECTING and streak.longest_wait < MIN_GRACE_NS:
+        return "connecting", f"{streak.node} answered no attempt"
+    if streak.code == CONNECTING:
+        return "connecting", (
+            f"its connect timeout is missing or at least {secs(streak.longest_wait)}, and it "
+            f"waited for {streak.node}"
+        )
+    where = f"{'one connection to ' if streak.opened is not None else ''}{streak.node}"
+    return streak.code, f"{streak.command} failed {format_count(streak.count, 'time')} on {where}"
+
+
+def _repeated_error(streak: ErrorStreak, recovery: Recovery, *, discovers: bool) -> Symptom | None:
     lasted, since = _failing_ns(streak, recovery), streak.times[0]
     # The run may have ended too soon to prove anything, while the client was still failing.
-    is_ongoing = streak.ended is None and streak.times[-1] >= recovery.until - 2 * SECOND_NS
-    if lasted < (SECOND_NS if is_ongoing else MIN_GRACE_NS):
+    if lasted < (SECOND_NS if _is_ongoing(streak, recovery) else MIN_GRACE_NS):
         return None
     if streak.code not in _WRONG_NODE:
         used_to_work = streak.success_node is not None
@@ -112,17 +178,13 @@ def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
         used_to_work = streak.success_node is not None
     else:
         used_to_work = streak.success_node == streak.node
-    if streak.code == REFUSED:
-        what = "refused connections"
-        detail = f"{streak.node} refused {format_count(streak.count, 'attempt')}"
-    else:
-        what = streak.code
-        where = f"{'one connection to ' if streak.opened is not None else ''}{streak.node}"
-        detail = f"{streak.command} failed {format_count(streak.count, 'time')} on {where}"
+    what, detail = _describe_failures(streak)
+    # A client that discovers the topology has addresses that did not come from the name.
+    cause = "" if discovers or streak.code not in _WRONG_NODE else _cached_address(streak, recovery)
     end = "" if streak.ended is None else f", and succeeded again at {secs(streak.ended)}"
     sentence = (
-        f"the client was stuck on {what} for {secs(lasted)} after the database had recovered: "
-        f"{detail} from {secs(since)} to {secs(streak.times[-1])}{end}"
+        f"{cause}the client was stuck on {what} for {secs(lasted)} after the database had "
+        f"recovered: {detail} from {secs(since)} to {secs(streak.times[-1])}{end}"
     )
     if lasted < MIN_GRACE_NS:
         sentence += "; run the application for longer to see whether it recovers"
@@ -131,8 +193,11 @@ def _repeated_error(streak: ErrorStreak, recovery: Recovery) -> Symptom | None:
         streak.success_time if streak.opened is None else min(streak.success_time, streak.opened)
     )
     is_from_fault = used_to_work and recovery.fault_between(worked, since) is not None
-    proven = is_from_fault and streak.repeats >= MIN_REPEATS and lasted >= MIN_GRACE_NS
-    return symptom(sentence, since, lasted, proven=proven and streak.code not in _MAY_BE_INTENDED)
+    proven = is_from_fault and streak.repeats >= MIN_REPEATS and streak.code not in _MAY_BE_INTENDED
+    if streak.code == CONNECTING and not cause:
+        # A client that times out and retries may also be partitioned from its means of discovery.
+        proven = proven and streak.longest_wait > MAX_CONNECT_NS
+    return symptom(sentence, since, lasted, proven=proven and lasted >= MIN_GRACE_NS)
 
 
 def _hang(streak: ErrorStreak, recovery: Recovery, last_success: int) -> Symptom | None:

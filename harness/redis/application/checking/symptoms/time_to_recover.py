@@ -6,13 +6,23 @@ from typing import Any, Final
 
 import msgspec
 
-from harness.history.client_activity import NO_REPLY, REFUSED, CallerOutage, ClientActivity
+from harness.history.client_activity import (
+    CONNECTING,
+    NO_REPLY,
+    REFUSED,
+    CallerOutage,
+    ClientActivity,
+)
 from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom
 from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SECOND_NS, Recovery
 
 MIN_OUTAGE_NS: Final = SECOND_NS // 10  # such as a redirection that the client followed at once
 MAX_STORED_OUTAGES: Final = 20
-_CAUSES: Final = {REFUSED: "refused connections", NO_REPLY: "missing or late replies"}
+_CAUSES: Final = {
+    REFUSED: "refused connections",
+    NO_REPLY: "missing or late replies",
+    CONNECTING: "unanswered connection attempts",
+}
 
 
 class Measured(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,6 +63,8 @@ class TimeToRecover(ClientCheck):
             f"came after the database was back ({_CAUSES.get(worst.cause, worst.cause)} from "
             f"{worst.since_s:.1f} s)"
         )
+        if recovery.cached:
+            why += "; the time that --dns-ttl allows counts as the database's downtime"
         if outages[1:]:
             why += f"; the longest of {len(outages):,} outages"
         return why

@@ -6,13 +6,15 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from harness.history.client_activity import HALF_OPEN, unobserved_attempts
+from harness.history.client_activity import HALF_OPEN, HANGING_ELSEWHERE, unobserved_attempts
 from harness.history.observations import BlindSpot
 from harness.redis.application.recording.activity.errors import Source
 from harness.redis.application.recording.activity.outages import OutageTracker
-from harness.redis.application.recording.activity.spans import Clock, merged
+from harness.redis.application.recording.activity.spans import Clock, Spans, merged
 
 NEVER: Final = 1 << 62
+HANG_GAP_NS: Final = 2_000_000_000  # a client may pause between two attempts
+MAX_HANGS: Final = 50  # for each process
 
 
 class BlindIntervals:
@@ -26,6 +28,7 @@ class BlindIntervals:
         self._starts: dict[tuple[str, str], list[int]] = {}  # by shard and `BlindSpot.where`
         self._closed_ports: Counter[str] = Counter()  # a node's former ports stay closed
         self._reopened: dict[str, list[int]] = {}
+        self._hangs: dict[str, Spans] = {}
 
     def port_closed(self, source: Source, time: int, *, in_use: bool) -> None:
         self._closed_ports[source.node] += 1
@@ -40,7 +43,14 @@ class BlindIntervals:
     def half_opened(self, source: Source, time: int) -> None:
         self._starts.setdefault((source.shard, source.node + HALF_OPEN), []).append(time)
 
+    def hung_elsewhere(self, process: str, since: int, until: int) -> None:
+        """Record an attempt that either blocked a caller's discovery or ran in the background."""
+        self._hangs.setdefault(process, Spans(HANG_GAP_NS, MAX_HANGS)).add(since, until)
+
     def blind_spots(self, outages: OutageTracker, clock: Clock) -> Iterator[BlindSpot]:
+        for process, hangs in self._hangs.items():
+            for since, until in hangs.sorted():
+                yield unobserved_attempts(process + HANGING_ELSEWHERE, clock(since), clock(until))
         for (shard, where), starts in self._starts.items():
             spans = []
             for since, written in zip(starts, outages.next_writes(shard, starts), strict=True):

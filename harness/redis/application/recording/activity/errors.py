@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from harness.history.client_activity import MIN_GRACE_NS, NO_REPLY, REFUSED, ErrorStreak
+from harness.history.client_activity import CONNECTING, MIN_GRACE_NS, NO_REPLY, ErrorStreak
 from harness.redis.application.recording.activity.spans import Clock, TimeSample
 from harness.redis.application.recording.command_classes import SCRIPT_CALLS
 from harness.redis.resp import Command
@@ -69,7 +69,8 @@ class _Streak:
     def __init__(self, code: str, source: Source, command: str, worked: _Success | None) -> None:
         self.code, self.source, self.command, self.worked = code, source, command, worked
         self.sample = TimeSample(SAMPLE_STEP_NS, MAX_SAMPLED_TIMES)
-        self.count = self.repeats = 0
+        self.count = self.repeats = self.longest_wait = 0
+        self.last_opened = source.opened
         self.of_connection = False
         self.ended: int | None = None
         self.keys: dict[Command, None] = {}  # the most recently redirected keys
@@ -82,6 +83,11 @@ class _Streak:
         if len(self._connections) < MAX_REMEMBERED:
             self._connections.add(source.number)
         self.count += 1
+        self.last_opened = max(self.last_opened, source.opened)
+        if self.code == CONNECTING:
+            # The attempt may be older than the streak, if callers succeeded without it meanwhile.
+            began = max(source.opened, self.sample.times[0] if self.sample.times else time)
+            self.longest_wait = max(self.longest_wait, time - began)
         self.sample.add(time)
 
     def summary(self, clock: Clock) -> ErrorStreak:
@@ -96,6 +102,8 @@ class _Streak:
             success_time=0 if self.worked is None else clock(self.worked.time),
             opened=clock(self.source.opened) if self.of_connection else None,
             ended=None if self.ended is None else clock(self.ended),
+            last_opened=clock(self.last_opened),
+            longest_wait=self.longest_wait,
         )
 
 
@@ -187,15 +195,15 @@ class StreakTracker:
         self.omitted += sum(times[-1] - times[0] >= MIN_GRACE_NS for times in dropped)
         del self._finished[MAX_STREAKS:]
 
-    def refused(self, source: Source, *, has_alternative: bool) -> None:
-        """Record a failed connection attempt.
+    def refused(self, source: Source, code: str, time: int, *, has_alternative: bool) -> None:
+        """Record a connection attempt that was `REFUSED`, or is still `CONNECTING` at `time`.
 
         If the application is connected to another node of the shard (`has_alternative`), it may be
         idle and merely reconnecting in the background, so the attempt is not counted as a repeat.
         """
-        self.failed(source, REFUSED, "", (), source.opened)
+        self.failed(source, code, "", (), time)
         if has_alternative and "" in self._open:
-            self._open[""][REFUSED, source.node].repeats = 0
+            self._open[""][code, source.node].repeats = 0
 
     def summary(self, clock: Clock) -> list[ErrorStreak]:
         """Return the streaks, longest first. Call this once, after all connections have ended."""

@@ -7,8 +7,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Final
 
-from harness.environments.fault_proxy import REOPENED
+from harness.environments.fault_proxy import HANGING, REOPENED
 from harness.history.client_activity import (
+    CONNECTING,
     REFUSED,
     ClientActivity,
     CommandActivity,
@@ -81,15 +82,20 @@ class ActivityTracker:
             return None
         return Source(number, node, self._shards.get(node, ""), time)
 
-    def refused(self, node: str, time: int) -> None:
-        """Record a connection attempt that failed."""
-        source = self.attempted(0, node, time)
+    def refused(self, mark: str, time: int) -> None:
+        """Record a connection attempt that failed or is waiting; see `fault_proxy.HANGING`."""
+        node, hangs, waited_ns = mark.partition(HANGING)
+        code, began = (CONNECTING, time - int(waited_ns)) if hangs else (REFUSED, time)
+        self.until = max(self.until, time)
+        source = self.attempted(0, node, began)
         if source is not None and self.is_in_use(source):
             others = (each for each in +self.connections if each != node)
             has_alternative = any(self._shards.get(each, "") == source.shard for each in others)
-            self.streaks.refused(source, has_alternative=has_alternative)
-            self.outages.failed(source.shard, time, time, REFUSED, write=False)
+            self.streaks.refused(source, code, time, has_alternative=has_alternative)
+            self.outages.failed(source.shard, time, time, code, write=False)
             self.process_all_after(time)
+        elif hangs:
+            self.blind.hung_elsewhere(node, began, time)
 
     def refuses_unobserved(self, mark: str, time: int) -> None:
         """Record that a node begins or ceases to refuse connections; see `frames.UNOBSERVED`."""
