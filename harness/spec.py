@@ -65,6 +65,7 @@ FLAGS = {
     "keys": "keys",
     "application": "application",
     "repeat_s": "for",
+    "dns_ttl_s": "dns-ttl",
     "driver": "driver",
     "answers_as": "answers-as",
     "consistency": "consistency",
@@ -164,6 +165,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         client_program: The program that performs abstract operations. A `driver` moves here if the
             target has no wire protocol that the harness can record.
         overtime_s: How long the run may continue after `time_limit_s` if it has tested too little.
+        dns_ttl_s: How long the application may cache the address of its endpoint, which is then a
+            host name; None for an IP address.
     """
 
     target: str = DEFAULT_TARGET
@@ -223,6 +226,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     database: Description | None = None
     client_program: str | None = None
     overtime_s: float = 0.0
+    dns_ttl_s: float | None = None
     fail_on: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
@@ -403,6 +407,11 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 or (self.repeat_s is None and not self.application_variables),
                 "--for and --application-variable require --application",
             ),
+            (
+                self.application is not None or self.dns_ttl_s is None,
+                "--dns-ttl requires --application, because only that program sees the host name",
+            ),
+            (0 <= (self.dns_ttl_s or 0) <= 3600, "--dns-ttl must be between 0 and 3600 seconds"),
             (
                 (self.driver or self.client_program) is None or self.application is None,
                 "--driver and --application cannot be combined: --driver runs a built-in workload, "

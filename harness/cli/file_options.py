@@ -51,7 +51,13 @@ OFTEN_MISPLACED: Final = (
     "concurrency", "application", "max-unavailable", "max-loss", "max-recovery", "max-p99",
     "require-ok", "write-concern", "application-must-pass", "fail-on", "may-lose", "must-keep",
 )  # fmt: skip
-APPLICATION_FLAGS: Final = ("--application", "--application-variable", "--may-lose", "--must-keep")
+APPLICATION_FLAGS: Final = (
+    "--application",
+    "--application-variable",
+    "--dns-ttl",
+    "--may-lose",
+    "--must-keep",
+)
 # For an option on the command line, by parameter name: the settings of a file that it replaces.
 REPLACES: Final = {
     "application": ("--workload", "--driver"),

@@ -80,7 +80,7 @@ GROUPS = {
     "Workload and clients": "--concurrency --rate --timeout --write-concern --keys --value-size "
     "--clients --client-processes --driver",
     "Your application": "--application-must-pass --fail-on --for --application-variable --may-lose "
-    "--must-keep --keep-values",
+    "--must-keep --keep-values --dns-ttl",
     "Faults": "--interval --rest --overtime --storm --plan --beyond-tolerance --fault-command "
     "--fault-commands",
     "Thresholds": "--consistency --max-loss --max-unavailable --max-recovery --max-p99 "
@@ -158,6 +158,13 @@ def require_single_value(
     type=Time(least=0.1),
     default=None,
     help="Run the application repeatedly for this long, such as 60s.  [default: run it once]",
+)
+@click.option(
+    "--dns-ttl",
+    "dns_ttl_s",
+    type=Time(),
+    help="Give the application a host name whose address changes at each failover, and allow it to "
+    "cache the address for this long, such as 5s. Needs Linux.  [default: a fixed IP address]",
 )
 @click.option(
     "--application-variable",

@@ -63,6 +63,8 @@ SECRET_VARIABLES = (
     refused={
         "--application": "`harness up` only starts the database: start your program after "
         '`eval "$(harness up --export)"`, or use `harness run --application`',
+        "--dns-ttl": "only a program that the harness starts can see its private host name: use "
+        "`harness run --application`",
         "--driver": "`harness up` runs no workload: use `harness run --driver`",
     },
     groups={

@@ -169,6 +169,8 @@ declare namespace data {
    *     client_program: The program that performs abstract operations. A `driver` moves here if the
    *         target has no wire protocol that the harness can record.
    *     overtime_s: How long the run may continue after `time_limit_s` if it has tested too little.
+   *     dns_ttl_s: How long the application may cache the address of its endpoint, which is then a
+   *         host name; None for an IP address.
    */
   interface Spec {
     target: string;
@@ -228,6 +230,7 @@ declare namespace data {
     database: Description | null;
     client_program: string | null;
     overtime_s: number;
+    dns_ttl_s: number | null;
     fail_on: Array<string>;
   }
 
