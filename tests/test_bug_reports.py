@@ -1,6 +1,6 @@
 """Three public bug reports whose fix is a setting of a library that the tests already install.
 
-`benchmarks/bug_reports.py` reproduces these reports and seven more, with the reported versions.
+`benchmarks/bug_reports.py` reproduces these reports and others, with the reported versions.
 """
 
 from __future__ import annotations
