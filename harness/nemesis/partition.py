@@ -276,7 +276,7 @@ class Partition(Definition):
             optional=True,
         ),
     }
-    records = ("kind", "primaries", "grudge", "connect")
+    records = ("kind", "primaries", "grudge", "hanging")
     measures = ("bytes_held", "by_link", "direct_links", "syns_dropped")
     example: ClassVar[Mapping[str, Any] | None] = {"kind": "primary"}
     effective_if = "the partition held back or dropped traffic, and no traffic bypassed it"
@@ -285,7 +285,7 @@ class Partition(Definition):
 
     @classmethod
     def describe(cls, did: Mapping[str, Any]) -> FaultSentence:
-        detail = "while connection attempts got no reply" if did.get("connect") == "hang" else ""
+        detail = "while connection attempts got no reply" if "hanging" in did else ""
         return FaultSentence(grudges.describe(did["grudge"]), detail)
 
     def narrowed(self, given: Arguments) -> Definition:
@@ -444,7 +444,7 @@ class ActivePartition:
                 process, seen_from=peer
             ):
                 raise Skipped(f"connect=hang would also affect nodes, which share {process}'s port")
-        self._hanging_proxy, self.did["connect"] = env.proxy, "hang"
+        self._hanging_proxy, self.did["hanging"] = env.proxy, isolated
         await env.proxy.start_hanging(self._number, isolated)
 
     async def heal(self) -> Effect:

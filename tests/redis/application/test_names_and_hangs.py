@@ -62,13 +62,16 @@ def test_a_cached_address_fails_the_application(tmp_path, defect):
 @pytest.mark.real
 @pytest.mark.soak
 @pytest.mark.parametrize("defect", ["no-timeout", "none"])
-def test_a_missing_connect_timeout_fails_the_application(tmp_path, defect):
+@pytest.mark.parametrize("planned", [True, False])
+def test_a_missing_connect_timeout_fails_the_application(tmp_path, defect, planned):
     grudge = {"n1": ["c1", "n2", "n3"], "c1": ["n1"], "n2": ["n1"], "n3": ["n1"]}
     arguments = {"kind": "primary", "grudge": grudge, "connect": "hang"}
     faults = [
         {"at_s": 0.5, "fault": "partition", "arguments": arguments, "until_s": 30},
         {"at_s": 3, "fault": "failover", "until_s": 31},
     ]
+    if planned:
+        faults = [{**HANG, "until_s": 30}, {**MOVE, "at_s": 3, "until_s": 31}]
     results = run(tmp_path, defect, 15, faults, dns_ttl_s=0, max_unavailable_s=8)
     assert results.application.valid is (defect == "none"), results.application.why
     assert results.claims["availability"].valid is (defect == "none")

@@ -100,10 +100,11 @@ class Recovery:
             if name in _MOMENTARY or began.error is not None:
                 yield Fault(name, began.time, injected, injected)
                 continue
-            down_until = healed
-            if _is_ended_by_promotion(name):
-                times = [each.time for each in self.promotions if began.time <= each.time < healed]
-                down_until = max(injected, *times) if times else healed
+            endings = self.promotions if _is_ended_by_promotion(name) else []
+            if hanging := began.what.did.get("hanging"):  # the processes that clients cannot reach
+                endings = [p for p in self.promotions if p.old in hanging and p.new not in hanging]
+            times = [each.time for each in endings if began.time <= each.time < healed]
+            down_until = max(injected, *times) if times else healed
             yield Fault(name, began.time, down_until, healed)
 
     def _without_primary(self, activity: ClientActivity) -> Iterator[Interval]:
