@@ -28,6 +28,7 @@ from harness.history.elections import (
 )
 from harness.history.observations import BlindSpot, ServiceExamined, StallsSeen
 from harness.history.operations import NEMESIS, Op, Pair
+from harness.history.session_continuity import SessionContinuity
 
 START, STOP = "start-", "stop-"
 
@@ -512,6 +513,7 @@ RunEventPayload = (
     | DriverCalled
     | Replayed
     | ClientActivity
+    | SessionContinuity
     | MismatchFound
     | RoundsCompared
     | BlindSpot

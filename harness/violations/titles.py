@@ -13,9 +13,11 @@ from typing import Final
 # The checks of an application or a client library that can warn, and that --fail-on accepts.
 CLIENT_TITLES: Final[Mapping[str, str]] = {
     "application": "Exit code of the application",
+    "connection-leak": "Connections do not accumulate",
     "callers": "Time that callers waited for a reply",
     "resubscribed": "Subscriptions are renewed",
     "sent-again": "Retried writes",
+    "session-state": "Reconnections preserve session state",
     "stale-primary": "Clients leave a replaced primary",
     "stalled": "Consumers resume after faults",
     "stuck": "Errors end when the database has recovered",
@@ -126,6 +128,8 @@ TOPICS: Final[Mapping[str, str]] = {
     "kept-writes": "Retention of acknowledged writes",
     "replica-values": "Values that replicas returned",
     "resubscribed": "Renewal of subscriptions",
+    "session-state": "Session state after reconnections",
+    "connection-leak": "Open connections",
     "stale-primary": "Writes to a replaced primary",
     "stalled": "Stalled consumers",
     "stuck": "Errors after recovery",

@@ -21,6 +21,7 @@ from harness.history.application_events import TrafficSeen
 from harness.history.client_activity import ClientActivity
 from harness.history.events import NodeRole
 from harness.history.observations import BlindSpot
+from harness.history.session_continuity import SessionContinuity
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.activity.connection import (
     ConnectionActivity,
@@ -29,6 +30,8 @@ from harness.redis.application.recording.activity.connection import (
 from harness.redis.application.recording.activity.tracker import ActivityTracker
 from harness.redis.application.recording.collector import ANY, OperationCollector, RecordedOperation
 from harness.redis.application.recording.command_classes import SCRIPT_CALLS
+from harness.redis.application.recording.continuity.connection import ConnectionContinuity
+from harness.redis.application.recording.continuity.tracker import ContinuityTracker
 from harness.redis.application.recording.final_read import FUNCTIONS
 from harness.redis.application.recording.frames import DELIVERED, HEAD_BYTES, REPLY, REQUEST, Batch
 from harness.redis.application.recording.memory_budget import MAX_BYTES, MemoryBudget
@@ -80,7 +83,8 @@ class Recording(NamedTuple):
         cut: The history time in ns at which the memory limit truncated the recording, if it did.
         verified_keys: The written keys for which the history has only a sample of the operations.
         activity: The summary for the client-side checks.
-        blind_spots: What that summary lacks.
+        blind_spots: What the summaries lack.
+        continuity: The summary of the reconnections.
     """
 
     operations: Operations
@@ -92,6 +96,7 @@ class Recording(NamedTuple):
     verified_keys: Sequence[tuple[int, bytes]] = ()
     activity: ClientActivity = ClientActivity()
     blind_spots: Sequence[BlindSpot] = ()
+    continuity: SessionContinuity = SessionContinuity()
 
 
 class _Connection:
@@ -101,6 +106,7 @@ class _Connection:
         conversation: Matches the connection's replies with its commands.
         monitored: The connection's lines in the MONITOR output, if its node was monitored.
         activity: Summarizes the connection for the client-side checks, if they concern it.
+        continuity: Tracks the connection's session state for those checks.
         probes: Gives the connection's writes their positions.
     """
 
@@ -110,7 +116,8 @@ class _Connection:
         self.conversation = ReplyMatcher(self._on_exchange)
         self.activity = activity
         if activity is not None:
-            self.conversation.on_subscription = activity.subscription
+            self.conversation.on_subscription = self._on_subscription
+        self.continuity: ConnectionContinuity | None = None
         self.monitored: MonitoredConnection | None = None
         self.time = 0  # timestamp of the connection's latest frame
         self.next_reply_is_injected = self.is_drained = self.is_closed_by_server = False
@@ -137,11 +144,19 @@ class _Connection:
             unanswered.is_closed = self.is_closed_by_server and self.probes.has_answer
         if self.activity is not None:
             self.activity.closed(self.time)
+        if self.continuity is not None:
+            self.continuity.closed()
         for _, recorded in self._undelivered:
             recorded.heard = False
         self._undelivered.clear()
         if self.monitored is not None:
             self.monitored.close()
+
+    def _on_subscription(self, name: bytes, channel: bytes, time: int, requested: bool) -> None:
+        if self.activity is not None:
+            self.activity.subscription(name, channel, time, requested)
+        if self.continuity is not None:
+            self.continuity.subscription(name, channel)
 
     def _on_exchange(self, exchange: Exchange) -> None:
         reply, monitored = exchange.reply, self.monitored
@@ -171,6 +186,8 @@ class _Connection:
             or reply[0] in b"-!"
         ):
             activity.exchange(exchange, self._session.database)
+        if self.continuity is not None:
+            self.continuity.exchange(exchange, self._session.database)
         recorded = self._operations
         previous_count = len(recorded)
         self._session.process_exchange(exchange)
@@ -225,6 +242,7 @@ class _RecordingReader:
         self.until: int | None = None
         self.truncated_at: int | None = None
         self.activity: ActivityTracker | None = None
+        self.continuity = ContinuityTracker()
         self.in_final_read = False
         self._monitor = monitor
         self._open: dict[int, _Connection] = {}
@@ -295,6 +313,8 @@ class _RecordingReader:
         connection.time = batch.time
         if connection.activity is not None:
             connection.activity.event(kind, data, batch.time)
+        if connection.continuity is not None:
+            connection.continuity.event(kind, data, batch.time)
         if kind == DELIVERED:
             connection.mark_delivered(int.from_bytes(data, "little"))
             self._advance_check(batch.time)
@@ -332,7 +352,11 @@ class _RecordingReader:
         elif self.activity is not None:
             source = self.activity.attempted(batch.connection, node, batch.time)
             activity = None if source is None else ConnectionActivity(self.activity, source)
-        self._open[batch.connection] = _Connection(session, self, activity)
+        connection = self._open[batch.connection] = _Connection(session, self, activity)
+        if self.activity is not None and not self.in_final_read:
+            connection.continuity = ConnectionContinuity(
+                self.continuity, session.number, batch.time
+            )
 
     def _stop_tracking_connection(self, batch: Batch, reason: str) -> None:
         connection = self._open.pop(batch.connection)
@@ -414,13 +438,15 @@ def operations(
     assert reader.activity is not None
     activity = reader.activity.summary(since, whole=reader.until is None)
     blind_spots = list(reader.activity.blind_spots(activity, since))
+    continuity = reader.continuity.summary(since)
+    blind_spots += reader.continuity.blind_spots()
     if reader.sampler is not None:
         check = reader.sampler.check
         if check.finish() or reader.must_restart:
             reader = read(None if reader.must_restart else check)
             reader.end()
     recording = _assemble(path, reader, since, ahead_ms, primaries, said, concern, whole=whole)
-    return recording._replace(activity=activity, blind_spots=blind_spots)
+    return recording._replace(activity=activity, blind_spots=blind_spots, continuity=continuity)
 
 
 def _assemble(

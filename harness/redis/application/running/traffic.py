@@ -205,7 +205,8 @@ async def write(
     activity = structs.replace(recording.activity, whole=recording.activity.whole and not lost)
     # The summaries may exceed the size limit of the harness's own history lines.
     now = run.now()
-    summary_ops = [op for each in (seen, activity) for op in events.operations(each, None, 0, now)]
+    summaries = seen, activity, recording.continuity
+    summary_ops = [op for each in summaries for op in events.operations(each, None, 0, now)]
     run.recorder.release(
         chain(_register_keys(run, widen_by_clock_jump(recording.operations, moved_ms)), summary_ops)
     )

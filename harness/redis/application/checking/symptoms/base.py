@@ -13,6 +13,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.client_activity import ClientActivity
 from harness.history.observations import CLIENT_ACTIVITY, OPERATIONS, BlindSpot
 from harness.history.recorded import Recorded
+from harness.history.session_continuity import SESSIONS
 from harness.redis.application.checking.symptoms.recovery import MIN_GRACE_NS, Recovery
 
 GUIDE: Final = "docs/reference/client-failures.md"
@@ -78,7 +79,7 @@ class ClientCheck(ABC):
 
     def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
         activity = activity_of(recorded) or ClientActivity()
-        if spot.observation == CLIENT_ACTIVITY and spot.where in activity.omitted:
+        if spot.observation == CLIENT_ACTIVITY and spot.where in (*activity.omitted, SESSIONS):
             # Every proof on queues, subscriptions or errors begins with a fault.
             return spot.where == self.limited_by and bool(Recovery(recorded, activity).faults)
         return (spot.since or 0) <= Recovery(recorded, activity).until

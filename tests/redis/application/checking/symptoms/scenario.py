@@ -10,6 +10,7 @@ from harness.history.observations import Stall, StallsSeen
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.judging.blind_spots import apply_blind_spots
+from harness.redis.application.checking.symptoms.continuity import ConnectionLeak, SessionState
 from harness.redis.application.checking.symptoms.resubscribed import Resubscribed
 from harness.redis.application.checking.symptoms.stale_primary import StalePrimary
 from harness.redis.application.checking.symptoms.stalled import StalledConsumer
@@ -25,6 +26,7 @@ READONLY = b"-READONLY You can't write against a read only replica.\r\n"
 NOSCRIPT = b"-NOSCRIPT No matching script.\r\n"
 SHARDS = {"n1": "s1", "n2": "s1", "n3": "s1", "n4": "s2"}
 CHECKS = {
+    "session-state": SessionState(), "connection-leak": ConnectionLeak(),
     "stalled": StalledConsumer(), "stuck": StuckOnError(), "stale-primary": StalePrimary(),
     "resubscribed": Resubscribed(), "time-to-recover": TimeToRecover(),
 }  # fmt: skip
@@ -121,6 +123,7 @@ class Scenario:
         timed = sorted(self._events, key=lambda each: each[0])
         recording = self.recording(**options)
         timed += [(end, what) for what in (*last, recording.activity, *recording.blind_spots)]
+        timed.append((end, recording.continuity))
         ops = [
             op
             for index, (time, what) in enumerate(timed)

@@ -1,0 +1,85 @@
+"""The checks `session-state` and `connection-leak`: what a client's reconnections leave behind."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Iterator
+from itertools import pairwise
+from statistics import median_low
+from typing import Final
+
+from harness.checkers.verdict import Verdict
+from harness.history.client_activity import ClientActivity
+from harness.history.recorded import Recorded
+from harness.history.session_continuity import SESSIONS, SessionContinuity
+from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, Recovery
+
+MIN_INCREASES: Final = 3  # a pool commonly grows during the first faults
+
+
+class _ContinuityCheck(ClientCheck):
+    """A client-side check that also reads the summary of the reconnections."""
+
+    _summary = SessionContinuity()
+
+    def applies_to(self, recorded: Recorded) -> bool:
+        return bool(recorded.events.of(SessionContinuity))
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        summaries = (event.what for event in recorded.events.of(SessionContinuity))
+        self._summary = next(summaries, SessionContinuity())
+        return super().check(recorded)
+
+
+class SessionState(_ContinuityCheck):
+    """Checks that a client does not continue on a new connection without the old one's state."""
+
+    section = "lost-session-state"
+    limited_by = SESSIONS
+
+    def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
+        for lost in self._summary.lost:
+            if not any(fault.since <= lost.ended for fault in recovery.faults):
+                continue
+            sentence = (
+                f"after a reconnection, the client {lost.what} (connection {lost.successor}, "
+                f"after connection {lost.connection} broke at {secs(lost.ended)})"
+            )
+            # A connection that appears much later is more likely to have a purpose of its own.
+            is_prompt = recovery.working_ns(lost.ended, lost.resumed) <= MAX_GRACE_NS
+            yield symptom(sentence, lost.ended, 0, proven=lost.harmed and is_prompt)
+
+    def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
+        return "no connection continued without the state of a broken connection"
+
+
+class ConnectionLeak(_ContinuityCheck):
+    """Warns if connections accumulate with each fault. A pool below its limit does that too."""
+
+    section = "connection-leak"
+    relies_on = ()  # the check only warns, so it has no failure to hide
+
+    def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
+        starts = sorted(fault.since for fault in recovery.faults if fault.since < recovery.until)
+        levels = [self._settled_count(*span) for span in pairwise([0, *starts, recovery.until])]
+        rises = [after > before for before, after in pairwise(levels)]
+        is_steady = sum(rises) >= max(MIN_INCREASES, len(rises) / 2) and any(rises[-2:])
+        if is_steady and levels[-1] - levels[0] >= sum(rises):
+            sentence = (
+                f"open connections grew from {levels[0]} to {levels[-1]}, with an increase after "
+                f"{sum(rises)} of {len(rises)} faults"
+            )
+            yield symptom(sentence, starts[0], recovery.until - starts[0], proven=False)
+
+    def _settled_count(self, since: int, until: int) -> int:
+        """Return the median number of connections in the last third of an interval."""
+        samples = self._summary.open_connections
+        times = (until - (until - since) * step // 27 for step in range(1, 10))
+        indexes = (bisect_left(samples, (time, 0)) for time in times)
+        return median_low(samples[index - 1][1] if index else 0 for index in indexes)
+
+    def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
+        if len(recovery.faults) < MIN_INCREASES:
+            return f"a leak is visible only in a run with at least {MIN_INCREASES} faults"
+        return "open connections did not accumulate with the faults"

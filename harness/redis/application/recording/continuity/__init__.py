@@ -1,0 +1,1 @@
+"""Compares the session state of broken connections with that of their successors."""

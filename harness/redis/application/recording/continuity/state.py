@@ -1,0 +1,97 @@
+"""The state of a connection as its client knows it.
+
+This differs from the server's view in `sessions`: a client still relies on its WATCH and its queued
+commands until it has received the reply to EXEC.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import lru_cache
+from typing import Final, NamedTuple
+
+from harness.redis.command_table import COMMANDS, KeySpec
+from harness.redis.resp import Command
+
+MAX_UPDATES: Final = 16
+MAX_PATTERN_BYTES: Final = 200
+WRITES: Final = frozenset(name.encode() for name in COMMANDS.named("write"))
+_SINGLE_KEY: Final = frozenset(n.encode() for n, c in COMMANDS.items() if c.keys == (KeySpec(),))
+_IDENTIFIER: Final = re.compile(rb"(?=[A-Za-z_-]*[\dA-Z])[\w-]{20,}|[0-9a-f-]{8,}|\d+")
+
+
+class Write(NamedTuple):
+    """The name of a command that may write, and one of its keys."""
+
+    name: bytes
+    key: bytes
+
+
+# Identifies a transaction in the application's code: its commands, each with a key pattern.
+Signature = frozenset[tuple[bytes, bytes]]
+
+
+class Update(NamedTuple):
+    """A write to a key that another connection watches."""
+
+    key: bytes
+    connection: int
+    called: int
+    returned: int
+
+
+@dataclass(slots=True, eq=False)
+class ClientState:
+    """What a client has set up on one connection.
+
+    Attributes:
+        last_reply: When the client last received a reply.
+        broken: The server or the network ended the connection, or the client did after a failure.
+        first_database: The database that the handshake selected, which a library restores.
+        written: The database in which each key pattern was last written.
+        watched: For each watched key, when it was watched or last read.
+        reads: When this connection last read the keys that other connections watch.
+        updates: The latest writes of other connections to the watched keys.
+        queued: The writes of the open transaction; None outside a transaction.
+        uses_watch: The connection has sent WATCH.
+        last_transaction: When the latest transaction ended.
+        rewatched: When a later connection first watched one of the watched keys again.
+        subscriptions: The channels and patterns; after a break, those that nobody has renewed.
+    """
+
+    number: int
+    opened: int
+    last_reply: int
+    ended: int | None = None
+    broken: bool = False
+    first_database: int | None = None
+    written: dict[bytes, int] = field(default_factory=dict)
+    watched: dict[bytes, int] = field(default_factory=dict)
+    watched_database: int = 0
+    reads: dict[bytes, int] = field(default_factory=dict)
+    updates: deque[Update] = field(default_factory=lambda: deque(maxlen=MAX_UPDATES))
+    queued: list[Write] | None = None
+    uses_watch: bool = False
+    last_transaction: int = 0
+    rewatched: int | None = None
+    subscriptions: set[bytes] = field(default_factory=set)
+    renewed_by: ClientState | None = None
+
+
+def keys_of(name: bytes, words: Command) -> Sequence[bytes]:
+    if name in _SINGLE_KEY:
+        return words[1:2]
+    return [words[at] for at in COMMANDS.find(words).key_positions(words)]
+
+
+@lru_cache(maxsize=4096)
+def pattern_of(key: bytes) -> bytes:
+    """Return a key without its numbers and identifiers: `order:17` becomes `order:*`."""
+    return _IDENTIFIER.sub(b"*", key[:MAX_PATTERN_BYTES])
+
+
+def signature_of(writes: Sequence[Write]) -> Signature:
+    return frozenset((name, pattern_of(key)) for name, key in writes)

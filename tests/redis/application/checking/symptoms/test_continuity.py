@@ -1,0 +1,210 @@
+"""Clients that lose their session state fail with evidence of harm; their correct twins pass."""
+
+import pytest
+
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.continuity import tracker
+from tests.redis.application.checking.symptoms.scenario import (
+    JOB,
+    OK,
+    ONE,
+    READONLY,
+    Scenario,
+    outcome,
+)
+from tests.support.exploration import random_for, seeds
+
+QUEUED, NO_MULTI = b"+QUEUED\r\n", b"-ERR EXEC without MULTI\r\n"
+BREAKS = "reset", "timeout", "late reply", "half-open", "error"
+
+
+class Program(Scenario):
+    """A scenario whose actions follow each other."""
+
+    now = 0.0
+
+    def tick(self):
+        self.now += 0.01
+        return self.now
+
+    def open(self, *commands):
+        connection = self.connect(self.tick())
+        self.send(connection, *commands)
+        return connection
+
+    def send(self, connection, *commands, reply=None):
+        for command in commands:
+            usual = {"GET": JOB, "INCR": ONE}.get(command.split()[0], OK)
+            self.call(self.tick(), connection, command, reply or usual)
+
+    def commit(self, connection, *commands):
+        self.send(connection, "MULTI")
+        self.send(connection, *commands, reply=QUEUED)
+        self.send(connection, "EXEC", reply=b"*%d\r\n" % len(commands) + OK * len(commands))
+
+    def subscribe(self, connection, channels):
+        for count, name in enumerate(channels, 1):
+            reply = f"*3\r\n$9\r\nsubscribe\r\n$1\r\n{name}\r\n:{count}\r\n"
+            self.send(connection, f"SUBSCRIBE {name}", reply=reply.encode())
+
+    def interrupt(self, connection, how="reset"):
+        self.fault("pause", self.tick(), self.now + 0.1, drops=[connection] * (how == "reset"))
+        if how == "half-open":
+            self.frame(self.tick(), frames.HALF_OPEN, connection)
+        elif how != "reset":
+            self.call(self.tick(), connection, "PING", READONLY if how == "error" else None)
+            self.frame(self.tick(), frames.CLOSING, connection, frames.BY_APPLICATION)
+            if how == "late reply":
+                self.push(self.now + 0.5, connection, b"+PONG\r\n")
+            self.close(self.now + 0.6, connection)
+
+    def result(self, check="session-state"):
+        return outcome(self.verdicts(self.now + 1)[check])
+
+
+@pytest.fixture
+def run(tmp_path):
+    return Program(tmp_path)
+
+
+@pytest.mark.parametrize("seed", seeds(40))
+@pytest.mark.parametrize("bug", [None, "select", "watch", "multi", "prefix"])
+def test_a_pool_fails_exactly_if_a_reconnection_harms_it(run, seed, bug):
+    rng = random_for(seed)
+    select = f"SELECT {rng.randint(1, 9)}"
+    pool = [run.open(select) for _ in range(rng.randint(1, 4))]
+    rival, cache = run.open(select), run.open()
+    turns = rng.randint(6, 25)
+    for turn in range(turns):
+        slot, key = turn % len(pool), f"account:{rng.randrange(3)}"
+        writes = f"SET {key} {turn}", f"SET audit:{turn} 1"
+        mistake = bug if turn == turns - 1 else None
+        if rng.random() < 0.2:
+            run.interrupt(rival, rng.choice(BREAKS))
+            rival = run.open(select)
+        run.send(cache, f"SET page:{turn} 1")
+        run.send(pool[slot], f"SET seen:{turn} 1", f"WATCH {key}", f"GET {key}")
+        if mistake or rng.random() < 0.4 * bool(turn):
+            run.send(pool[slot], "MULTI")
+            run.send(pool[slot], writes[0], reply=QUEUED)
+            run.interrupt(pool[slot], rng.choice(BREAKS))
+            if mistake == "watch" or rng.random() < 0.5:
+                run.commit(rival, f"INCR {key}")
+            pool[slot] = run.open() if mistake == "select" else run.open(select)
+            if mistake in (None, "select"):
+                run.send(pool[slot], f"WATCH {key}", f"GET {key}")
+        if mistake == "multi":
+            run.send(pool[slot], writes[1])
+            run.send(pool[slot], "EXEC", reply=NO_MULTI)
+        else:
+            run.commit(pool[slot], *writes[mistake == "prefix" :])
+        run.send(pool[slot], f"SET seen:{turn} 2")
+    assert run.result() == ("failed" if bug else "passed")
+
+
+@pytest.mark.parametrize(
+    ("rival", "again", "result"),
+    [
+        (["INCR k"], [], "failed"),
+        ([], [], "possible"),
+        (["SELECT 1", "INCR k"], [], "possible"),
+        (["INCR k"], ["GET k"], "possible"),
+        (["INCR k"], ["WATCH k", "GET k"], "passed"),
+    ],
+)
+def test_a_lost_watch_needs_a_concurrent_update(run, rival, again, result):
+    old = run.open("WATCH k")
+    run.commit(old, "SET k 1")
+    run.send(old, "WATCH k", "GET k")
+    run.interrupt(old)
+    run.open(*rival)
+    run.commit(run.open(*again), "SET k 2")
+    assert run.result() == result
+
+
+@pytest.mark.parametrize(("later", "result"), [("SET k 3", "failed"), ("DEL k", "passed")])
+def test_the_first_transaction_is_recognized_by_later_ones(run, later, result):
+    run.interrupt(run.open("WATCH k"))
+    run.open("INCR k")
+    run.commit(run.open(), "SET k 2")
+    run.commit(run.open("WATCH k"), later)
+    assert run.result() == result
+
+
+def test_a_client_that_never_watches_is_no_successor(run):
+    old = run.open("WATCH k")
+    run.commit(old, "SET k 1")
+    run.send(old, "WATCH k")
+    run.interrupt(old)
+    run.open("INCR k")
+    for _ in range(4):
+        run.commit(run.open(), "SET k 0")
+    assert run.result() == "passed"
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "result"),
+    [
+        ([], [["SET k 1"]], "failed"),
+        ([], [["SELECT 1", "SET k 1"]], "failed"),
+        ([], [["SET k 1", "SELECT 3", "SET k 1", "SET k 2"]], "failed"),
+        ([], [["SELECT 4", "SET k 1"]], "passed"),
+        ([], [["SET other 1"]], "passed"),
+        (["SET k 1"], [["SET k 1"]], "passed"),
+        ([], [["SELECT 3", "SET k 1"], ["SET k 1"]], "possible"),
+        ([], [["SET k 1"], ["SELECT 3", "SET k 1"]], "possible"),
+    ],
+)
+def test_several_databases(run, before, after, result):
+    run.open(*before)
+    run.interrupt(run.open("SELECT 1", "SELECT 3", "SET k 1"))
+    for commands in after:
+        run.open(*commands)
+    assert run.result() == result
+
+
+@pytest.mark.parametrize(
+    ("resent", "result"), [("2", "failed"), ("12", "possible"), ("", "possible")]
+)
+def test_exec_without_multi_fails_if_only_a_part_ran(run, resent, result):
+    old = run.open("MULTI")
+    run.send(old, "INCR account:1", reply=QUEUED)
+    run.interrupt(old)
+    run.send(run.open(*(f"INCR account:{n}" for n in resent)), "EXEC", reply=NO_MULTI)
+    assert run.result() == result
+
+
+def test_an_orderly_close_has_no_successor(run):
+    old = run.open("SELECT 3", "SET k 1")
+    run.fault("slow", run.tick(), 1)
+    run.close(run.tick(), old)
+    run.open("SET k 1")
+    assert run.result() == "passed"
+
+
+def test_state_beyond_the_limit_is_a_blind_spot(run, monkeypatch):
+    monkeypatch.setattr(tracker, "MAX_ENTRIES", 1)
+    run.interrupt(run.open("SELECT 3", "SET j 1", "SET k 1"))
+    run.open("SET k 1")
+    assert (run.result(), run.result("stuck")) == ("unknown", "passed")
+
+
+@pytest.mark.parametrize(("renewed", "result"), [("a", "possible"), ("ba", "passed")])
+def test_a_partial_renewal_of_subscriptions_is_a_warning(run, renewed, result):
+    old = run.open()
+    run.subscribe(old, "ab")
+    run.interrupt(old)
+    run.subscribe(run.open(), renewed)
+    assert run.result() == result
+
+
+@pytest.mark.parametrize(("limit", "result"), [(1, "passed"), (4, "passed"), (99, "possible")])
+def test_connections_that_accumulate_are_a_warning(run, limit, result):
+    pool = [run.open("SET k 1")]
+    for _ in range(6):
+        run.now += 2
+        run.fault("pause", run.now, run.now + 0.2)
+        pool.append(run.open("SET k 1"))
+        if len(pool) > limit:
+            run.close(run.tick(), pool.pop(0))
+    assert run.result("connection-leak") == result
