@@ -192,11 +192,15 @@ class ContinuityTracker:
             if not home or not (new.first_database is None or database == old.first_database):
                 continue
             newest = self._writers[pattern][home]
-            change = _DatabaseChange(old, new, home, time, newest if newest > old.last_reply else None)
+            change = _DatabaseChange(
+                old, new, home, time, newest if newest > old.last_reply else None
+            )
             what = f"wrote {name_text(key)} to database {database} instead of database {home}"
             if self._has_room(len(self._suspicions)):
                 self._changes.setdefault(pattern, []).append(change)
-                self._suspect(Suspicion("database", old, new, time, what, True, change.has_other_successor))
+                self._suspect(
+                    Suspicion("database", old, new, time, what, True, change.has_other_successor)
+                )
             if old.ended is not None:
                 return
 
@@ -293,7 +297,9 @@ class ContinuityTracker:
         if not self._knows_all_transactions() or not is_known:
             return None
         what = f"committed {_describe(writes[0])} without {_describe(old.queued[0])}"
-        return Suspicion("transaction", old, new, commit.called, what, True, lambda: self._unguarded[part])
+        return Suspicion(
+            "transaction", old, new, commit.called, what, True, lambda: self._unguarded[part]
+        )
 
     def exec_without_multi(self, new: ClientState, ran: Sequence[Write], commit: Exchange) -> None:
         """Record a refused EXEC. `ran` are the connection's first writes, outside transactions."""
