@@ -20,11 +20,14 @@ from harness.environments.protocol import CanReplay
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
 from harness.history import events
 from harness.history.application_events import TrafficSeen
+from harness.history.client_activity import NO_LEDGER
 from harness.history.files import encode, read_history
 from harness.history.record import Hashes, Plan, Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import join_with_and
+from harness.judging.application_result import with_application_result
 from harness.judging.blind_spots import apply_blind_spots
+from harness.judging.headline import with_headlines
 from harness.judging.judge import judge as judge_recorded
 from harness.judging.principal import with_principal_results
 from harness.report.page import write_report
@@ -243,7 +246,7 @@ def load_checked_run(folder: Run) -> CheckedRun:
 def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     """Check a stored run again, even if its folder is read-only.
 
-    A run that was recorded without positions keeps the stored results that now need positions.
+    A run that was recorded without positions or a ledger keeps the stored results that need them.
 
     Raises:
         UsageError: The history is unreadable or does not match the workload.
@@ -254,12 +257,35 @@ def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
         raise UsageError(str(e)) from e
     except WORKLOAD_MISMATCH_ERRORS as e:
         raise UsageError(f"{folder.history} does not match the workload in test.json: {e}") from e
+    checked = replace(checked, results=_with_stored_client_results(checked))
     checked = replace(checked, results=_with_stored_results(checked))
     try:
         folder.write_results(checked.results)
     except HistoryError as e:
         checked.results.warnings.append(f"the verdict could not be saved: {e}")
     return checked
+
+
+def _with_stored_client_results(checked: CheckedRun) -> Results:
+    """Return a recheck's results, with the stored results of the checks that need a ledger."""
+    results, recorded = checked.results, checked.recorded
+    names = [name for name, check in results.claims.items() if check.why == NO_LEDGER]
+    if not names or results.application is None:
+        return results
+    try:
+        stored = checked.run.read_results().claims
+    except HarnessError:  # the run was never checked
+        return results
+    kept = {
+        name: stored[name] for name in names if name in stored and stored[name].why != NO_LEDGER
+    }
+    if not kept:
+        return results
+    kept, _ = apply_blind_spots(kept, checked.workload.claims(), recorded)
+    warnings = [each for each in results.warnings if each not in results.application.possible]
+    warnings.append(f"did not check {join_with_and([*kept])} again: {NO_LEDGER}")
+    results = structs.replace(results, claims=results.claims | kept, warnings=warnings)
+    return with_application_result(with_headlines(results, recorded), checked.record.spec)
 
 
 def _with_stored_results(checked: CheckedRun) -> Results:

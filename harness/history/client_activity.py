@@ -17,6 +17,7 @@ from harness.history.observations import CONNECTION_ATTEMPTS, BlindSpot
 REFUSED: Final = "refused"
 NO_REPLY: Final = "no reply"
 CONNECTING: Final = "connecting"  # an unanswered connection attempt, counted at every poll
+NO_LEDGER: Final = "an earlier release recorded the run without a ledger of items; repeat the run"
 Span = tuple[int, int]
 MIN_GRACE_NS: Final = 3_000_000_000  # a shorter symptom never proves that a client failed
 # Follows the node in `BlindSpot.where` if the missing attempts are those on half-open connections.
@@ -99,26 +100,34 @@ class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
-    """The last attempt to consume from a list, sorted set or stream, and the work added since.
+    """An interval in which no client consumed from a list, sorted set or stream.
+
+    Each queue has one for the end of the run, and one for each earlier long wait of its items.
 
     Attributes:
-        group: The consumer group of a stream.
+        group: A consumer group that stopped reading, while other clients went on.
         command: The name of the consuming command.
         attempts: The number of attempts to consume, including those that found nothing.
-        last: When the last attempt returned, or was sent if it got no reply.
+        last: When a client last received an item, or found that none was due.
         pause: The longest time between two attempts that was not caused by a failure.
-        comeback: The longest time that the consumer took to try again after an interruption.
-        interrupted: When the last attempt failed, or its connection broke before the next attempt
-            was due; None if neither happened.
-        retried: How long the consumer kept making attempts after its last success.
-        hung_until: Until when the last attempt waited in vain for a reply; None if it got a reply.
-        timeout: The timeout of that unanswered attempt; 0 if it had none.
-        concurrent: Work was added between the attempts, and not only before them.
-        added: The number of commands that added work after the last attempt.
-        first_added: When the first of those commands succeeded.
-        last_added: When the last of those commands succeeded.
-        deleted: When the application deleted the queue after the last attempt, if it did.
-        left: Whether the final read found work in the queue; None if that is unknown.
+        comeback: The longest time that the consumer took to resume after an earlier interruption.
+        interrupted: When an attempt first failed, or the consumer's connection failed before the
+            next attempt was due; None if neither happened.
+        retried: How long the consumer kept making attempts after that interruption.
+        hung_since: When the attempt was sent that waited longest in vain for a reply, if any did.
+        hung_until: Until when that attempt waited.
+        timeout: The timeout of that attempt; 0 if it had none.
+        concurrent: Clients had received items before the interval.
+        added: The number of waiting items that were added in the interval.
+        first_added: When the first of those items was added.
+        last_added: When the last of those items was added.
+        arrivals: For a sample of those items, when each was added and when it became due.
+        deleted: When the application ended the interval by removing the items, if it did.
+        resumed: When a consumer ended the interval, if one did.
+        left: Whether the final read found waiting items; None if that is unknown.
+        waiting: The number of due items at the end of the interval.
+        oldest: The earliest due time of an item that a reply then showed to exist.
+        untraced: When a script whose commands are unknown last named the key.
     """
 
     key: str
@@ -138,6 +147,56 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
     last_added: int | None = None
     deleted: int | None = None
     left: bool | None = None
+    hung_since: int = 0
+    resumed: int | None = None
+    waiting: int = 0
+    oldest: int | None = None
+    arrivals: list[Span] = []
+    untraced: int = 0
+
+    @property
+    def may_stall(self) -> bool:
+        """Whether items waited for a consumer that is known to have been disturbed."""
+        return self.waiting > 0 and (self.interrupted is not None or self.hung_until is not None)
+
+
+# What happened to an item:
+#   dropped     a reply that never arrived removed it from the database
+#   stranded    such a reply left it in another list, or among a group's pending entries
+#   vanished    it is missing, and a pop whose reply was not recorded can have taken it
+#   skipped     the readers of its stream continued after it
+#   duplicated  clients received it more often than its addition was acknowledged
+Fate = Literal["dropped", "stranded", "vanished", "skipped", "duplicated"]
+
+
+class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):
+    """An item that was not received exactly once, because of an event from `since` to `until`.
+
+    Attributes:
+        added: When the item's payload was first added.
+        may_recover: The traffic suggests that the application can do without the delivery.
+    """
+
+    key: str
+    fate: Fate
+    added: int
+    since: int
+    until: int
+    may_recover: bool = False
+
+
+class ItemSummary(msgspec.Struct, frozen=True, kw_only=True):
+    """What became of the items in the application's queues.
+
+    Attributes:
+        received: The number of deliveries to clients.
+        untraced: When the last script ran whose commands are unknown.
+    """
+
+    queues: int = 0
+    received: int = 0
+    untraced: int = 0
+    incidents: list[ItemIncident] = []
 
 
 # Why a subscription delivered nothing: the server ended it, the client closed its connection
@@ -151,7 +210,7 @@ class SubscriptionGap(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         command: SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE.
         channel: The channel or pattern.
-        renewed: When the application subscribed again; None if it never did.
+        renewed: When the application subscribed again in any way, or unsubscribed; otherwise None.
         retried: How long after `since` the application last tried in vain to subscribe.
         missed: The number of messages that the application published to the channel in the gap.
         last_missed: When the last of those messages was published.
@@ -197,6 +256,7 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
             being recorded. Only releases without `BlindSpot` events set this field.
         writes: By node, the intervals in which it was sent writes that it did not refuse.
         unavailable: By node, the intervals in which it replied with errors such as LOADING.
+        items: The result of the ledger of items; None if the recording release had no ledger.
     """
 
     NAME: ClassVar[str] = "clients"
@@ -214,3 +274,4 @@ class ClientActivity(msgspec.Struct, frozen=True, kw_only=True):
     queues: list[QueueActivity] = []
     gaps: list[SubscriptionGap] = []
     commands: list[CommandActivity] = []
+    items: ItemSummary | None = None

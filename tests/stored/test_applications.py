@@ -47,6 +47,8 @@ def test_every_check_keeps_its_verdict(name: str, tmp_path: Path) -> None:
     run = sample(name, tmp_path)
     stored, checked = run.read_results(), pipeline.recheck_run(run)
     assert checked.results.valid == stored.valid
+    assert checked.results.application.valid == stored.application.valid
+    assert checked.results.headline.lower().count("the application passed") <= 1
     for check, verdict in stored.claims.items():
         assert checked.results.claims[check].valid == verdict.valid, check
     pipeline.report(checked)

@@ -31,6 +31,7 @@ from harness.redis.application.checking.coverage_check import EnoughWritesChecke
 from harness.redis.application.checking.error_replies import ErrorReplies
 from harness.redis.application.checking.replicas import ReplicaValuesChecker
 from harness.redis.application.checking.symptoms.continuity import ConnectionLeak, SessionState
+from harness.redis.application.checking.symptoms.items import DuplicateDeliveries, LostItems
 from harness.redis.application.checking.symptoms.resubscribed import Resubscribed
 from harness.redis.application.checking.symptoms.stale_primary import StalePrimary
 from harness.redis.application.checking.symptoms.stalled import StalledConsumer
@@ -142,6 +143,8 @@ class Application(UsesCommands):
             "sent-again": RetriedWritesChecker(),
             "stalled": StalledConsumer(),
             "resubscribed": Resubscribed(),
+            "lost-items": LostItems(),
+            "duplicate-deliveries": DuplicateDeliveries(),
             **self.claims_of_connections(),
             "session-state": SessionState(),
             "connection-leak": ConnectionLeak(),

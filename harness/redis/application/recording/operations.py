@@ -27,6 +27,7 @@ from harness.redis.application.recording.activity.connection import (
     ConnectionActivity,
     FinalReadActivity,
 )
+from harness.redis.application.recording.activity.items import Clocks
 from harness.redis.application.recording.activity.tracker import ActivityTracker
 from harness.redis.application.recording.collector import ANY, OperationCollector, RecordedOperation
 from harness.redis.application.recording.command_classes import SCRIPT_CALLS
@@ -117,6 +118,7 @@ class _Connection:
         self.activity = activity
         if activity is not None:
             self.conversation.on_subscription = self._on_subscription
+            self.conversation.on_push = activity.message
         self.continuity: ConnectionContinuity | None = None
         self.monitored: MonitoredConnection | None = None
         self.time = 0  # timestamp of the connection's latest frame
@@ -421,11 +423,11 @@ def operations(
     Raises `HistoryError` if the file cannot be read or written.
     """
 
-    epoch_log = epochs or EpochLog(shards or {})
+    epoch_log, clocks = epochs or EpochLog(shards or {}), Clocks(since, ahead_ms * 1e6)
 
     def read(check: StreamingCheck | None, *, summarize: bool = False) -> _RecordingReader:
         reader = _RecordingReader(server, monitor(), check, commands, epoch_log)
-        reader.activity = ActivityTracker(server, shards or {}) if summarize else None
+        reader.activity = ActivityTracker(server, shards or {}, clocks) if summarize else None
         reader.read(path, most_bytes)
         return read(None, summarize=summarize) if reader.must_restart else reader
 

@@ -88,6 +88,7 @@ class ReplyMatcher:
         replicates: Whether the client is a replica (it sent SYNC or PSYNC), and so writes nothing.
         on_subscription: Called for each confirmed change of a subscription, with the command's
             name, the channel, the time, and whether the client requested the change.
+        on_push: Called for each other push message.
     """
 
     def __init__(self, done: Callable[[Exchange], None]) -> None:
@@ -95,6 +96,7 @@ class ReplyMatcher:
         self.lost: str | None = None
         self.replicates = False
         self.on_subscription: Callable[[bytes, bytes, int, bool], None] | None = None
+        self.on_push: Callable[[], None] | None = None
         self._on_exchange = done
         self._pending_commands: deque[Exchange] = deque()
         self._reply_count = 0  # number of replies and pushes received so far
@@ -143,6 +145,8 @@ class ReplyMatcher:
             self._on_subscription_reply(data, time)
         elif not self._is_push(data):
             self._on_ordinary_reply(data, time)
+        elif self.on_push is not None:
+            self.on_push()
         # Anything other than QUEUED adds no result to the reply to EXEC, so it must not count
         # towards the index.
         if self._in_multi and data != b"+QUEUED\r\n":

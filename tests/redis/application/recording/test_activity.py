@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from harness.redis.application.checking.streaming import StreamingVerifier
-from harness.redis.application.recording.activity.queues import MAX_QUEUES, QUEUE_COMMANDS
+from harness.redis.application.recording.activity.ledger import LEDGER_COMMANDS, MAX_QUEUES
 from harness.redis.application.recording.activity.spans import Spans, TimeSample
 from harness.redis.globs import glob_matcher
 from targets.engine.models.recorded import RecordedCommands
@@ -53,30 +53,28 @@ def test_patterns_match_as_in_redis(pattern, channel, matches):
 
 
 @pytest.mark.slow
-def test_the_busiest_queues_are_kept_and_the_others_are_counted(tmp_path):
+def test_omitted_queues_are_counted_if_they_may_have_stalled(tmp_path):
     run = Scenario(tmp_path)
     connection = run.connect(0)
-    run.calls([0.1, 0.2, 0.3], connection, "LPOP jobs", NULL)
-    for number in range(3 * MAX_QUEUES):  # a queue counts from its second attempt on
-        run.calls(
-            [1 + number / 100, 1.005 + number / 100], connection, f"LPOP reply:{number}", NULL
-        )
-    activity = run.activity()
-    assert (len(activity.queues), activity.queues[0].key) == (MAX_QUEUES, "jobs")
-    assert activity.omitted == {"queues": 2 * MAX_QUEUES + 1}
-    (spot,) = run.recording().blind_spots
-    assert spot.what.startswith("1,001 of the application's queues exceeded a size limit")
+    for number in range(3 * MAX_QUEUES):
+        run.call(number / 100, connection, f"LPOP q{number}", READONLY)
+        if number % 2 == 0:
+            run.call(number / 100 + 0.005, connection, f"RPUSH q{number} job", ONE)
+    recording = run.recording()
+    assert [queue.waiting for queue in recording.activity.queues] == [1] * MAX_QUEUES
+    (spot,) = recording.blind_spots
+    assert spot.what.startswith("250 of the application's queues exceeded a size limit")
 
 
 def test_malformed_commands_are_summarized_without_their_values(tmp_path):
     rng, run = random_for("activity"), Scenario(tmp_path)
     connection = run.connect(0)
-    names = [*sorted(name.decode() for name in QUEUE_COMMANDS), "PUBLISH", "EVALSHA", "FCALL"]
+    names = [*sorted(name.decode() for name in LEDGER_COMMANDS), "PUBLISH", "EVALSHA", "FCALL"]
     for time in every(0.01, 0, amount(10)):
         words = rng.choices(["q", "1", "-1", "STREAMS", "GROUP", "9" * 30], k=rng.randrange(6))
         reply = rng.choice([NULL, ONE, READONLY, NOSCRIPT, b"-ERR secret\r\n"])
         run.call(time, connection, " ".join([rng.choice(names), *words]), reply)
-    for command in ("RPUSH q secret", "PUBLISH q secret", "EVAL secret 1 q secret"):
+    for command in ("LPOP jobs", "RPUSH q secret", "PUBLISH q secret", "EVAL secret 1 q secret"):
         run.calls(every(0.1, 100, 101), run.connect(99), command, READONLY)
     activity = run.activity()
     assert activity.queues

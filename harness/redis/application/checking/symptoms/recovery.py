@@ -30,6 +30,12 @@ POLL_DELAY_NS: Final = SECOND_NS // 2
 _MOMENTARY: Final = frozenset(
     {"endpoint-move", "failover", "half-open", "reset", "restart", "server-failover", "takeover"}
 )
+# Faults that cannot make the database lose a write, except by causing a promotion.
+_KEEPING_DATA: Final = frozenset(
+    {"client-pause", "command", "debug-sleep", "half-open", "lossy", "pause", "reset", "slow"}
+)
+# What a client does this shortly before the application ends may be part of its shutdown.
+SHUTDOWN_NS: Final = 2 * SECOND_NS
 Interval = tuple[float, float]
 
 
@@ -163,6 +169,22 @@ class Recovery:
         """Return how long a client that was interrupted at `since` may need to recover."""
         starts = [start for start, end in self.working if end - max(start, since) >= SECOND_NS]
         return int(min(MAX_GRACE_NS, max(MIN_GRACE_NS, min(starts, default=since) - since)))
+
+    def data_losses(self) -> Iterator[Interval]:
+        """Yield the intervals at whose end the database may lack earlier writes."""
+        yield from ((each.time - POLL_DELAY_NS, each.time) for each in self.promotions)
+        for fault in self.faults:
+            if fault.name.startswith("partition") or fault.name in _KEEPING_DATA:
+                if any(fault.since <= each.time <= fault.healed for each in self.promotions):
+                    yield fault.since, fault.healed + AFTERMATH_NS  # two nodes accepted writes
+            else:
+                yield fault.since, fault.down_until
+
+    def has_caught_up(self, since: int, resumed: int | None) -> bool:
+        """Return whether a client resumed its work after a delay that a long backoff explains."""
+        if resumed is None or resumed > self.until - SHUTDOWN_NS:
+            return False
+        return self.working_ns(since, resumed) < 2 * MAX_GRACE_NS
 
     def is_overdue(self, interrupted: int, until: int, comeback: int) -> bool:
         """Return whether a client that was interrupted should have tried again by `until`.

@@ -1,4 +1,4 @@
-"""The check `resubscribed`: a subscription that a fault ended is never renewed.
+"""The check `resubscribed`: after a fault, published messages reach no subscriber.
 
 Pub/sub delivers a message at most once, so messages that are published during a reconnection are
 lost by design. They are counted, but only a subscription that stays away is a finding.
@@ -11,23 +11,27 @@ from typing import Any, Final
 
 from harness.history.client_activity import ClientActivity, SubscriptionGap
 from harness.history.sentences import format_count
-from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
-from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SURVIVED_NS, Recovery
+from harness.redis.application.checking.symptoms.base import Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.items import LedgerCheck
+from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, Recovery
 
 _NOUNS: Final = {"SUBSCRIBE": "channel", "PSUBSCRIBE": "pattern", "SSUBSCRIBE": "sharded channel"}
 MIN_MISSED: Final = 2
 
 
-class Resubscribed(ClientCheck):
+class Resubscribed(LedgerCheck):
     """Checks that the application renews its subscriptions after a fault."""
 
     section = "subscription-not-renewed"
     limited_by = "subscriptions"
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
-        renewals = (gap.renewed - gap.since for gap in activity.gaps if gap.renewed is not None)
-        comeback = max(renewals, default=0)
-        return (found for gap in activity.gaps if (found := _symptom_of(gap, recovery, comeback)))
+        for gap in activity.gaps:
+            earlier = (
+                g.renewed - g.since for g in activity.gaps if g.renewed and g.renewed <= gap.since
+            )
+            if found := _symptom_of(gap, recovery, max(earlier, default=0)):
+                yield found
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         why = "no subscription stayed lost after a fault"
@@ -44,7 +48,7 @@ def _missed(activity: ClientActivity, recovery: Recovery) -> int:
 
 
 def _symptom_of(gap: SubscriptionGap, recovery: Recovery, comeback: int) -> Symptom | None:
-    """Return the finding for a gap. `comeback` is the longest time that a renewal took."""
+    """Return the finding for a gap. `comeback` is the duration of the longest earlier gap."""
     # A silent connection is noticed only at the next message, which may follow long after a fault.
     window = (0, gap.last_missed or gap.since) if gap.cause == "silent" else (gap.since, gap.since)
     fault = recovery.fault_between(*window)
@@ -60,13 +64,10 @@ def _symptom_of(gap: SubscriptionGap, recovery: Recovery, comeback: int) -> Symp
         "silent": f"its connection received nothing after {secs(gap.since)}",
     }[gap.cause]
     missed = f", and missed {format_count(gap.missed, 'message')}" if gap.missed else ""
-    if gap.renewed is not None:
-        sentence = f"{subject} was renewed only {secs(lasted)} after the database was back{missed}"
-        return symptom(f"{sentence}: {how}", gap.since, lasted, proven=False)
     # Without messages, the application may simply have finished with the channel.
     proven = (
         gap.cause != "closed"
-        and gap.retried < SURVIVED_NS
+        and not recovery.has_caught_up(gap.since, gap.renewed)
         and gap.missed >= MIN_MISSED
         and duration_ns(gap.since, gap.last_missed or 0) >= grace
         and recovery.is_overdue(gap.since, gap.last_missed or 0, comeback)
@@ -75,4 +76,8 @@ def _symptom_of(gap: SubscriptionGap, recovery: Recovery, comeback: int) -> Symp
         f"{subject} was not renewed{missed}: {how}, and the application ran for {secs(lasted)} "
         "after the database was back"
     )
+    if gap.renewed is not None:
+        sentence = (
+            f"{subject} stayed lost for {secs(lasted)} after the database was back{missed}: {how}"
+        )
     return symptom(sentence, gap.since, lasted, proven=proven, allowed_ns=grace)

@@ -1,18 +1,18 @@
-"""The check `stalled`: work waits in a queue whose consumer did not come back after a fault.
+"""The check `stalled`: after a fault, due items wait in a queue while no client receives any.
 
-A consumer that has finished looks like a consumer that has died. The proof of a stall is therefore
-that a fault interrupted the consumer in the middle of its work, or that it is still blocked on a
-queue that has work.
+The ledger of items measures the harm. A consumer that has finished leaves waiting items too, so the
+proof also requires that a fault interrupted the consumer, or that the consumer is still blocked.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Any, Final
 
 from harness.history.client_activity import ClientActivity, QueueActivity
 from harness.history.sentences import format_count, join_with_and
-from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.base import Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.items import LedgerCheck
 from harness.redis.application.checking.symptoms.recovery import (
     MAX_GRACE_NS,
     MIN_GRACE_NS,
@@ -24,12 +24,12 @@ from harness.redis.application.checking.symptoms.recovery import (
 
 # Fewer attempts do not show how long the consumer normally pauses.
 MIN_ATTEMPTS: Final = 3
-# Each blocked consumer on a dead connection may still take one element from the server.
-MIN_ADDED: Final = 2
+MIN_WAITING: Final = 2  # a single item may be a marker, such as a request to stop
+MIN_BACKLOG: Final = 10  # fewer items may be left over when producer and consumer stop together
 MAX_COMMANDS_NAMED: Final = 4
 
 
-class StalledConsumer(ClientCheck):
+class StalledConsumer(LedgerCheck):
     """Checks that the consumers of queues resume after a fault."""
 
     section = "stalled-consumer"
@@ -42,65 +42,93 @@ class StalledConsumer(ClientCheck):
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         if not activity.queues:
             return "the application consumed from no list, sorted set or stream"
-        return f"no consumer stalled after a fault ({format_count(len(activity.queues), 'queue')})"
+        count = activity.items.queues if activity.items else len(activity.queues)
+        return f"no consumer stalled after a fault ({format_count(count, 'queue')})"
+
+    def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
+        left = [queue for queue in activity.queues if queue.left]
+        oldest = min((q.oldest for q in left if q.oldest is not None), default=recovery.until)
+        return {
+            "waiting": sum(queue.waiting for queue in left),
+            "oldest_waiting_s": max(0, recovery.until - oldest) / 1e9,
+        }
 
 
 def _stall(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
-    """Return the finding for a queue in which work waited after the last attempt to consume."""
-    if queue.left is False or not (queue.added or queue.left):
-        return None
-    until = recovery.until if queue.deleted is None else queue.deleted
-    since = queue.first_added if queue.added and queue.first_added is not None else queue.last
+    """Return the finding for an interval in which no client consumed from a queue."""
+    until = queue.resumed or queue.deleted or recovery.until
+    fault = recovery.fault_between(
+        queue.last, max(queue.last, queue.hung_until or 0, queue.interrupted or 0)
+    )
+    if queue.group is not None:
+        return _stopped_group(queue, recovery)
+    since = _waiting_since(queue, recovery, until)
     waited = recovery.working_ns(since, until)
-    fault = recovery.fault_between(queue.last, queue.hung_until or queue.interrupted or queue.last)
     if fault is None or waited < MIN_GRACE_NS:
         return None
-    name = queue.key if queue.group is None else f"{queue.key} (group {queue.group})"
-    added = f"; {format_count(queue.added, 'command')} added work since" if queue.added else ""
-    stall = (
-        f"the consumer of {name} stalled: work waited for {secs(waited)} after the database was "
-        "back"
-    )
-    # A list or sorted set that exists has work, but a stream also keeps its consumed entries.
-    has_work = queue.added >= MIN_ADDED or (bool(queue.left) and queue.command[0] != "X")
+    items = format_count(queue.waiting, "item")
+    harm = f"work waited for {secs(waited)} after the database was back ({items})"
+    stall = f"the consumer of {queue.key} stalled: {harm}"
+    is_harmful = queue.waiting >= MIN_WAITING and not recovery.has_caught_up(since, queue.resumed)
     # A client cannot tell that a pop hangs before the pop's own timeout has passed.
-    noticeable = max(since, queue.last + queue.timeout)
-    if has_work and recovery.calm_ns(noticeable, min(until, queue.hung_until or 0)) >= MAX_GRACE_NS:
-        sentence = f"{stall}; {queue.command} has hung since {secs(queue.last)}{added}"
-        return symptom(sentence, since, waited, proven=True, allowed_ns=MAX_GRACE_NS)
+    noticeable = max(since, queue.hung_since + queue.timeout)
+    if recovery.calm_ns(noticeable, min(until, queue.hung_until or 0)) >= MAX_GRACE_NS:
+        sentence = f"{stall}; {queue.command} has hung since {secs(queue.hung_since)}"
+        proven = is_harmful or bool(queue.left)
+        return symptom(sentence, since, waited, proven=proven, allowed_ns=MAX_GRACE_NS)
     if waited < 2 * queue.pause:
         return None
-    if _has_died(queue, recovery, fault):
-        sentence = (
-            f"{stall}; {queue.command} was sent until the {fault.name} fault at "
-            f"{secs(fault.since)} and never again{added}"
-        )
-        return symptom(sentence, since, waited, proven=True)
-    sentence = (
-        f"work waited in {name} for {secs(waited)} after the last {queue.command} at "
-        f"{secs(queue.last)}; the consumer either finished or stalled after the {fault.name} fault"
-    )
+    end = "never again" if queue.resumed is None else f"again only at {secs(queue.resumed)}"
+    cause = f"{queue.command} worked until the {fault.name} fault at {secs(fault.since)} and {end}"
+    if is_harmful and _is_overdue(queue, recovery, fault, until):
+        return symptom(f"{stall}; {cause}", since, waited, proven=True)
+    sentence = f"the consumer of {queue.key} finished, slept or stalled: {harm}; {cause}"
     return symptom(sentence, since, waited, proven=False)
 
 
-def _has_died(queue: QueueActivity, recovery: Recovery, fault: Fault) -> bool:
-    """Return whether a fault interrupted a consumer, which stayed away while work kept arriving."""
-    if queue.interrupted is None or queue.last_added is None or not queue.concurrent:
-        return False
-    if queue.attempts < MIN_ATTEMPTS or queue.added < MIN_ADDED or queue.retried >= SURVIVED_NS:
+def _waiting_since(queue: QueueActivity, recovery: Recovery, until: int) -> int:
+    """Return from when an item certainly waited, although the database may have lost others."""
+    safe_since = max((end for start, end in recovery.data_losses() if start < until), default=0)
+    dues = [due for added, due in queue.arrivals if added >= max(safe_since, queue.untraced)]
+    if queue.oldest is not None:
+        dues.append(queue.oldest)
+    return max(min(dues, default=until), queue.last, queue.untraced)
+
+
+def _is_overdue(queue: QueueActivity, recovery: Recovery, fault: Fault, until: int) -> bool:
+    """Return whether a fault interrupted a consumer, which stayed away while it was needed."""
+    if queue.interrupted is None or queue.attempts < MIN_ATTEMPTS:
         return False
     interrupted = queue.interrupted
     if fault.name == "half-open":  # only a timeout tells the client that its connection is dead
-        interrupted = max(fault.since, queue.last + queue.timeout)
-    return recovery.is_overdue(interrupted, queue.last_added, queue.comeback)
+        interrupted = max(fault.since, queue.hung_since + queue.timeout)
+    # Without a backlog, the consumer is known to be needed only while items keep becoming due.
+    has_backlog = queue.waiting - queue.added >= MIN_BACKLOG and "RANGE" not in queue.command
+    if not has_backlog or queue.retried >= SURVIVED_NS:
+        until = max([queue.last_added or 0, *(due for _, due in queue.arrivals)])
+    return recovery.is_overdue(interrupted, until, queue.comeback)
+
+
+def _stopped_group(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
+    fault = recovery.fault_between(queue.last, queue.last + SECOND_NS)
+    silence = recovery.working_ns(queue.last, recovery.until)
+    if fault is None or silence < MAX_GRACE_NS:
+        return None
+    sentence = (
+        f"the group {queue.group} stopped reading {queue.key} at {secs(queue.last)}, around the "
+        f"{fault.name} fault, while other clients went on"
+    )
+    return symptom(sentence, queue.last, silence, proven=False)
 
 
 def _stopped_commands(activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
-    """Yield a warning for the commands that were in regular use until a fault, and then stopped."""
+    """Yield a warning for the commands that stopped at a fault, if scripts hid their items."""
+    untraced = activity.items.untraced if activity.items else 0
     stopped = [
         (each.last, each.command, fault)
         for each in activity.commands
         if each.last - each.first >= max(3 * each.pause, SECOND_NS // 2)
+        and untraced > each.first
         and (fault := recovery.fault_between(each.last, each.last + 2 * each.pause))
         and recovery.working_ns(each.last, recovery.until) >= max(MIN_GRACE_NS, 2 * each.pause)
     ]

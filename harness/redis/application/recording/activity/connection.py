@@ -24,11 +24,10 @@ from harness.redis.application.recording.activity.errors import (
     Source,
     error_code,
 )
-from harness.redis.application.recording.activity.queues import (
-    QUEUE_COMMANDS,
-    CallProgress,
-    name_text,
-)
+from harness.redis.application.recording.activity.ledger import LEDGER_COMMANDS
+from harness.redis.application.recording.activity.postings import Postings
+from harness.redis.application.recording.activity.queue_commands import READS
+from harness.redis.application.recording.activity.queues import Call, name_text
 from harness.redis.application.recording.activity.subscriptions import (
     PUBLISH_COMMANDS,
     Subscriber,
@@ -45,7 +44,7 @@ EXCUSED_NS: Final = 1_000_000_000
 SCRIPT_ID_CHARS: Final = 8
 # Commands whose success does not show that the application can work, such as those of a handshake.
 _HOUSEKEEPING: Final = KEYLESS - PUBLISH_COMMANDS
-_NEVER_SKIPPED: Final = QUEUE_COMMANDS | PUBLISH_COMMANDS | SCRIPT_CALLS
+_NEVER_SKIPPED: Final = LEDGER_COMMANDS | PUBLISH_COMMANDS | SCRIPT_CALLS
 _NULLS: Final = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
 
 
@@ -78,11 +77,12 @@ class ConnectionActivity:
         self._counted_until = tracker.counted_until[source.node]
         self._tracker, self._source = tracker, source
         tracker.connections[source.node] += 1
-        self._attempt = CallProgress(source.number)
+        self._attempt = self._call(0, 0, 0)
+        self._postings = Postings(tracker.ledger)
+        self._has_message = False  # a published message is on its way to the client
         self._subscriber = Subscriber()
         self._queued: list[Exchange] = []  # the commands of the open transaction
         self._undeliverable: list[tuple[Exchange, int]] = []  # with the database of each
-        self._delivered = 0
         # When the first side closed the connection, or when the recording ended while it was open.
         self._ended: int | None = None
         self._first_unanswered: int | None = None  # when the first unanswered write was sent
@@ -95,9 +95,15 @@ class ConnectionActivity:
 
     def exchange(self, exchange: Exchange, database: int) -> None:
         """Process a command and its reply. Without a reply, `returned` is the connection's end."""
-        reply, name, attempt = exchange.reply, exchange.name, self._attempt
-        attempt.database, attempt.number = database, exchange.number
-        attempt.called, attempt.returned = exchange.called, exchange.returned
+        self._attempt = self._call(database, exchange.called, exchange.returned)
+        self._postings.exchange(exchange, self._attempt)
+        self._classify(exchange, database)
+
+    def _call(self, database: int, called: int, returned: int) -> Call:
+        return Call(self._source.number, self._source.node, database, called, returned)
+
+    def _classify(self, exchange: Exchange, database: int) -> None:
+        reply, name = exchange.reply, exchange.name
         if exchange.called > self._tracker.until:
             self._tracker.until = exchange.called
         if reply is None:
@@ -129,11 +135,9 @@ class ConnectionActivity:
     def _executed(self, exchange: Exchange, traces: Sequence[Trace] | None) -> None:
         tracker, attempt, name = self._tracker, self._attempt, exchange.name
         kind: bytes | str = name
-        if name in QUEUE_COMMANDS:
-            tracker.queues.executed(name, exchange.words, attempt, empty=exchange.reply in _NULLS)
-        elif name in SCRIPT_CALLS:
+        if name in SCRIPT_CALLS:
             kind = _label(exchange)
-            self._script(exchange, traces)
+            self._script(traces)
         elif name in PUBLISH_COMMANDS and len(exchange.words) > 1:
             tracker.subscriptions.published(name, exchange.words[1], attempt.called)
         time = attempt.returned
@@ -147,19 +151,11 @@ class ConnectionActivity:
                 self.skip_until[name] = time + SAMPLE_NS
         self._succeeded(exchange, write=tracker.is_write(name, exchange.words, traces))
 
-    def _script(self, exchange: Exchange, traces: Sequence[Trace] | None) -> None:
-        tracker, attempt = self._tracker, self._attempt
-        if traces is None:
-            tracker.queues.unobserved_script(exchange.words, attempt)
+    def _script(self, traces: Sequence[Trace] | None) -> None:
         for trace in traces or ():
             for words in trace:
-                name = words[0].upper()
-                if name in QUEUE_COMMANDS:
-                    # MONITOR shows no replies, so a move is not known to have moved anything.
-                    is_move = name.endswith((b"MOVE", b"POPLPUSH"))
-                    tracker.queues.executed(name, words, attempt, empty=is_move)
-                elif name in PUBLISH_COMMANDS and len(words) > 1:
-                    tracker.subscriptions.published(name, words[1], attempt.called)
+                if (name := words[0].upper()) in PUBLISH_COMMANDS and len(words) > 1:
+                    self._tracker.subscriptions.published(name, words[1], self._attempt.called)
 
     def _succeeded(self, exchange: Exchange, *, write: bool) -> None:
         tracker, source, label = self._tracker, self._source, _label(exchange)
@@ -202,7 +198,7 @@ class ConnectionActivity:
             return
         label = _label(exchange)
         tracker.sent(label, time)
-        tracker.queues.failed(name, exchange.words, self._attempt)
+        tracker.ledger.failed(name, exchange.words, self._attempt, broken=code != "NOSCRIPT")
         if code in CLIENT_CODES and not is_injected and name != b"SSUBSCRIBE":
             tracker.streaks.failed(source, code, label, exchange.words, time)
         # A redirection to another shard is not a failure of this shard.
@@ -216,14 +212,14 @@ class ConnectionActivity:
     def _unanswered(self, exchange: Exchange) -> None:
         tracker, source, name = self._tracker, self._source, exchange.name
         called, ended = exchange.called, max(exchange.called, self._ended or exchange.returned)
-        self._attempt.returned = ended
+        self._attempt = self._call(self._attempt.database, called, ended)
         has_waited = ended - called >= SLOW_NS and name not in BLOCKING
         has_failed = self._is_broken or has_waited
-        tracker.queues.unanswered(name, exchange.words, self._attempt, broken=has_failed)
+        tracker.ledger.failed(name, exchange.words, self._attempt, broken=has_failed)
         if name.endswith(b"UNSUBSCRIBE"):
             for key in self._dropped:
                 if key[0] == name.replace(b"UN", b"") and key[1] in (exchange.words[1:] or key):
-                    tracker.subscriptions.abandoned(key)
+                    tracker.subscriptions.abandoned(key, called)
         elif name.endswith(b"SUBSCRIBE"):
             for channel in exchange.words[1:]:
                 tracker.subscriptions.attempted((name, channel), called)
@@ -260,11 +256,18 @@ class ConnectionActivity:
                 self._subscriber, key, time, None if requested else "dropped"
             )
 
+    def message(self) -> None:
+        """Record a push message. Replies to PING do not show that a subscription works."""
+        self._has_message = True
+
     def event(self, kind: int, data: bytes, time: int) -> None:
         """Process a frame other than a request or a reply."""
         tracker = self._tracker
         if kind == frames.DELIVERED:
-            self._delivered, self._subscriber.received = int.from_bytes(data, "little"), time
+            if self._ended is None or time <= self._ended + SLOW_NS:
+                self._postings.delivered(int.from_bytes(data, "little"))
+            if self._has_message:
+                self._has_message, self._subscriber.received = False, time
             if self._is_half_open:
                 self._resume(time)
         elif kind == frames.INJECTED:
@@ -294,12 +297,13 @@ class ConnectionActivity:
             self._tracker.subscriptions.subscribed(self._subscriber, key, time)
         held_back, self._undeliverable, self._dropped = self._undeliverable, [], []
         for exchange, database in held_back:
-            self.exchange(exchange, database)
+            self._attempt = self._call(database, exchange.called, exchange.returned)
+            self._classify(exchange, database)
 
     def _broke(self, time: int, cause: GapCause) -> None:
         if not self._is_broken:
             self._is_broken, self._dropped = True, list(self._subscriber.held)
-            self._tracker.queues.connection_broke(self._source.number, time)
+            self._tracker.ledger.connection_failed(self._source.number, time)
             self._unsubscribe_all(time, cause)
 
     def _unsubscribe_all(self, time: int, cause: GapCause | None) -> None:
@@ -313,13 +317,14 @@ class ConnectionActivity:
     def closed(self, time: int) -> None:
         """Record the end of the connection, after its unanswered commands."""
         tracker, time = self._tracker, self._ended or time
-        self._ended, self._attempt.number = time, 0
+        self._ended = time
         for exchange, database in self._undeliverable:
-            self._attempt.called, self._attempt.database = exchange.called, database
+            self._attempt = self._call(database, exchange.called, time)
             self._unanswered(exchange)
         if not self._is_broken:
             tracker.until = max(tracker.until, time)
-        tracker.queues.closed(self._source.number, time, self._delivered)
+        self._postings.closed(time, broken=self._is_broken)
+        tracker.ledger.closed(self._source.number)
         tracker.streaks.closed(self._source)
         tracker.connections[self._source.node] -= 1
         self._unsubscribe_all(time, "closed")
@@ -332,11 +337,12 @@ class FinalReadActivity(ConnectionActivity):
         super().__init__(tracker, Source(0, "", "", 0))
 
     def exchange(self, exchange: Exchange, database: int) -> None:
-        if exchange.name != b"TYPE":
+        if exchange.name != b"TYPE" and exchange.name not in READS:
             self.skip_until[exchange.name] = END_NS
-        elif exchange.reply is not None and exchange.reply[:1] == b"+":
-            exists = exchange.reply != b"+none\r\n"
-            self._tracker.queues.read_back(database, exchange.words[1], exists=exists)
+        elif exchange.reply == b"+none\r\n":
+            self._tracker.ledger.read_back(database, exchange.words, b"*0\r\n")
+        elif exchange.reply is not None and exchange.reply[:1] == b"*":
+            self._tracker.ledger.read_back(database, exchange.words, exchange.reply)
 
     def closed(self, time: int) -> None:
         """Do nothing, because the final read does not show that the application was running."""

@@ -7,14 +7,14 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.history.client_activity import GapCause, SubscriptionGap
+from harness.history.client_activity import MIN_GRACE_NS, GapCause, SubscriptionGap
 from harness.redis.application.recording.activity.queues import name_text
 from harness.redis.application.recording.activity.spans import Clock
 from harness.redis.globs import glob_matcher
 
 PUBLISH_COMMANDS: Final = frozenset({b"PUBLISH", b"SPUBLISH"})
 MAX_SUBSCRIPTIONS: Final = 10_000
-MAX_GAPS: Final = 200  # those with the most missed messages are kept
+MAX_GAPS: Final = 200  # those that missed messages for longest are kept
 # A subscriber that receives a message within this time was merely slow.
 MIN_SILENCE_NS: Final = 1_000_000_000
 
@@ -23,7 +23,7 @@ class Subscriber:
     """A connection that may subscribe.
 
     Attributes:
-        received: When the client last received anything on the connection.
+        received: When the client last received a message on the connection.
         held: The (command, channel) of each of its subscriptions.
     """
 
@@ -84,24 +84,31 @@ class SubscriptionTracker:
         if wanted.holders:
             return
         is_silent = was_held and wanted.missed > 0 and subscriber.received < wanted.since
+        is_silent = is_silent and wanted.last_missed - wanted.since >= MIN_SILENCE_NS
         if cause is None:
-            del self._wanted[key]
-            if key[0] == b"PSUBSCRIBE":
-                del self._patterns[key[1]]
-        elif is_silent and wanted.last_missed - wanted.since >= MIN_SILENCE_NS:
+            if is_silent or not was_held:
+                self._end_gap(key, wanted, time)
+            self._forget(key)
+        elif is_silent:
             wanted.cause = "silent"
         elif was_held:
             wanted.cause, wanted.since, wanted.missed = cause, time, 0
+
+    def _forget(self, key: tuple[bytes, bytes]) -> None:
+        del self._wanted[key]
+        if key[0] == b"PSUBSCRIBE":
+            del self._patterns[key[1]]
 
     def attempted(self, key: tuple[bytes, bytes], time: int) -> None:
         """Record an attempt to subscribe that got no reply."""
         if (wanted := self._wanted.get(key)) is not None:
             wanted.last_attempt = max(wanted.last_attempt, time)
 
-    def abandoned(self, key: tuple[bytes, bytes]) -> None:
+    def abandoned(self, key: tuple[bytes, bytes], time: int) -> None:
         """Record that the client tried to unsubscribe on a connection that was already broken."""
         if (wanted := self._wanted.get(key)) is not None and not wanted.holders:
-            wanted.cause = "closed"
+            self._end_gap(key, wanted, time)
+            self._forget(key)
 
     def published(self, command: bytes, channel: bytes, called: int) -> None:
         """Record a successful PUBLISH or SPUBLISH, which was sent at `called`."""
@@ -111,14 +118,19 @@ class SubscriptionTracker:
         if command == b"PUBLISH":
             patterns = self._patterns.items()
             keys += [(b"PSUBSCRIBE", text) for text, matches in patterns if matches(channel)]
-        for key in keys:
-            if (wanted := self._wanted.get(key)) is None:
-                continue
+        matching = [(key, self._wanted[key]) for key in keys if key in self._wanted]
+        is_received = False
+        for _, wanted in matching:
             if wanted.holders and (not wanted.missed or self._has_received(wanted)):
                 # The message counts as missed until a subscriber receives something.
-                wanted.since, wanted.missed = called, 0
-            wanted.missed += 1
-            wanted.last_missed = called
+                wanted.since, wanted.missed, is_received = called, 0, True
+        for key, wanted in matching:
+            if is_received and not wanted.holders:  # another subscription has taken over
+                self._end_gap(key, wanted, called)
+                self._forget(key)
+            elif not (is_received and wanted.missed):
+                wanted.missed += 1
+                wanted.last_missed = called
 
     @staticmethod
     def _has_received(wanted: _Subscription) -> bool:
@@ -144,13 +156,15 @@ class SubscriptionTracker:
         wanted.cause, wanted.missed = "silent", 0
 
     def _keep_largest(self) -> None:
-        self._gaps.sort(key=lambda gap: (gap.renewed is not None, -gap.missed))
-        # Only a gap that missed messages and was never renewed can prove a failure.
-        self.omitted += sum(g.renewed is None and g.missed > 0 for g in self._gaps[MAX_GAPS:])
+        def duration(gap: SubscriptionGap) -> int:
+            return (gap.last_missed or gap.since) - gap.since
+
+        self._gaps.sort(key=duration, reverse=True)
+        self.omitted += sum(duration(gap) >= MIN_GRACE_NS for gap in self._gaps[MAX_GAPS:])
         del self._gaps[MAX_GAPS:]
 
     def summary(self, clock: Clock) -> list[SubscriptionGap]:
-        """Return the gaps, those never renewed first. Call this once, at the end."""
+        """Return the gaps, longest first. Call this once, at the end."""
         for key, wanted in self._wanted.items():
             self._end_gap(key, wanted, None)
         self._keep_largest()

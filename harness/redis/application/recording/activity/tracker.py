@@ -21,10 +21,9 @@ from harness.redis.application.recording.activity.errors import (
     Source,
     StreakTracker,
 )
+from harness.redis.application.recording.activity.items import Clocks
+from harness.redis.application.recording.activity.ledger import Ledger
 from harness.redis.application.recording.activity.outages import OutageTracker
-from harness.redis.application.recording.activity.queues import (
-    QueueTracker,
-)
 from harness.redis.application.recording.activity.spans import Clock, Spans
 from harness.redis.application.recording.activity.subscriptions import (
     SubscriptionTracker,
@@ -53,8 +52,8 @@ class ActivityTracker:
         until: The time of the application's latest request or connection attempt.
     """
 
-    def __init__(self, server: Server, shards: Mapping[str, str]) -> None:
-        self.queues = QueueTracker()
+    def __init__(self, server: Server, shards: Mapping[str, str], clocks: Clocks) -> None:
+        self.ledger = Ledger(clocks)
         self.subscriptions = SubscriptionTracker()
         self.streaks = StreakTracker()
         self.outages = OutageTracker()
@@ -150,11 +149,12 @@ class ActivityTracker:
                 for node, each in spans.items()
             }
 
-        streaks, queues = self.streaks.summary(clock), self.queues.summary(clock)
+        streaks = self.streaks.summary(clock)
+        queues, items = self.ledger.summary(self.until)
         gaps = self.subscriptions.summary(clock)
         omitted = {
             "streaks": self.streaks.omitted,
-            "queues": self.queues.omitted,
+            **self.ledger.omitted,
             "subscriptions": self.subscriptions.omitted,
         }
         return ClientActivity(
@@ -169,6 +169,7 @@ class ActivityTracker:
             outages=self.outages.summary(clock),
             streaks=streaks,
             queues=queues,
+            items=items,
             gaps=gaps,
             commands=[
                 CommandActivity(command=label, first=clock(first), last=clock(last), pause=pause)

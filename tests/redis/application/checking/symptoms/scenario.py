@@ -11,6 +11,7 @@ from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.judging.blind_spots import apply_blind_spots
 from harness.redis.application.checking.symptoms.continuity import ConnectionLeak, SessionState
+from harness.redis.application.checking.symptoms.items import DuplicateDeliveries, LostItems
 from harness.redis.application.checking.symptoms.resubscribed import Resubscribed
 from harness.redis.application.checking.symptoms.stale_primary import StalePrimary
 from harness.redis.application.checking.symptoms.stalled import StalledConsumer
@@ -18,7 +19,7 @@ from harness.redis.application.checking.symptoms.stuck import StuckOnError
 from harness.redis.application.checking.symptoms.time_to_recover import TimeToRecover
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import operations
-from harness.redis.resp import pack
+from harness.redis.resp import encode, pack
 from targets.engine.models.recorded import RecordedCommands
 
 OK, ONE, NULL, JOB = b"+OK\r\n", b":1\r\n", b"$-1\r\n", b"$3\r\njob\r\n"
@@ -27,6 +28,7 @@ NOSCRIPT = b"-NOSCRIPT No matching script.\r\n"
 SHARDS = {"n1": "s1", "n2": "s1", "n3": "s1", "n4": "s2"}
 CHECKS = {
     "session-state": SessionState(), "connection-leak": ConnectionLeak(),
+    "lost-items": LostItems(), "duplicate-deliveries": DuplicateDeliveries(),
     "stalled": StalledConsumer(), "stuck": StuckOnError(), "stale-primary": StalePrimary(),
     "resubscribed": Resubscribed(), "time-to-recover": TimeToRecover(),
 }  # fmt: skip
@@ -40,6 +42,18 @@ def ns(seconds):
 def every(step, since, until):
     """Return the times from `since` to just before `until`."""
     return [since + step * i for i in range(max(0, round((until - since) / step)))]
+
+
+def final_read(replies):
+    """Return a final read that gets the given reply to each command."""
+
+    def read(keys, number):
+        yield frames.Batch(frames.OPENED, number, ns(99), [b"n1"])
+        for command, reply in replies.items():
+            yield frames.Batch(frames.REQUEST, number, ns(99), [pack(command.encode().split())])
+            yield frames.Batch(frames.REPLY, number, ns(99), [encode(reply)])
+
+    return read
 
 
 class Scenario:

@@ -97,15 +97,15 @@ def test_a_half_open_connection_that_resumes_keeps_its_subscription(tmp_path):
     assert outcome(run.verdicts(9)["resubscribed"]) == "passed"
 
 
-def test_a_subscriber_that_retries_before_it_stops_may_have_finished(tmp_path):
+def test_a_subscriber_that_gives_up_after_retries_fails(tmp_path):
     run = publishing(tmp_path)
     run.fault("kill", 2, 3, drops=[subscribe(run, 0, until=2)])
     run.call(2.8, connection := run.connect(2.8), "SUBSCRIBE news", None)
     run.close(2.81, connection, by=frames.BY_SERVER)
-    assert outcome(run.verdicts(9)["resubscribed"]) == "possible"
+    assert outcome(run.verdicts(9)["resubscribed"]) == "failed"
 
 
-@pytest.mark.parametrize(("unsubscribes", "expected"), [(False, "failed"), (True, "possible")])
+@pytest.mark.parametrize(("unsubscribes", "expected"), [(False, "failed"), (True, "passed")])
 def test_a_connection_ends_when_its_first_side_closes(tmp_path, unsubscribes, expected):
     run = publishing(tmp_path)
     connection = subscribe(run, 0, until=2)
@@ -115,3 +115,30 @@ def test_a_connection_ends_when_its_first_side_closes(tmp_path, unsubscribes, ex
     run.close(9, connection, by=frames.BY_SERVER)
     assert outcome(run.verdicts(9)["resubscribed"]) == expected
     assert all(outage.until == outage.since for outage in run.activity().outages)
+
+
+def test_any_subscription_may_receive_the_messages(tmp_path):
+    run = publishing(tmp_path)
+    run.fault("reset", 2, drops=[subscribe(run, 0, until=2)])
+    subscribe(run, 3, "PSUBSCRIBE n*", until=9)
+    verdict = run.verdicts(9)["resubscribed"]
+    assert (outcome(verdict), verdict.evidence["missed"]) == ("passed", 10)
+
+
+@pytest.mark.parametrize(
+    ("renewed", "end", "expected"), [(9, 9.1, "failed"), (9, 20, "possible"), (15, 20, "failed")]
+)
+def test_a_gap_that_ended_counts_by_its_duration(tmp_path, renewed, end, expected):
+    run = publishing(tmp_path)
+    run.fault("reset", 2, drops=[subscribe(run, 0, until=2)])
+    subscribe(run, renewed, until=end)
+    assert outcome(run.verdicts(end)["resubscribed"]) == expected
+
+
+def test_heartbeats_and_a_final_unsubscribe_do_not_hide_missed_messages(tmp_path):
+    run = publishing(tmp_path)
+    connection = subscribe(run, 0, until=2)
+    run.fault("failover", 2)
+    run.calls(every(0.5, 2, 9), connection, "PING", b"*2\r\n$4\r\npong\r\n$0\r\n\r\n")
+    run.call(9, connection, "UNSUBSCRIBE news", confirmation("UNSUBSCRIBE news"))
+    assert outcome(run.verdicts(9)["resubscribed"]) == "failed"

@@ -7,15 +7,15 @@ import io
 import pytest
 
 from harness.redis.application.recording import frames
-from harness.redis.application.recording.frames import Batch
 from harness.redis.application.recording.monitor import Monitor
-from harness.redis.resp import pack
+from harness.redis.resp import Simple, encode
 from tests.redis.application.checking.symptoms.scenario import (
     JOB,
     NULL,
     ONE,
     Scenario,
     every,
+    final_read,
     ns,
     outcome,
 )
@@ -39,19 +39,17 @@ def interrupted(folder, push="RPUSH q job", pop="LPOP q", *, last=2.0, first_pus
     run = Scenario(folder)
     consumer, producer = run.connect(0), run.connect(0)
     run.calls(every(0.1, 0.01, last), consumer, pop, NULL)
-    run.calls(every(0.1, first_push, 2), producer, push, ONE)
+    produce(run, every(0.1, first_push, 2), producer, push)
     run.fault("kill", 2, 3, drops=(consumer, producer))
-    run.calls(every(0.1, 3.05, 8), run.connect(3), push, ONE)
+    produce(run, every(0.1, 3.05, 8), run.connect(3), push)
     return run
 
 
-def final_read(kind):
-    def read(keys, number):
-        yield Batch(frames.OPENED, number, ns(30), [b"n1"])
-        yield Batch(frames.REQUEST, number, ns(30), [pack([b"TYPE", b"q"])])
-        yield Batch(frames.REPLY, number, ns(30), [b"+%s\r\n" % kind])
-
-    return read
+def produce(run, times, connection, push):
+    for time in times:
+        entry = f"{ns(time)}-0"
+        reply = encode(entry.encode()) if push.startswith("XADD") else ONE
+        run.call(time, connection, push.replace("1 job", f"1 {entry}"), reply)
 
 
 @pytest.mark.parametrize(("push", "pop"), QUEUES)
@@ -59,15 +57,15 @@ def test_a_consumer_that_a_fault_ended_has_stalled(tmp_path, push, pop):
     verdict = interrupted(tmp_path, push, pop).verdicts(8)["stalled"]
     assert outcome(verdict) == "failed"
     assert verdict.why.startswith("the consumer of q")
-    assert "work waited for 5.0 s" in verdict.why
-    assert f"{pop.split()[0]} was sent until the kill fault at 2.0 s and never again" in verdict.why
+    assert "work waited for 4.9 s" in verdict.why
+    assert f"{pop.split()[0]} worked until the kill fault at 2.0 s and never again" in verdict.why
     assert verdict.evidence["guide"] == "docs/reference/client-failures.md#stalled-consumer"
 
 
 @pytest.mark.parametrize(("push", "pop"), QUEUES)
 def test_a_consumer_that_comes_back_passes(tmp_path, push, pop):
     run = interrupted(tmp_path, push, pop)
-    run.calls(every(0.1, 7, 8), run.connect(7), pop, NULL)
+    run.calls(every(0.1, 5, 8), run.connect(5), pop, NULL)
     assert outcome(run.verdicts(8)["stalled"]) == "passed"
 
 
@@ -75,8 +73,8 @@ def test_a_consumer_that_had_stopped_before_the_fault_passes(tmp_path):
     assert outcome(interrupted(tmp_path, last=0.4).verdicts(8)["stalled"]) == "passed"
 
 
-def test_a_consuming_phase_before_a_producing_phase_is_only_possible(tmp_path):
-    assert outcome(interrupted(tmp_path, first_push=2).verdicts(8)["stalled"]) == "possible"
+def test_a_consumer_that_was_idle_until_the_fault_can_stall(tmp_path):
+    assert outcome(interrupted(tmp_path, first_push=2).verdicts(8)["stalled"]) == "failed"
 
 
 def test_time_during_a_fault_that_is_still_active_does_not_count(tmp_path):
@@ -93,25 +91,56 @@ def test_work_waits_only_until_its_queue_is_deleted(tmp_path, command, time, is_
     assert (outcome(run.verdicts(8)["stalled"]) == "failed") is is_stall
 
 
-@pytest.mark.parametrize(("kind", "is_stall"), [(b"none", False), (b"list", True)])
-def test_the_final_read_shows_whether_work_is_left(tmp_path, kind, is_stall):
+@pytest.mark.parametrize(
+    ("replies", "waiting"),
+    [({"TYPE q": Simple(b"none")}, 0), ({"LRANGE q 0 -1": [b"job"] * 50}, 50)],
+)
+def test_the_final_read_shows_whether_work_is_left(tmp_path, replies, waiting):
     run = interrupted(tmp_path)
-    assert (outcome(run.verdicts(8, last=final_read(kind))["stalled"]) == "failed") is is_stall
-    assert run.activity(last=final_read(kind)).until < ns(8)
+    verdict = run.verdicts(8, last=final_read(replies))["stalled"]
+    assert (verdict.valid, verdict.evidence["waiting"]) == (not waiting, waiting)
+    assert verdict.evidence["oldest_waiting_s"] == pytest.approx(4.949 if waiting else 0)
+    assert run.activity(last=final_read(replies)).until < ns(8)
 
 
-def test_each_consumer_group_needs_its_own_consumer(tmp_path):
+def test_a_group_that_stops_while_another_group_reads_gets_a_warning(tmp_path):
     run = interrupted(tmp_path, "XADD q * a b", "XREADGROUP GROUP mail me STREAMS q >")
-    run.calls(every(0.1, 3, 8), run.connect(3), "XREADGROUP GROUP bill me STREAMS q >", NONE)
-    assert run.verdicts(8)["stalled"].why.startswith("the consumer of q (group mail) stalled")
+    run.calls(every(0.1, 3, 9), run.connect(3), "XREADGROUP GROUP bill me STREAMS q >", NONE)
+    assert run.verdicts(9)["stalled"].why.startswith("possible: the group mail stopped reading q")
 
 
-@pytest.mark.parametrize(("removes", "expected"), [(True, "failed"), (False, "possible")])
-def test_polling_by_score_consumes_only_if_members_are_removed(tmp_path, removes, expected):
-    run = interrupted(tmp_path, "ZADD q 1 job", "ZRANGEBYSCORE q -inf 5")
-    if removes:
-        run.call(0.5, run.connect(0.4), "ZREM q job", ONE)
-    assert outcome(run.verdicts(8)["stalled"]) == expected
+@pytest.mark.parametrize(
+    ("delay", "removes", "expected"),
+    [(0, True, "failed"), (60, True, "passed"), (0, False, "passed")],
+)
+def test_a_scheduler_must_remove_the_members_that_are_due(tmp_path, delay, removes, expected):
+    run = Scenario(tmp_path)
+    consumer, producer = run.connect(0), run.connect(0)
+    for time in every(0.1, 0.1, 9):
+        run.call(time, producer, f"ZADD q {time + delay * (time > 2)} {time}", ONE)
+        if time <= 2:
+            run.call(time + 0.01, consumer, f"ZRANGEBYSCORE q 0 {time}", encode([b"%r" % time]))
+            run.calls([time + 0.02] * removes, consumer, f"ZREM q {time}", ONE)
+    run.fault("reset", 2.05, drops=[consumer])
+    assert outcome(run.verdicts(9)["stalled"]) == expected
+
+
+@pytest.mark.parametrize(
+    ("resumed", "end", "expected"), [(9, 9.1, "failed"), (9, 20, "possible"), (15, 20, "failed")]
+)
+def test_a_stall_that_ended_counts_by_its_duration(tmp_path, resumed, end, expected):
+    run = interrupted(tmp_path)
+    run.call(resumed, run.connect(resumed), "LPOP q 99", encode([b"job"] * 51))
+    assert outcome(run.verdicts(end)["stalled"]) == expected
+
+
+def test_a_consumer_that_polls_the_old_primary_has_stalled(tmp_path):
+    run = Scenario(tmp_path)
+    run.calls(every(0.1, 0, 9), run.connect(0), "LPOP q", NULL)
+    run.fault("failover", 2)
+    run.promote(2, "n2")
+    run.calls(every(0.1, 2.05, 9), run.connect(2, "n2"), "RPUSH q job", ONE)
+    assert outcome(run.verdicts(9)["stalled"]) == "failed"
 
 
 @pytest.mark.parametrize(("end", "expected"), [(6, "possible"), (9, "failed")])
@@ -209,9 +238,23 @@ def test_a_consumer_may_sleep_before_it_retries(tmp_path, earlier_delay, end, ex
     assert outcome(run.verdicts(end + 2)["stalled"]) == expected
 
 
-def test_a_consumer_that_retries_before_it_stops_may_have_finished(tmp_path):
+def test_a_consumer_that_gives_up_after_retries_has_stalled(tmp_path):
     run = interrupted(tmp_path)
     for time in every(0.2, 2.1, 2.9):
         run.call(time, connection := run.connect(time), "LPOP q", None)
         run.close(time + 0.001, connection, by=frames.BY_SERVER)
-    assert outcome(run.verdicts(8)["stalled"]) == "possible"
+    assert outcome(run.verdicts(8)["stalled"]) == "failed"
+
+
+def test_a_monitor_that_reads_the_oldest_item_does_not_hide_a_stall(tmp_path):
+    run = interrupted(tmp_path)
+    run.calls(every(0.5, 3.1, 8), run.connect(3), "LINDEX q 0", JOB)
+    assert outcome(run.verdicts(8)["stalled"]) == "failed"
+
+
+def test_a_consumer_may_continue_in_batches(tmp_path):
+    run = interrupted(tmp_path)
+    worker = run.connect(3)
+    run.calls(every(0.5, 3.5, 8), worker, "LRANGE q 0 99", encode([b"job"] * 5))
+    run.calls(every(0.5, 3.51, 8), worker, "LTRIM q 100 -1")
+    assert outcome(run.verdicts(8)["stalled"]) == "passed"

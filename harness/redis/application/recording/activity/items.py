@@ -1,0 +1,316 @@
+"""The account of one list, sorted set or stream: what became of each item that was added.
+
+An item *waits* until a client reads or takes it. An item that was read is *held* until it is
+removed. An item that was taken is *in transit* until the reply reaches the client.
+
+The account can list items that the database has lost. It therefore distinguishes the items that a
+later reply showed to exist from those that were only added.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, OrderedDict
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from harness.history.client_activity import MIN_GRACE_NS, Fate, ItemIncident, QueueActivity
+from harness.redis.application.recording.activity.queues import Call, Consumers, name_text
+from harness.redis.application.recording.activity.spans import Clock
+
+MAX_ARRIVALS: Final = 100
+ANONYMOUS: Final = -1  # the digest of the stream entries that scripts add; no hash has this value
+# A score is a due time if it is near the present in seconds, ms, µs or ns since 1970.
+_NS_PER_UNIT: Final = (1e9, 1e6, 1e3, 1)
+_TEN_YEARS_NS: Final = 10 * 365 * 86_400e9
+
+
+class Clocks(NamedTuple):
+    """Converts the recorder's clock to history time, and to the wall clock."""
+
+    history: Clock
+    wall_ahead_ns: float
+
+
+class Item(msgspec.Struct):
+    """All copies of one payload in one key. The payload of a stream entry is its id.
+
+    Attributes:
+        digest: The hash of the payload.
+        waiting: The call that added each waiting copy.
+        in_transit: The call that took each copy in transit.
+        early: The copies that were taken before the reply to their addition was recorded.
+        is_resent: The payload was added again while its only copy was in transit.
+        is_scripted: A script added the payload.
+        has_backup: A script may have stored the payload elsewhere, or a client read it elsewhere.
+        holder: The account of the key that keeps a copy in transit, such as a move's destination.
+        groups: The consumer groups that received the stream entry.
+    """
+
+    digest: int
+    first_seen: int
+    last_taken: int = 0
+    waiting: list[Call] = []
+    in_transit: list[Call] = []
+    held: int = 0
+    early: int = 0
+    acknowledged: int = 0
+    received: int = 0
+    score: float | None = None
+    is_resent: bool = False
+    is_scripted: bool = False
+    has_backup: bool = False
+    holder: Account | None = None
+    groups: tuple[bytes, ...] = ()
+
+    @property
+    def duplicates(self) -> int:
+        return max(0, self.received - self.acknowledged) if self.acknowledged else 0
+
+
+class Account:
+    """The items of one key.
+
+    Attributes:
+        items: By digest, the items in flight and those that were settled recently.
+        stored: The items that are waiting or held, oldest first.
+        held: The items that are held.
+        is_queue: A client tried to take items, or removed all the items that it had read.
+        is_popped: A client tried to take items.
+        is_ranking: The key is used as a leaderboard.
+        is_exact: Every removal is known by its payload.
+        is_retired: The application deleted the queue, and has not consumed from it since.
+        node: The node that last added an item.
+        drained: Items that were added before this time no longer wait.
+        untraced: When a script whose commands are unknown last named the key.
+        horizon: The highest score that the last poll requested.
+        groups: When each consumer group last read.
+        unanswered: The pops whose replies were not recorded.
+        final: The digests that the final read found; None if it did not read the key.
+    """
+
+    def __init__(self, key: bytes, clocks: Clocks) -> None:
+        self.key, self._clocks = key, clocks
+        self.consumers = Consumers()
+        self.items: dict[int, Item] = {}
+        self.stored: OrderedDict[int, Item] = OrderedDict()
+        self.held: dict[int, Item] = {}
+        self.is_queue = self.is_ranking = self.is_stream = self.is_retired = False
+        self.is_exact, self.is_popped = True, False
+        self.node = ""
+        self.drained = self.untraced = self.received = 0
+        self.horizon = math.inf
+        self.groups: dict[bytes, int] = {}
+        self.unanswered: list[Call] = []
+        self.final: Counter[int] | None = None
+        self._waits: list[QueueActivity] = []
+        self._ending: tuple[Call, QueueActivity] | None = None
+
+    def item(self, digest: int, call: Call) -> Item:
+        if (item := self.items.get(digest)) is None:
+            item = self.items[digest] = Item(digest, call.called)
+        return item
+
+    def add(self, digest: int, call: Call, score: float | None = None) -> Item:
+        item = self.item(digest, call)
+        self.node, item.score = call.node, score
+        if item.early and call.called <= item.last_taken:
+            item.early -= 1
+            return item
+        if item.in_transit and not item.received:
+            item.is_resent = True
+        if score is None or not item.waiting:  # a sorted set has one copy of each member
+            item.waiting.append(call)
+        item.early, self.stored[digest] = 0, item
+        return item
+
+    def hold(self, item: Item) -> None:
+        """Record that a client has read a waiting copy."""
+        item.waiting.pop()
+        item.held = item.held + 1 if item.score is None else 1
+        self.held[item.digest] = item
+
+    def remove(self, item: Item, call: Call) -> Call | None:
+        """Remove one copy. If the copy was waiting, return the call that added it."""
+        added, item.last_taken = None, call.returned
+        if item.held:
+            item.held -= 1
+            if not item.held:
+                del self.held[item.digest]
+        elif item.waiting:
+            added = item.waiting.pop()  # the newest, since the database may have lost the others
+        else:
+            item.early += 1
+        if not (item.waiting or item.held):
+            self.stored.pop(item.digest, None)
+        return added
+
+    def discard(self, item: Item) -> None:
+        """Remove all copies."""
+        item.waiting, item.held = [], 0
+        self.stored.pop(item.digest, None)
+        self.held.pop(item.digest, None)
+
+    def keep_newest(self, count: int) -> None:
+        for item in list(islice(self.stored.values(), max(0, len(self.stored) - count))):
+            self.discard(item)
+            self.is_exact = False
+
+    def forget_settled(self, before: int) -> None:
+        self.items = {
+            digest: item
+            for digest, item in self.items.items()
+            if item.last_taken >= before
+            or digest in self.stored
+            or item.in_transit
+            or item.duplicates
+        }
+
+    # --- waits
+
+    def due(self, item: Item, added: Call) -> float:
+        """Return from when a copy could be consumed; infinity if it is not known to be due."""
+        if added.returned < self.drained or self.is_retired:
+            return math.inf
+        if item.score is None:
+            return added.returned
+        for unit in _NS_PER_UNIT:
+            time = item.score * unit - self._clocks.wall_ahead_ns
+            if abs(time - added.returned) < _TEN_YEARS_NS:
+                return max(time, added.returned)
+        return added.returned if item.score <= self.horizon else math.inf
+
+    def measure_wait(self, call: Call) -> None:
+        """Note which items have waited for a call, before that call consumes any."""
+        is_late = self.is_queue and call.called - self.consumers.last >= MIN_GRACE_NS
+        if is_late and (self._ending is None or self._ending[0] is not call):
+            self._ending = call, self._wait(call.called)
+
+    def progressed(self, name: bytes, call: Call, due: float = math.inf) -> None:
+        """Record a consumer's progress. `due` is the due time of the item that it received."""
+        if self._ending is None or self._ending[0].returned < call.called:
+            self.measure_wait(call)
+        if self._ending is not None:
+            (first, wait), self._ending, clock = self._ending, None, self._clocks.history
+            if wait.waiting:
+                oldest = clock(int(due)) if due < first.called else None
+                self._waits.append(replace(wait, resumed=clock(first.called), oldest=oldest))
+        self.consumers.progressed(name, call)
+        self.is_retired = False
+
+    def deleted(self, call: Call) -> None:
+        if self.is_queue and call.called - self.consumers.last >= MIN_GRACE_NS:
+            wait = self._wait(call.called)
+            if wait.waiting:
+                self._waits.append(replace(wait, deleted=self._clocks.history(call.called)))
+        self.is_retired = self.is_queue and not self.held
+        for item in list(self.stored.values()):
+            self.discard(item)
+
+    def _copies(self) -> Iterator[tuple[Item, Call]]:
+        """Yield the waiting copies, except those that the final read did not find."""
+        for digest, item in self.stored.items():
+            count = None
+            if self.final is not None:
+                count = len(self.final) if digest == ANONYMOUS else self.final[digest]
+            yield from ((item, added) for added in islice(reversed(item.waiting), count))
+
+    def _wait(self, until: int) -> QueueActivity:
+        """Describe the items that have waited between the consumers' last progress and `until`."""
+        consumers, clock = self.consumers, self._clocks.history
+        last = consumers.last or consumers.first
+        copies = [
+            (added.called, int(due))
+            for item, added in self._copies()
+            if (due := self.due(item, added)) <= until
+        ]
+        arrivals = sorted((clock(added), clock(due)) for added, due in copies if added > last)
+        return QueueActivity(
+            key=name_text(self.key),
+            command=consumers.command.decode(),
+            attempts=consumers.attempts,
+            last=clock(last),
+            pause=consumers.pause,
+            comeback=consumers.comeback,
+            concurrent=self.received > 0,
+            added=len(arrivals),
+            first_added=arrivals[0][0] if arrivals else None,
+            last_added=arrivals[-1][0] if arrivals else None,
+            left=None if self.final is None else bool(copies),
+            waiting=len(copies),
+            oldest=clock(min(due for _, due in copies)) if copies and self.final else None,
+            arrivals=arrivals[:: len(arrivals) // MAX_ARRIVALS + 1],
+            untraced=clock(self.untraced) if self.untraced else 0,
+        )
+
+    def waits(self, until: int) -> Iterator[QueueActivity]:
+        """Yield the long waits that ended, the final state, and the groups that fell behind."""
+        clock, final = self._clocks.history, self._wait(until)
+        for wait in (*self._waits, final):
+            yield self.consumers.with_failures(wait, clock)
+        for group, last in self.groups.items():
+            if self.consumers.last - last >= MIN_GRACE_NS:
+                yield QueueActivity(
+                    key=final.key, group=name_text(group), command="XREADGROUP", last=clock(last)
+                )
+
+    # --- incidents
+
+    def incidents(self) -> Iterator[ItemIncident]:
+        """Yield one incident for each copy that no client received, or that was received again."""
+        for item in self.items.values():
+            for _ in range(item.duplicates):
+                yield self._incident("duplicated", item, item.first_seen, item.last_taken)
+            if item.in_transit:
+                yield from self._unreceived(item)
+        if self.final is not None and self.is_stream:
+            for item, added in self._copies():
+                is_passed = added.returned < self.drained
+                if is_passed and self.consumers.first < added.called and not item.in_transit:
+                    yield self._incident("skipped", item, added.called, added.returned)
+        elif self.final is not None and self.is_exact:
+            pops = sorted(self.unanswered, key=lambda call: call.returned)
+            for digest, item in self.stored.items():
+                missing = min(len(item.waiting), item.acknowledged - item.received)
+                for added in item.waiting[: max(0, missing - self.final[digest])]:
+                    if pop := next((each for each in pops if added.called < each.returned), None):
+                        pops.remove(pop)
+                        yield self._incident("vanished", item, pop.called, pop.returned)
+
+    def _unreceived(self, item: Item) -> Iterator[ItemIncident]:
+        left = len(item.waiting) if self.final is None else self.final[item.digest]
+        accounted = item.received + (0 if self.is_stream else left)
+        # A member that recurs, or a constant that a script pushes, only wakes the consumers up.
+        if accounted and (item.is_resent or item.is_scripted or item.score is not None):
+            return
+        if (holder := item.holder) is not None:
+            copy = holder.items.get(item.digest)
+            is_gone = holder.final is not None and not holder.final[item.digest]
+            if is_gone or (holder is not self and not (copy and copy.waiting)):
+                return
+        fate: Fate = "dropped" if holder is None else "stranded"
+        for call in item.in_transit[: max(0, max(item.acknowledged, 1) - accounted)]:
+            yield self._incident(fate, item, call.called, call.returned)
+
+    def _incident(self, fate: Fate, item: Item, since: int, until: int) -> ItemIncident:
+        clock = self._clocks.history
+        may_recover = (
+            item.has_backup
+            or not item.acknowledged
+            or (item.is_scripted and item.score is not None)
+            or fate in ("stranded", "skipped")  # the item is still stored
+            or self.untraced > until
+            or self.consumers.attempts <= 1  # a key for one reply, whose request can be repeated
+        )
+        return ItemIncident(
+            key=name_text(self.key),
+            fate=fate,
+            added=clock(item.first_seen),
+            since=clock(since),
+            until=clock(until),
+            may_recover=may_recover,
+        )

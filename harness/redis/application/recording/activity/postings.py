@@ -1,0 +1,87 @@
+"""Passes one connection's commands to the ledger, and runs their receipts on delivery."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from harness.redis.application.recording.activity.ledger import LEDGER_COMMANDS, Ledger
+from harness.redis.application.recording.activity.queue_commands import Receipt, Script, Step
+from harness.redis.application.recording.activity.queues import Call
+from harness.redis.application.recording.command_classes import SCRIPT_CALLS
+from harness.redis.application.recording.reply_matching import Exchange, Trace
+from harness.redis.resp import decode
+
+_TRANSACTION_BOUNDS: Final = frozenset({b"DISCARD", b"EXEC", b"MULTI", b"RESET"})
+
+
+class Postings:
+    """Unpacks transactions and scripts, whether or not their replies can reach the client.
+
+    The reader skips most commands, so a queued command's result is found by its reply's number.
+    """
+
+    def __init__(self, ledger: Ledger) -> None:
+        self._ledger = ledger
+        self._queued: list[Exchange] = []
+        self._receipts: list[Receipt] = []  # of the current exchange
+        self._in_transit: deque[tuple[Exchange, Call, list[Receipt]]] = deque()
+
+    def exchange(self, exchange: Exchange, call: Call) -> None:
+        reply, name = exchange.reply, exchange.name
+        if name in _TRANSACTION_BOUNDS:
+            queued, self._queued = self._queued, []
+            if name == b"EXEC" and queued:
+                self._transaction(exchange, queued, call)
+        elif exchange.injected or not (name in SCRIPT_CALLS or self._ledger.is_relevant(name)):
+            return
+        elif reply == b"+QUEUED\r\n":
+            self._queued.append(exchange)
+        elif exchange.traces:
+            self._command(exchange, reply and decode(reply), exchange.traces[0], call)
+        elif reply is None:
+            self._ledger.unanswered(name, exchange.words, call)
+        else:
+            self._command(exchange, decode(reply), None, call)
+        if self._receipts:
+            if reply is not None:
+                self._in_transit.append((exchange, call, self._receipts))
+            self._receipts = []
+
+    def _transaction(self, exchange: Exchange, queued: Sequence[Exchange], call: Call) -> None:
+        results, traces = exchange.reply and decode(exchange.reply), iter(exchange.traces or ())
+        for each in queued:
+            trace = next(traces, None) if each.name in SCRIPT_CALLS else None
+            if exchange.reply is None:
+                self._ledger.untraced(each.words, call)
+            elif type(results) is list and (back := exchange.number - each.number) <= len(results):
+                self._command(each, results[-back], trace, call)
+
+    def _command(self, sent: Exchange, reply: Any, trace: Trace | None, call: Call) -> None:
+        if trace is not None:
+            script = Script(trace, reply)
+            for words in trace:
+                if (name := words[0].upper()) in LEDGER_COMMANDS:
+                    self._ledger.executed(Step(name, words, None, call, self._receipts, script))
+        elif type(reply) is dict:  # an error
+            return
+        elif sent.name in SCRIPT_CALLS:
+            self._ledger.untraced(sent.words, call)
+        else:
+            self._ledger.executed(Step(sent.name, sent.words, reply, call, self._receipts))
+
+    def delivered(self, replies: int) -> None:
+        """Record that the client has received the connection's first `replies` replies."""
+        in_transit = self._in_transit
+        while in_transit and in_transit[0][0].number <= replies:
+            for receipt in (receipts := in_transit.popleft()[2]):
+                receipt()
+            receipts.clear()  # they refer to their list, and reference counting frees no cycles
+
+    def closed(self, time: int, *, broken: bool) -> None:
+        for sent, call, _ in self._in_transit:
+            self._ledger.failed(sent.name, sent.words, replace(call, returned=time), broken=broken)
+        self._in_transit.clear()

@@ -1,0 +1,89 @@
+"""Extracts keys and payloads from the commands on queues, and from their decoded replies."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from harness.redis.application.recording.activity.queues import Call
+from harness.redis.command_table import BLOCKING_POPS, COMMANDS, timeout_position
+from harness.redis.resp import Command
+
+Receipt = Callable[[], None]  # records the effect of delivering a reply
+
+
+def names(text: str) -> frozenset[bytes]:
+    return frozenset(text.encode().split())
+
+
+MOVES: Final = names("BLMOVE BRPOPLPUSH LMOVE RPOPLPUSH")
+ONE_KEY_POPS: Final = names("LPOP RPOP ZPOPMAX ZPOPMIN") | MOVES
+POPS: Final = ONE_KEY_POPS.union(names("LMPOP ZMPOP"), map(str.encode, BLOCKING_POPS))
+STREAM_READS: Final = names("XREAD XREADGROUP")
+READS: Final = names("LINDEX LRANGE XRANGE XREVRANGE ZRANGE ZRANGEBYSCORE ZREVRANGEBYSCORE")
+ZADD_OPTIONS: Final = names("CH GT INCR LT NX XX")
+
+
+class Script(msgspec.Struct):
+    """A traced script. MONITOR shows its commands, but only the script's own reply is known."""
+
+    commands: Sequence[Command]
+    reply: Any
+
+
+class Step(msgspec.Struct):
+    """An executed command. `reply` is decoded, and is None if the command is part of a script."""
+
+    name: bytes
+    words: Command
+    reply: Any
+    call: Call
+    receipts: list[Receipt]
+    script: Script | None = None
+
+
+def strings(reply: Any) -> Iterator[bytes]:
+    """Yield the strings of a reply, at any depth."""
+    pending = [reply]
+    while pending:
+        if type(part := pending.pop()) is list:
+            pending += reversed(part)
+        elif type(part) is bytes:
+            yield part
+
+
+def payloads_popped(step: Step) -> tuple[bytes, Sequence[bytes]]:
+    """Return the key from which a command of `POPS` took items, and their payloads."""
+    if type(step.reply) is bytes:
+        return step.words[1], (step.reply,)
+    parts = list(strings(step.reply))
+    key = parts.pop(0) if parts and step.name not in ONE_KEY_POPS else step.words[1]
+    return key, parts[::2] if b"Z" in step.name else parts
+
+
+def payloads_read(name: bytes, words: Command, reply: Any) -> Sequence[bytes]:
+    """Return the payloads in the reply to a command of `READS`."""
+    if name.startswith(b"X"):
+        return [entry[0] for entry in reply]
+    parts = list(strings(reply))
+    return parts[::2] if b"WITHSCORES" in map(bytes.upper, words[4:]) else parts
+
+
+def may_store(words: Command) -> bool:
+    """Return whether a command of a script may keep an item that the script has taken."""
+    name = words[0].upper()
+    is_harmless = name in POPS - MOVES or b"INCR" in name or b"DECR" in name
+    return not is_harmless and COMMANDS.find(words).may_write
+
+
+def timeout_ns(name: bytes, words: Command) -> int:
+    """Return the timeout of a blocking command, or 0 if it has none or does not block."""
+    if (at := timeout_position(words)) is None:
+        return 0
+    try:
+        seconds = float(words[at]) / (1 if name.decode() in BLOCKING_POPS else 1000)
+        return max(0, min(int(seconds * 1e9), 1 << 62))
+    except (ValueError, OverflowError):
+        return 0
