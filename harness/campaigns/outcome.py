@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import msgspec
@@ -15,6 +16,7 @@ from harness.campaigns.unexpected import unexpected_violations
 from harness.campaigns.unused_commands import CommandWatch
 from harness.errors import HarnessError, UsageError
 from harness.history.events import FaultBegan, ProcessEnded
+from harness.judging.baseline import KnownFailure
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
@@ -23,6 +25,7 @@ from harness.results import Run
 from harness.spec import Spec
 from harness.verdicts import FAILED, UNDECIDED, UNKNOWN, Valid
 from harness.violations import ViolationType, type_of
+from harness.violations.titles import CLIENT_TITLES
 
 # Workers receive the password in this environment variable, since a `Spec` never contains it.
 PASSWORD_ENV_VAR = "HARNESS_PASSWORD"
@@ -136,6 +139,19 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         """
         claim, kind = self.violations[0]
         return self.signatures[0] if self.signatures else Signature(claim=claim, kind=kind)
+
+    def without_accepted(self, baseline: Sequence[KnownFailure]) -> Outcome:
+        """Return the outcome without the application's failures that the baseline lists."""
+        failed = [claim for claim, _ in self.violations if claim in CLIENT_TITLES]
+        accepted = {name for k in baseline if k.applies_to(self.spec) for name in k.claims(failed)}
+        violations = [(claim, kind) for claim, kind in self.violations if claim not in accepted]
+        headline = self.headline
+        if violations and self.signature.claim in accepted:
+            headline = f"The application failed the check {violations[0][0]}"
+        signatures = [each for each in self.signatures if each.claim not in accepted]
+        return msgspec.structs.replace(
+            self, violations=violations, signatures=signatures, headline=headline
+        )
 
 
 def run_one(spec: Spec, folder: Path) -> Outcome:

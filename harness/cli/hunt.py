@@ -30,6 +30,7 @@ from harness.cli.run import command as run_options
 from harness.cli.run import read_application, read_faults, read_login, unresolved_spec
 from harness.environments.protocol import ENVIRONMENTS
 from harness.errors import HarnessError, UsageError
+from harness.judging.baseline import read_baseline
 from harness.printing import echo
 from harness.registry import load, names
 from harness.results import plan_run
@@ -58,7 +59,7 @@ HELP_DEFAULTS = {
     cls=CommandWithTestFile,
     groups={
         "Common options": "--target --for --runs --until-invalid --workload --nemesis --resume",
-        "Fuzzing": "--seed --no-shrink --jobs --scheduler",
+        "Fuzzing": "--seed --no-shrink --jobs --scheduler --baseline",
         "Each run": "--time-limit --nodes --application",
         **{title: flags for title, flags in RUN_GROUPS.items() if title != "Common options"},
     },
@@ -98,6 +99,12 @@ HELP_DEFAULTS = {
     help="Number of runs in parallel.  [default: one per CPU in a simulation, otherwise by "
     "measured CPU use; 1 for existing servers or with --port]",
 )
+@click.option(
+    "--baseline",
+    type=click.Path(path_type=Path),
+    help="TOML file of known failures, as for `harness run`. A hunt applies only the entries for "
+    "the application's checks.",
+)
 @SCHEDULER_OPTION
 @click.option(
     "--resume",
@@ -113,6 +120,7 @@ def command(
     until_invalid: bool,
     no_shrink: bool,
     at_once: int | None,
+    baseline: Path | None,
     scheduler: str | None,
     resume: str | None,
     results_dir: Path,
@@ -140,6 +148,7 @@ def command(
         state = HuntState(
             asked=msgspec.structs.replace(
                 hunt_options, until_invalid=until_invalid, shrinks=not no_shrink,
+                baseline=[] if baseline is None else read_baseline(baseline),
                 **budget or {"for_s": DEFAULT_BUDGET_S},
             )
         )  # fmt: skip

@@ -14,6 +14,7 @@ from harness import pipeline
 from harness.campaigns.outcome import outcome_of
 from harness.cli import run_command
 from harness.judging.application_result import with_application_result
+from harness.judging.baseline import KnownFailure
 from harness.manual import with_installed_pages
 from harness.pipeline import CheckedRun
 from harness.report.overview import differences, table, write_overview
@@ -196,6 +197,10 @@ def test_listings_and_hunts_show_a_failed_application(run, required):
     outcome = outcome_of(failed)
     assert (outcome.verdict, outcome.application) == (True, "application failed")
     assert [claim for claim, _ in outcome.violations] == ["stalled", "application"] * required
+    known = [KnownFailure(claim="stalled"), KnownFailure(claim="*", target="etcd")]
+    remaining = outcome.without_accepted(known)
+    assert [each.claim for each in remaining.signatures] == ["application"] * required
+    assert not outcome.without_accepted([KnownFailure(claim="*")]).violations
 
 
 @pytest.mark.real

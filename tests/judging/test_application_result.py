@@ -13,7 +13,7 @@ from harness.history.recorded import Recorded
 from harness.judging.application_result import with_application_result
 from harness.judging.baseline import Gate, KnownFailure
 from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
-from harness.running.resolution.rules import check_fail_on
+from harness.running.resolution.resolving import check_fail_on
 from harness.spec import APPLICATION, Spec
 from harness.verdicts import UNKNOWN
 from tests.support.application_results import GUIDE, client_check, exit_check, results_of

@@ -34,6 +34,7 @@ from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
 from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
 from harness.errors import Unreachable, UsageError
 from harness.inputs.user_errors import describe_exception
+from harness.judging.baseline import KnownFailure
 from harness.results import Run
 from harness.spec import Spec
 from harness.verdicts import CODES, UNKNOWN, VERDICT_NAMES, Valid
@@ -59,6 +60,7 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
         until_invalid: Whether to stop at the first failure.
         shrinks: Whether to minimize the first failure of each group.
         unsupported: The reason for each `workload=NAME` or `fault=NAME` that the server cannot run.
+        baseline: Known failures. Those of the application's checks do not count as violations.
     """
 
     spec: Spec
@@ -69,6 +71,7 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
     until_invalid: bool = False
     shrinks: bool = True
     unsupported: dict[str, str] = {}
+    baseline: list[KnownFailure] = []
 
     @property
     def fixed_values(self) -> dict[str, Any]:
@@ -328,6 +331,7 @@ class Hunt:
         except Exception as e:  # an error in one run must not end the hunt
             outcome = Outcome(spec=spec, verdict=UNKNOWN, error=describe_exception(e))
         spent_s = self._spent_s() + (outcome.cpu_s if self._options.simulated else 0)
+        outcome = outcome.without_accepted(self._options.baseline)
         entry = RunEntry(number, round(spent_s, 2), outcome)
         new = self._record_run(entry, files)
         append_entry(self._folder / LOG, entry)

@@ -31,11 +31,12 @@ from harness.inputs.deployment_options import node_naming_option
 from harness.inputs.description import Description
 from harness.nemesis import catalogue
 from harness.nemesis.protocol import Fault
-from harness.registry import Group, compat, load, names
+from harness.registry import Group, compat, did_you_mean, load, names
 from harness.running.execution.worker import Worker
 from harness.running.resolution import rules
 from harness.running.resolution.simulator_config import with_random_simulator_config
 from harness.spec import ALL, APPLICATION, DEFAULT_WORKLOAD, NONE, Spec
+from harness.violations.titles import CLIENT_TITLES
 from harness.workloads.base import Workload, WorkloadOptions
 from harness.workloads.consistency import require_checkable
 from harness.workloads.unrecorded import Unrecorded
@@ -122,7 +123,7 @@ def resolve(
         kinds = dict.fromkeys(each.fault for each in plan)
         faults = [catalogue.fault(kind, spec.fault_commands) for kind in kinds]
     rules.check_clients(spec, environment)
-    rules.check_fail_on(spec)
+    check_fail_on(spec)
     if spec.is_recorded:
         load("harness.workloads", APPLICATION).check_program(spec)
     return Resolved(
@@ -153,6 +154,16 @@ def preferred_workload(target: str, description: Description | None) -> str:
 def named_faults(spec: Spec) -> list[Fault]:
     """Return the faults that --nemesis names. Raises `UsageError`."""
     return catalogue.parse_nemesis_option(spec.nemesis, spec.fault_commands)
+
+
+def check_fail_on(spec: Spec) -> None:
+    """Raise `UsageError` if --fail-on names anything but a check that can warn."""
+    for name in spec.fail_on:
+        if name not in CLIENT_TITLES:
+            raise UsageError(
+                f"--fail-on {name!r} is not a check that warns{did_you_mean(name, CLIENT_TITLES)}; "
+                f"choose from: {', '.join(sorted(CLIENT_TITLES))}"
+            )
 
 
 def _credentials(spec: Spec, password: str | None) -> Credentials:

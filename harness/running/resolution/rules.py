@@ -18,9 +18,7 @@ from harness.history.sentences import format_count
 from harness.inputs.credentials import Credentials
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
-from harness.registry import did_you_mean
 from harness.spec import FLAGS, Spec
-from harness.violations.titles import CLIENT_TITLES
 from harness.workloads.base import RestrictsTargets, Workload
 
 
@@ -32,16 +30,6 @@ def check_environment_class(spec: Spec, environment: EnvironmentClass) -> None:
             f"--env-option {name}: unknown option for --env {spec.environment} "
             f"(available: {available})"
         )
-
-
-def check_fail_on(spec: Spec) -> None:
-    """Raise `UsageError` if --fail-on names anything but a check that can warn."""
-    for name in spec.fail_on:
-        if name not in CLIENT_TITLES:
-            raise UsageError(
-                f"--fail-on {name!r} is not a check that warns{did_you_mean(name, CLIENT_TITLES)}; "
-                f"choose from: {', '.join(sorted(CLIENT_TITLES))}"
-            )
 
 
 def check_clients(spec: Spec, environment: EnvironmentClass) -> None:
