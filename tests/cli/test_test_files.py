@@ -144,7 +144,7 @@ def test_every_flag_of_run_is_a_key():
         Path("t.toml").write_text(f"{flag[2:]} = {value}")
         # These keys of the file apply only to an application, or to a selected fault.
         needed = {"--for": ["--application", "true"], "--fault-command": ["--nemesis", "f"]}
-        needed["--application-must-pass"] = needed["--for"]
+        needed["--application-must-pass"] = needed["--fail-on"] = needed["--for"]
         others = needed.get(flag, [])
         arguments += others
         from_file = run.make_context("run", ["t.toml", *others], parent=group).params
