@@ -27,7 +27,7 @@ from harness.nemesis.protocol import Arguments, Effect, NoPrimary, Skipped
 from harness.nemesis.role import NEW_PRIMARY, PromoteReplica
 from harness.nemesis.system import System
 from harness.redis.faults.admin_commands import ServerFailover
-from harness.running.execution.endpoint import has_endpoint
+from harness.running.building.endpoint_kind import has_endpoint
 
 
 def _failover(target: Database, *, planned: bool = True) -> Definition:

@@ -31,6 +31,7 @@ from harness.inputs.addresses import format_server_addresses
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
+from harness.running.building.endpoint_kind import name_endpoint
 from harness.running.building.plan import (
     check_operations,
     complete_plan,
@@ -38,7 +39,6 @@ from harness.running.building.plan import (
     read_whole_plan,
 )
 from harness.running.execution.driver_worker import DriverProcess, DriverWorker
-from harness.running.execution.endpoint import name_endpoint
 from harness.running.execution.user_program import find_executable
 from harness.running.execution.worker import Worker, WorkerOptions, routing_of
 from harness.running.resolution import rules

@@ -16,11 +16,10 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Final
 
-from harness.db import Database, MovesSlots
-from harness.environments import private_hosts
-from harness.environments.protocol import CanMoveEndpoint, Environment, ServesApplications
-from harness.environments.real import RealTimeEnvironment
-from harness.errors import EnvironmentFailed, UsageError
+from harness.db import Database
+from harness.environments.protocol import CanMoveEndpoint, ServesApplications
+from harness.errors import EnvironmentFailed
+from harness.running.building.endpoint_kind import follows_without_reset, needs_fixed_address
 
 if TYPE_CHECKING:
     from harness.running.context import RunContext
@@ -28,42 +27,12 @@ if TYPE_CHECKING:
 POLL_S: Final = 0.05  # The interval between two polls of the primaries.
 
 
-def needs_fixed_address(target: Database) -> bool:
-    """Return whether the endpoint follows every failover, because clients have no discovery."""
-    return not target.features.sentinels and not isinstance(target, MovesSlots)
-
-
-def has_endpoint(target: Database) -> bool:
-    """Return whether one address can lead applications to all the data."""
-    return not target.features.sentinels and len(target.topology().shards) == 1
-
-
-def _follows_without_reset(target: Database) -> bool:
-    """Return whether the target is a one-shard cluster whose old primary stops serving itself."""
-    is_fenced = "fenced" in target.features.promises
-    return is_fenced and isinstance(target, MovesSlots) and has_endpoint(target)
-
-
-def name_endpoint(env: Environment, target: Database) -> None:
-    """Make the endpoint a host name that changes its address. Raises `UsageError`."""
-    if not (needs_fixed_address(target) or _follows_without_reset(target)):
-        raise UsageError(
-            f"--dns-ttl: the clients of target {target.name} discover the primaries, and follow no "
-            "host name; use a target with a single endpoint, such as redis"
-        )
-    if not isinstance(env, RealTimeEnvironment):
-        raise UsageError(f"--dns-ttl: --env {env.name} has no fault proxy; use --env local")
-    if reason := private_hosts.why_unavailable():
-        raise UsageError(f"--dns-ttl: {reason}")
-    env.name_endpoint()
-
-
 def leads_to(env: ServesApplications, target: Database, primary: str) -> bool:
     """Return whether the endpoint leads to `primary`, or will after the next `update_endpoint`."""
     return needs_fixed_address(target) or (
         not target.features.sentinels
         and isinstance(env, CanMoveEndpoint)
-        and (env.followed in (None, primary) or _follows_without_reset(target))
+        and (env.followed in (None, primary) or follows_without_reset(target))
     )
 
 
@@ -73,7 +42,7 @@ async def update_endpoint(env: ServesApplications, target: Database) -> None:
     followed = env.followed if isinstance(env, CanMoveEndpoint) else None
     if primary is None or primary == followed or not leads_to(env, target, primary):
         return
-    if isinstance(env, CanMoveEndpoint) and _follows_without_reset(target):
+    if isinstance(env, CanMoveEndpoint) and follows_without_reset(target):
         async with env.keeping_connections():
             await env.follow(primary)
     else:

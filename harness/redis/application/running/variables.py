@@ -14,8 +14,8 @@ from harness.environments.protocol import PRIMARY, ServesApplications
 from harness.errors import UsageError
 from harness.host import Address
 from harness.redis.client import Credentials
+from harness.running.building.endpoint_kind import needs_fixed_address as needs_fixed_address
 from harness.running.execution.endpoint import leads_to
-from harness.running.execution.endpoint import needs_fixed_address as needs_fixed_address
 
 # Variables that point to a database, or to the fault API of `harness up`.
 DATABASE_VARIABLES: Final = frozenset(
