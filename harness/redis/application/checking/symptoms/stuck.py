@@ -67,11 +67,11 @@ class StuckOnError(ClientCheck):
         verdict, activity = super().check(recorded), activity_of(recorded)
         if verdict.valid is True and activity is not None:
             recovery = Recovery(recorded, activity)
-            if any(_ended_while_cached(each, recovery) for each in activity.streaks):
+            if any(_is_hidden_by_cache(each, activity, recovery) for each in activity.streaks):
                 verdict.valid = UNKNOWN
                 verdict.why = (
-                    "the client was still using the old primary when it ended, too soon after the "
-                    "failover to exceed --dns-ttl; run the application for longer"
+                    "the client was still using the old primary when it ended or the name moved "
+                    "back, too soon to exceed --dns-ttl; run it for longer after a single failover"
                 )
         return verdict
 
@@ -121,12 +121,13 @@ def _is_ongoing(streak: ErrorStreak, recovery: Recovery) -> bool:
     return streak.ended is None and streak.times[-1] >= recovery.until - 2 * SECOND_NS
 
 
-def _ended_while_cached(streak: ErrorStreak, recovery: Recovery) -> bool:
+def _is_hidden_by_cache(streak: ErrorStreak, activity: ClientActivity, recovery: Recovery) -> bool:
     """Return whether the cache time hides if a client would have left the old primary."""
+    never_left = activity.writes.keys() == {streak.node}  # the name may have moved back to it
     return (
         streak.code in _WRONG_NODE
         and streak.opened is None
-        and _is_ongoing(streak, recovery)
+        and (never_left or _is_ongoing(streak, recovery))
         and any(streak.times[-1] < end + MAX_GRACE_NS for _, end in recovery.cached)
     )
 

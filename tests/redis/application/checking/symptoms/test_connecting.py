@@ -51,6 +51,13 @@ def test_an_address_may_be_cached_for_the_stated_time(run, until, end, expected)
     assert ("cached the address" in verdict.why) == (expected == "failed")
 
 
+def test_a_name_that_moves_back_within_the_cache_time_proves_nothing(run):
+    run.calls(every(0.2, 2.2, 5), 1, "SET k v", READONLY)
+    run.promote(5, "n1")
+    run.calls(every(0.2, 5.1, 20), 1, "SET k v")
+    assert outcome(stuck_verdict(run, 20, 20)) == "unknown"
+
+
 def test_a_client_that_never_reconnects_is_not_said_to_cache(run):
     run.calls(every(0.2, 2.2, 20), 1, "SET k v", READONLY)
     verdict = stuck_verdict(run, 20, 20)
