@@ -10,8 +10,8 @@ from harness.history.operations import Position
 from harness.redis.application.checking.operations import by_database
 from harness.redis.application.checking.replay import Replay
 from targets.engine.models.recorded import RecordedCommands
-from tests.redis.application.checking.test_pipelines import pipelined_history
 from tests.support.application.histories import application
+from tests.support.application.pipelines import pipelined_history
 
 CONNECTIONS, DEPTH = 8, 6
 

@@ -7,7 +7,7 @@ import random
 import pytest
 
 from harness.redis.application.recording import frames
-from tests.redis.application.checking.test_positions import Shard
+from tests.support.application.shard import Shard
 from tests.support.exploration import SEED, amount
 
 INTERPRETED = "redis.call('INCR',ARGV[1])"
