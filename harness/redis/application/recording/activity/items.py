@@ -87,6 +87,7 @@ class Account:
         node: The node that last added an item.
         drained: Items that were added before this time no longer wait.
         untraced: When a script whose commands are unknown last named the key.
+        omitted: The items that were forgotten before the key was known to be a queue.
         horizon: The highest score that the last poll requested.
         groups: When each consumer group last read.
         unanswered: The pops whose replies were not recorded.
@@ -102,7 +103,7 @@ class Account:
         self.is_queue = self.is_ranking = self.is_stream = self.is_retired = False
         self.is_exact, self.is_popped = True, False
         self.node = ""
-        self.drained = self.untraced = self.received = 0
+        self.drained = self.untraced = self.received = self.omitted = 0
         self.horizon = math.inf
         self.groups: dict[bytes, int] = {}
         self.unanswered: list[Call] = []
@@ -192,7 +193,8 @@ class Account:
 
     def progressed(self, name: bytes, call: Call, due: float = math.inf) -> None:
         """Record a consumer's progress. `due` is the due time of the item that it received."""
-        if self._ending is None or self._ending[0].returned < call.called:
+        is_late = call.called - self.consumers.last >= MIN_GRACE_NS
+        if is_late and (self._ending is None or self._ending[0].returned < call.called):
             self.measure_wait(call)
         if self._ending is not None:
             (first, wait), self._ending, clock = self._ending, None, self._clocks.history

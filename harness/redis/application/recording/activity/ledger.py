@@ -392,7 +392,9 @@ class Ledger:
             account = self._accounts.pop(key)
             self._consumed_on.get(account.consumers.connection, set()).discard(account)
         for key in (kept := others[-MAX_UNCONSUMED_KEYS:]):
-            self._accounts[key].keep_newest(MAX_UNCONSUMED_ITEMS // len(kept))
+            account, share = self._accounts[key], MAX_UNCONSUMED_ITEMS // len(kept)
+            account.omitted += max(0, len(account.stored) - share)
+            account.keep_newest(share)
         for account in self._accounts.values():
             account.forget_settled(self._last_sweep)
         size = sum(1 + len(account.stored) for account in self._accounts.values())
@@ -404,6 +406,7 @@ class Ledger:
         waits = [wait for queue in queues for wait in queue.waits(max(until, self._now))]
         waits.sort(key=lambda wait: (not wait.may_stall, -wait.waiting, -wait.attempts))
         self.omitted["queues"] = sum(wait.may_stall for wait in waits[MAX_QUEUES:])
+        self.omitted["items"] = sum(queue.omitted for queue in queues)
         incidents, counts = [], Counter[str]()
         for incident in (each for queue in queues for each in queue.incidents()):
             counts[incident.fate] += 1

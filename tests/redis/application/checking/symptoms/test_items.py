@@ -244,3 +244,14 @@ def test_memory_grows_only_with_the_items_in_flight(monkeypatch):
             postings.exchange(Exchange(words[0], words, time, 0, time, reply, time), call)
         postings.delivered(time)
     assert 100 <= sum(type(each) is Item for each in gc.get_objects()) - others < 300
+
+
+@pytest.mark.parametrize(("command", "expected"), [("LPOP q", "unknown"), ("LINDEX q 0", "passed")])
+def test_forgotten_items_of_a_queue_are_a_blind_spot(tmp_path, monkeypatch, command, expected):
+    monkeypatch.setattr(ledger, "SWEEP_COMMANDS", 1)
+    monkeypatch.setattr(ledger, "MAX_UNCONSUMED_ITEMS", 1)
+    run = Scenario(tmp_path)
+    run.call(1, run.connect(0), "RPUSH q job other", ONE)
+    run.fault("reset", 2)
+    run.call(3, run.connect(3), command, JOB)
+    assert outcome(run.verdicts(9)["lost-items"]) == expected
