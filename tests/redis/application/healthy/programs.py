@@ -73,6 +73,18 @@ def produce(seconds: float, interval_s: float = 0.05) -> None:
             database.try_call(command("rpush", JOBS, job))
 
 
+def process_job(client: Any, block_s: float = 0) -> bool:
+    """Process a job, if there is one. A plain pop would lose the job together with its reply."""
+    job = client.lindex(ACTIVE_JOBS, 0)
+    if job is None and block_s:
+        job = client.blmove(JOBS, ACTIVE_JOBS, block_s)
+    elif job is None:
+        job = client.lmove(JOBS, ACTIVE_JOBS)
+    if job is not None:
+        client.lrem(ACTIVE_JOBS, 1, job)
+    return job is not None
+
+
 def publish(seconds: float) -> None:
     with closing(Database()) as database:
         for number in ticks(seconds, 0.05):
@@ -81,7 +93,7 @@ def publish(seconds: float) -> None:
 
 
 def subscribe(seconds: float, limit: float = float("inf"), unsubscribes: bool = False) -> None:
-    """Receive up to `limit` messages. A heartbeat detects dead connections."""
+    """Receive up to `limit` messages. The channel is busy, so reconnect if it is silent."""
     deadline, received, delays = time.monotonic() + seconds, 0, backoff_delays()
 
     def listen(client: Any) -> None:
@@ -90,9 +102,7 @@ def subscribe(seconds: float, limit: float = float("inf"), unsubscribes: bool = 
             subscription.subscribe(CHANNEL)
             while time.monotonic() < deadline and received < limit:
                 if (message := subscription.get_message(timeout=TIMEOUT_S)) is None:
-                    subscription.ping()
-                    if (message := subscription.get_message(timeout=TIMEOUT_S)) is None:
-                        return
+                    return  # PING would not reveal a replaced primary, which still replies
                 received += message["type"] == "message"
                 delays = backoff_delays()
             if unsubscribes:
@@ -140,7 +150,7 @@ def finished_consumer(rng: random.Random, seconds: float) -> None:
         done = 0
         with closing(Database()) as database:
             for _ in ticks(seconds):
-                done += database.call(command("blpop", JOBS, BLOCK_S)) is not None
+                done += database.call(partial(process_job, block_s=BLOCK_S))
                 if done == share:
                     return
 
@@ -165,7 +175,7 @@ def backlog(rng: random.Random, seconds: float) -> None:
     def consume() -> None:
         with closing(Database()) as database:
             for _ in ticks(seconds, job_duration_s):
-                database.call(command("lpop", JOBS))
+                database.call(process_job)
 
     concurrently(partial(produce, seconds, 0.02), consume)
 
@@ -274,7 +284,7 @@ def batch_consumer(rng: random.Random, seconds: float) -> None:
     def drain() -> None:
         for _ in ticks(seconds, period_s):
             with closing(Database()) as database:
-                while database.try_call(command("lpop", JOBS, 20)):
+                while database.try_call(process_job):
                     pass
 
     concurrently(partial(produce, seconds), drain)
@@ -300,7 +310,7 @@ def long_poll(rng: random.Random, seconds: float) -> None:
         with closing(Database(timeout_s=6)) as database:
             # Frequent failovers interrupt every poll, so do not retry until a poll completes.
             for _ in ticks(seconds, 0.1):
-                database.try_call(command("blpop", JOBS, 5))
+                database.try_call(partial(process_job, block_s=5))
 
     concurrently(partial(produce, seconds, rng.choice((0.5, 2))), work)
 
@@ -313,7 +323,7 @@ def fixed_delay(rng: random.Random, seconds: float) -> None:
         with closing(Database()) as database:
             for _ in ticks(seconds):
                 try:
-                    database.call_once(command("blpop", JOBS, BLOCK_S))
+                    database.call_once(partial(process_job, block_s=BLOCK_S))
                 except ERRORS:
                     time.sleep(5)
 
