@@ -48,13 +48,14 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--jobs", type=int, default=1, help="the number of parallel runs")
     parser.add_argument("--results", type=Path, help="where to keep the runs that are reported")
+    parser.add_argument("--programs", nargs="+", help="run only these programs, in turn")
     options = parser.parse_args(arguments)
     if options.results is not None:
         options.results.mkdir(parents=True, exist_ok=True)
     root = Path(tempfile.mkdtemp(prefix="healthy-", dir=options.results)).resolve()
 
     def run(seed: int) -> Outcome:
-        scenario, folder = scenario_of(seed), root / str(seed)
+        scenario, folder = scenario_of(seed, options.programs), root / str(seed)
         outcome = run_scenario(scenario, folder)
         if lines := describe(outcome):
             print("\n  ".join([str(scenario), *lines]), flush=True)

@@ -7,6 +7,7 @@ import random
 import shlex
 import subprocess
 import sys
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -14,6 +15,7 @@ from typing import Any, Final
 from harness.history.record import Results
 from harness.results import Run
 from harness.verdicts import UNKNOWN
+from tests.redis.application.healthy.audited import AUDITED
 from tests.redis.application.healthy.programs import PROGRAMS
 
 ROOT: Final = Path(__file__).parents[4]
@@ -42,6 +44,12 @@ FAULTS: Final[dict[str, list[Faults]]] = {
     "cluster": [*COMMON_FAULTS, {"move-slots": {}}, {"command": {"error": "CLUSTERDOWN"}}],
     "memorydb": [*COMMON_FAULTS, {"endpoint-move": {}}, {"partition-log": {}}],
 }
+# These faults lose no writes, so an audited program can finish every job.
+CONNECTION_FAULTS: Final[list[Faults]] = [
+    {"command": {"action": "drop-reply", "percent": 30}},
+    {"reset": PRIMARY},
+    {"half-open": PRIMARY},
+]
 TARGET_OPTIONS: Final = {"cluster": ["--nodes", "6", "--option", "shards=3"]}
 
 
@@ -95,27 +103,34 @@ def _text(value: Any) -> str:
     return value if isinstance(value, str) else json.dumps(value)
 
 
-def scenario_of(seed: int) -> Scenario:
+def scenario_of(seed: int, programs: Sequence[str] | None = None) -> Scenario:
     """Return a seed's scenario. 60 consecutive seeds cover every fault on every target."""
     rng = random.Random(seed)
     cycle, position = divmod(seed, len(FAULTS))
     target = list(FAULTS)[position]
     block, index = divmod(cycle, len(FAULTS[target]))
     program = list(PROGRAMS)[(index + block + 4 * position) % len(PROGRAMS)]
+    if programs:
+        program = programs[seed % len(programs)]
     start_s = round(rng.uniform(0.5, 2), 2)
     window_s = (start_s, round(start_s + rng.uniform(1, 4), 2)) if rng.random() < 0.6 else None
+    if program in AUDITED:
+        faults = CONNECTION_FAULTS[seed % len(CONNECTION_FAULTS)]
+        return Scenario(seed, program, "redis", faults, window_s)
     return Scenario(seed, program, target, FAULTS[target][index], window_s)
 
 
 def run_scenario(scenario: Scenario, folder: Path) -> Outcome:
     """Run a scenario in its own process, so that several can run in parallel."""
     folder.mkdir(parents=True)
-    program = [sys.executable, "-m", f"{__package__}.programs", scenario.program]
+    program = [f"{__package__}.programs", scenario.program, str(scenario.seed)]
+    if scenario.program in AUDITED:
+        program = [f"{__package__}.audited", scenario.program]
     command = [
         sys.executable, "-m", "harness", "run", "--quiet", "--results", str(folder),
-        "--seed", str(scenario.seed), "--time-limit", "2m",
+        "--seed", str(scenario.seed), "--time-limit", "2m", "--application-must-pass",
         "--target", scenario.target, *TARGET_OPTIONS.get(scenario.target, ()),
-        "--application", shlex.join([*program, str(scenario.seed), str(DURATION_S)]),
+        "--application", shlex.join([sys.executable, "-m", *program, str(DURATION_S)]),
         *_fault_options(scenario, folder),
     ]  # fmt: skip
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)

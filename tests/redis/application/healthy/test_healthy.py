@@ -8,6 +8,7 @@ import pytest
 
 from harness.history.record import Results, Verdict
 from tests.redis.application.healthy.__main__ import main, summarize
+from tests.redis.application.healthy.audited import AUDITED
 from tests.redis.application.healthy.programs import PROGRAMS
 from tests.redis.application.healthy.runner import FAULTS, outcome_of, scenario_of
 from tests.support.exploration import seeds
@@ -48,3 +49,12 @@ def test_only_failed_checks_of_the_application_count_as_findings() -> None:
 def test_healthy_programs_have_no_findings(tmp_path: Path) -> None:
     first = seeds(1)[0]
     assert main([f"--runs={RUNS}", f"--seed={first}", "--jobs=2", f"--results={tmp_path}"]) == 0
+
+
+@pytest.mark.real
+@pytest.mark.soak
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("program", AUDITED)
+def test_a_program_that_finishes_every_job_has_no_findings(tmp_path: Path, program: str) -> None:
+    options = ["--runs=3", f"--seed={seeds(1)[0]}", "--jobs=2", f"--results={tmp_path}"]
+    assert main([*options, "--programs", program]) == 0
