@@ -110,8 +110,15 @@ class Recovery:
             if hanging := began.what.did.get("hanging"):  # the processes that clients cannot reach
                 endings = [p for p in self.promotions if p.old in hanging and p.new not in hanging]
             times = [each.time for each in endings if began.time <= each.time < healed]
+            if endings and self._was_replaced(began.what.did.get("node"), began.time):
+                times.append(injected)
             down_until = max(injected, *times) if times else healed
             yield Fault(name, began.time, down_until, healed)
+
+    def _was_replaced(self, node: str | None, time: int) -> bool:
+        """Return whether a node is a former primary, without which clients must be able to work."""
+        changes = [p for p in self.promotions if p.time < time and node in (p.old, p.new)]
+        return bool(changes) and changes[-1].old == node
 
     def _without_primary(self, activity: ClientActivity) -> Iterator[Interval]:
         """Yield the intervals in which a shard's primary was missing, silent or refusing work."""

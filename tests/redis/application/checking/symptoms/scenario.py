@@ -95,10 +95,10 @@ class Scenario:
         for time in times:
             self.frame(time, frames.REFUSED, frames.NO_CONNECTION, node.encode())
 
-    def fault(self, name, since, until=None, *, drops=()):
+    def fault(self, name, since, until=None, *, drops=(), **did):
         """Add a fault that makes the server close the connections `drops`."""
         number = len(self._events)
-        self._events.append((since, events.FaultBegan(fault=name, number=number)))
+        self._events.append((since, events.FaultBegan(fault=name, number=number, did=did)))
         if until is not None:
             self._events.append((until, events.FaultEnded(fault=name, number=number)))
         self.close(since + 0.005, *drops, by=frames.BY_SERVER)

@@ -51,6 +51,13 @@ def test_an_address_may_be_cached_for_the_stated_time(run, until, end, expected)
     assert ("cached the address" in verdict.why) == (expected == "failed")
 
 
+@pytest.mark.parametrize(("victim", "fails"), [("n1", True), ("n2", False)])
+def test_the_database_works_while_only_its_former_primary_is_down(run, victim, fails):
+    run.fault("kill", 3, 20, node=victim)
+    run.refuse(every(0.2, 3.1, 20))
+    assert (outcome(stuck_verdict(run, 20, 20)) == "failed") is fails
+
+
 def test_a_name_that_moves_back_within_the_cache_time_proves_nothing(run):
     run.calls(every(0.2, 2.2, 5), 1, "SET k v", READONLY)
     run.promote(5, "n1")
