@@ -21,6 +21,8 @@ from harness.verdicts import UNKNOWN, Valid, worst
 # the library's result, which would otherwise be `passed` for a library that duplicates writes.
 SHARED_CHECKS: Final = ("driver", "fresh-cache")
 TIME_TO_RECOVER: Final = "time-to-recover"  # only measures, and never fails
+# The key in a check's evidence of the reason why this run could not have produced its warning.
+UNTESTED: Final = "untested"
 
 
 def with_application_result(results: Results, spec: Spec) -> Results:
@@ -51,8 +53,11 @@ def with_application_result(results: Results, spec: Spec) -> Results:
 
 
 def _fail_on_warnings(name: str, check: Verdict) -> Verdict:
-    """Return a check as failed if it has findings without proof."""
+    """Return a check as failed if it has findings without proof, or unknown if it is untested."""
     findings = [text.removeprefix("possible: ") for text in possible_of(check)]
+    if not findings and check.valid is True and UNTESTED in check.evidence:
+        why = f"--fail-on {name} could not be checked: {check.evidence[UNTESTED]}"
+        return replace(check, valid=UNKNOWN, why=why, headline=why)
     if not findings or check.valid is False:
         return check
     why = f"{'; '.join(findings)} (a warning that fails because of --fail-on {name})"

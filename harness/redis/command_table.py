@@ -28,6 +28,18 @@ NEVER_QUEUED: Final = frozenset({"DISCARD", "EXEC", "MULTI", "QUIT", "RESET", "W
 STREAM_METADATA_WRITES: Final = frozenset(
     {"XACK", "XACKDEL", "XAUTOCLAIM", "XCLAIM", "XDELEX", "XGROUP", "XNACK", "XREADGROUP", "XSETID"}
 )
+# Writes that only remove data or change its TTL, so that they do nothing to a missing key.
+REMOVALS: Final = frozenset(
+    {"DEL", "DELEX", "DELIFEQ", "EXPIRE", "EXPIREAT", "GETDEL", "GETEX", "HDEL", "HGETDEL", "LPOP",
+     "LREM", "LTRIM", "PERSIST", "PEXPIRE", "PEXPIREAT", "RPOP", "SPOP", "SREM", "UNLINK", "XACK",
+     "XDEL", "XTRIM", "ZPOPMAX", "ZPOPMIN", "ZREM", "ZREMRANGEBYLEX", "ZREMRANGEBYRANK",
+     "ZREMRANGEBYSCORE"}
+)  # fmt: skip
+# The positions of the fields in commands that access only a part of a hash.
+HASH_FIELDS: Final[Mapping[str, slice]] = {
+    **dict.fromkeys(("HSET", "HMSET", "HSETNX", "HINCRBY", "HINCRBYFLOAT"), slice(2, None, 2)),
+    **dict.fromkeys(("HGET", "HMGET", "HEXISTS", "HSTRLEN", "HDEL"), slice(2, None)),
+}
 # The position of each blocking pop's timeout, which is in seconds. Other timeouts are in ms.
 BLOCKING_POPS: Final[Mapping[str, int]] = {
     **dict.fromkeys(("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX"), -1),

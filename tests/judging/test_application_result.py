@@ -16,6 +16,8 @@ from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.running.resolution.resolving import check_fail_on
 from harness.spec import APPLICATION, Spec
 from harness.verdicts import UNKNOWN
+from harness.violations.titles import CLIENT_TITLES
+from tests.conftest import ROOT
 from tests.support.application_results import GUIDE, client_check, exit_check, results_of
 from tests.support.exploration import random_for, seeds
 
@@ -161,3 +163,9 @@ def test_headline_of_a_valid_run_admits_lost_writes(name, evidence, headline):
     results = Results(valid=True, why="", expect="valid", claims=claims)
     results = with_application_result(with_headlines(results, Recorded(History())), Spec())
     assert results.headline == headline
+
+
+@pytest.mark.parametrize("page", ["application-reference.md", "workloads.md"])
+def test_the_reference_lists_every_check_that_can_warn(page):
+    text = (ROOT / "docs/reference" / page).read_text()
+    assert [name for name in CLIENT_TITLES.keys() - {APPLICATION} if f"`{name}`" not in text] == []

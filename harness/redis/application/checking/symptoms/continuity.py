@@ -6,16 +6,18 @@ from bisect import bisect_left
 from collections.abc import Iterator
 from itertools import pairwise
 from statistics import median_low
-from typing import Final
+from typing import Any, Final
 
 from harness.checkers.verdict import Verdict
 from harness.history.client_activity import ClientActivity
 from harness.history.recorded import Recorded
 from harness.history.session_continuity import SESSIONS, SessionContinuity
+from harness.judging.application_result import UNTESTED
 from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
 from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, Recovery
 
 MIN_INCREASES: Final = 3  # a pool commonly grows during the first faults
+_TOO_FEW_FAULTS: Final = f"a leak is visible only in a run with at least {MIN_INCREASES} faults"
 
 
 class _ContinuityCheck(ClientCheck):
@@ -61,7 +63,7 @@ class ConnectionLeak(_ContinuityCheck):
     relies_on = ()  # the check only warns, so it has no failure to hide
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
-        starts = sorted(fault.since for fault in recovery.faults if fault.since < recovery.until)
+        starts = _fault_starts(recovery)
         levels = [self._settled_count(*span) for span in pairwise([0, *starts, recovery.until])]
         rises = [after > before for before, after in pairwise(levels)]
         is_steady = sum(rises) >= max(MIN_INCREASES, len(rises) / 2) and any(rises[-2:])
@@ -80,6 +82,14 @@ class ConnectionLeak(_ContinuityCheck):
         return median_low(samples[index - 1][1] if index else 0 for index in indexes)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
-        if len(recovery.faults) < MIN_INCREASES:
-            return f"a leak is visible only in a run with at least {MIN_INCREASES} faults"
+        if len(_fault_starts(recovery)) < MIN_INCREASES:
+            return _TOO_FEW_FAULTS
         return "open connections did not accumulate with the faults"
+
+    def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
+        return {UNTESTED: _TOO_FEW_FAULTS} if len(_fault_starts(recovery)) < MIN_INCREASES else {}
+
+
+def _fault_starts(recovery: Recovery) -> list[int]:
+    """Return the start times of the faults that began while the application ran."""
+    return sorted(fault.since for fault in recovery.faults if fault.since < recovery.until)

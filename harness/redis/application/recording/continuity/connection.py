@@ -6,7 +6,13 @@ import math
 from typing import Final
 
 from harness.redis.application.recording import frames
-from harness.redis.application.recording.continuity.state import WRITES, Write, keys_of
+from harness.redis.application.recording.continuity.state import (
+    WRITES,
+    Write,
+    fields_of,
+    keys_of,
+    writes_of,
+)
 from harness.redis.application.recording.continuity.tracker import (
     MAX_ENTRIES,
     MAX_FIRST_WRITES,
@@ -39,20 +45,23 @@ class ConnectionContinuity:
         state, reply = self._state, exchange.reply
         if reply == b"+QUEUED\r\n" or (reply is None and name in WRITES):
             if state.queued is not None and name in WRITES and len(state.queued) < MAX_ENTRIES:
-                state.queued += [Write(name, key) for key in keys_of(name, exchange.words)]
+                state.queued += writes_of(name, exchange.words)
         elif name in _STATEFUL:
             self._change_state(exchange, database)
         elif reply is None or reply[0] in b"-!":
             return
         elif name in WRITES:
             for write in _executed_writes(exchange):
-                tracker.wrote(state, write.key, database, exchange)
+                tracker.wrote(state, write, database, exchange)
                 if not state.last_transaction and len(self._first_writes) < MAX_FIRST_WRITES:
                     self._first_writes.append(write)
         elif tracker.watchers:
             for key in keys_of(name, exchange.words):
                 if key in state.watched:
                     state.watched[key] = exchange.returned
+                    read = state.read_fields.setdefault(key, set())
+                    fields = fields_of(name, exchange.words)
+                    read.update(fields if fields and len(read) < MAX_ENTRIES else [None])
                 elif key in tracker.watchers and len(state.reads) < MAX_ENTRIES:
                     state.reads[key] = exchange.returned
 
@@ -122,7 +131,7 @@ def _executed_writes(exchange: Exchange) -> list[Write]:
     name, reply = exchange.name, exchange.reply
     if exchange.traces is not None:
         commands = [(words[0].upper(), words) for trace in exchange.traces for words in trace]
-        return [Write(n, key) for n, words in commands if n in WRITES for key in keys_of(n, words)]
+        return [write for n, words in commands if n in WRITES for write in writes_of(n, words)]
     if reply in _NULLS or (reply == b":0\r\n" and name.endswith(b"NX")):
         return []
-    return [Write(name, key) for key in keys_of(name, exchange.words)]
+    return writes_of(name, exchange.words)

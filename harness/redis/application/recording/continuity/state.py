@@ -13,25 +13,30 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, NamedTuple
 
-from harness.redis.command_table import COMMANDS, KeySpec
+from harness.redis.command_table import COMMANDS, HASH_FIELDS, REMOVALS, KeySpec
 from harness.redis.resp import Command
 
 MAX_UPDATES: Final = 16
 MAX_PATTERN_BYTES: Final = 200
 WRITES: Final = frozenset(name.encode() for name in COMMANDS.named("write"))
+REMOVING: Final = frozenset(name.encode() for name in REMOVALS)
+_FIELDS: Final = {name.encode(): positions for name, positions in HASH_FIELDS.items()}
 _SINGLE_KEY: Final = frozenset(n.encode() for n, c in COMMANDS.items() if c.keys == (KeySpec(),))
 _IDENTIFIER: Final = re.compile(rb"(?=[A-Za-z_-]*[\dA-Z])[\w-]{20,}|[0-9a-f-]{8,}|\d+")
 
 
 class Write(NamedTuple):
-    """The name of a command that may write, and one of its keys."""
+    """The name of a command that may write, one of its keys, and the hash fields that it names."""
 
     name: bytes
     key: bytes
+    fields: tuple[bytes, ...]
 
 
 # Identifies a transaction in the application's code: its commands, each with a key pattern.
 Signature = frozenset[tuple[bytes, bytes]]
+# Distinguishes transactions with one signature by the patterns of their hash fields.
+Layout = tuple[Signature, frozenset[bytes]]
 
 
 class Update(NamedTuple):
@@ -53,6 +58,7 @@ class ClientState:
         first_database: The database that the handshake selected, which a library restores.
         written: The database in which each key pattern was last written.
         watched: For each watched key, when it was watched or last read.
+        read_fields: For each watched key, the hash fields that were read; None is the whole key.
         reads: When this connection last read the keys that other connections watch.
         updates: The latest writes of other connections to the watched keys.
         queued: The writes of the open transaction; None outside a transaction.
@@ -71,6 +77,7 @@ class ClientState:
     written: dict[bytes, int] = field(default_factory=dict)
     watched: dict[bytes, int] = field(default_factory=dict)
     watched_database: int = 0
+    read_fields: dict[bytes, set[bytes | None]] = field(default_factory=dict)
     reads: dict[bytes, int] = field(default_factory=dict)
     updates: deque[Update] = field(default_factory=lambda: deque(maxlen=MAX_UPDATES))
     queued: list[Write] | None = None
@@ -79,6 +86,22 @@ class ClientState:
     rewatched: int | None = None
     subscriptions: set[bytes] = field(default_factory=set)
     renewed_by: ClientState | None = None
+
+    def depends_on(self, write: Write) -> bool:
+        """Return whether a write to a watched key may change what the client has read."""
+        read = self.read_fields.get(write.key, {None})
+        return not write.fields or None in read or self.has_read_field_of(write)
+
+    def has_read_field_of(self, write: Write) -> bool:
+        return not self.read_fields.get(write.key, set()).isdisjoint(write.fields)
+
+
+def fields_of(name: bytes, words: Command) -> tuple[bytes, ...]:
+    return tuple(words[_FIELDS[name]]) if name in _FIELDS else ()
+
+
+def writes_of(name: bytes, words: Command) -> list[Write]:
+    return [Write(name, key, fields_of(name, words)) for key in keys_of(name, words)]
 
 
 def keys_of(name: bytes, words: Command) -> Sequence[bytes]:
@@ -94,4 +117,9 @@ def pattern_of(key: bytes) -> bytes:
 
 
 def signature_of(writes: Sequence[Write]) -> Signature:
-    return frozenset((name, pattern_of(key)) for name, key in writes)
+    return frozenset((write.name, pattern_of(write.key)) for write in writes)
+
+
+def layout_of(writes: Sequence[Write]) -> Layout:
+    fields = frozenset(pattern_of(each) for write in writes for each in write.fields)
+    return signature_of(writes), fields

@@ -19,10 +19,13 @@ from harness.history.session_continuity import SESSIONS, LostState, SessionConti
 from harness.redis.application.recording.activity.queues import name_text
 from harness.redis.application.recording.activity.spans import Clock
 from harness.redis.application.recording.continuity.state import (
+    REMOVING,
     ClientState,
+    Layout,
     Signature,
     Update,
     Write,
+    layout_of,
     pattern_of,
     signature_of,
 )
@@ -96,9 +99,12 @@ class ContinuityTracker:
         self._broken: dict[int, ClientState] = {}
         # By key pattern and database, when the newest connection that wrote there was opened.
         self._writers: dict[bytes, dict[int, int]] = {}
+        self._stored: dict[bytes, set[int]] = {}  # the databases in which a key pattern got data
         self._changes: dict[bytes, list[_DatabaseChange]] = {}  # by key pattern
         self._guarded: set[Signature] = set()  # transactions that committed under WATCH
         self._unguarded: Counter[Signature] = Counter()  # the others, unless they were suspected
+        self._layouts: set[Layout] = set()  # of the transactions that were not suspected
+        self._unrenewed: dict[bytes, set[ClientState]] = {}  # ended subscribers, by channel
         self._suspicions: list[Suspicion] = []
         self._is_incomplete = False
         self._count, self._sample_ns = 0, 50_000_000
@@ -113,10 +119,13 @@ class ContinuityTracker:
 
     def ended(self, state: ClientState, time: int) -> None:
         state.ended = time
+        for channel in state.subscriptions:
+            self._unrenewed.setdefault(channel, set()).add(state)
         self._change_count(-1, time)
 
     def revived(self, state: ClientState, time: int) -> None:
         state.ended, state.broken = None, False
+        self._expect_no_renewal(state)
         self._change_count(+1, time)
 
     def closed(self, state: ClientState) -> None:
@@ -128,10 +137,12 @@ class ContinuityTracker:
             self._broken[state.number] = state
         else:
             self.unwatch(state)
+            self._expect_no_renewal(state)
         if len(self._broken) > MAX_BROKEN:
             oldest = self._broken.pop(next(iter(self._broken)))
             self._is_incomplete |= state.opened < (oldest.ended or 0)  # they broke together
             self.unwatch(oldest)
+            self._expect_no_renewal(oldest)
 
     def _change_count(self, change: int, time: int) -> None:
         self._count += change
@@ -165,9 +176,12 @@ class ContinuityTracker:
 
     # --- the selected database
 
-    def wrote(self, state: ClientState, key: bytes, database: int, exchange: Exchange) -> None:
-        for watcher in self.watchers.get(key, ()):
-            if watcher is not state and watcher.watched_database == database:
+    def wrote(self, state: ClientState, write: Write, database: int, exchange: Exchange) -> None:
+        key, is_removal = write.key, write.name in REMOVING
+        is_no_op = exchange.name in REMOVING and exchange.reply == b":0\r\n"
+        for watcher in () if is_no_op else self.watchers.get(key, ()):
+            is_rival = watcher is not state and watcher.watched_database == database
+            if is_rival and watcher.depends_on(write):
                 update = Update(key, state.number, exchange.called, exchange.returned)
                 watcher.updates.append(update)
         pattern = pattern_of(key)
@@ -176,8 +190,12 @@ class ContinuityTracker:
                 self._is_incomplete = any(old.written for old in self._broken.values())
             return
         writers = self._writers.setdefault(pattern, {})
-        if writers and database not in writers and pattern not in state.written:
+        # A clean-up of a database does not show that the application stores these keys there.
+        usual = writers if is_removal else self._stored.get(pattern, writers)
+        if usual and database not in usual and state.written.get(pattern, database) == database:
             self._compare_databases(state, key, database, exchange.called)
+        if not is_removal:
+            self._stored.setdefault(pattern, set()).add(database)
         state.written[pattern] = database
         writers[database] = max(writers.get(database, 0), state.opened)
         for change in self._changes.get(pattern, ()):
@@ -189,7 +207,8 @@ class ContinuityTracker:
         for old in self._predecessors(new):
             home = old.written.get(pattern)
             # Any other database than the default or that of the handshake was chosen on purpose.
-            if not home or not (new.first_database is None or database == old.first_database):
+            is_chosen = new.first_database is not None and database != old.first_database
+            if not home or home == database or is_chosen:
                 continue
             newest = self._writers[pattern][home]
             change = _DatabaseChange(
@@ -223,12 +242,14 @@ class ContinuityTracker:
             if not self.watchers[key]:
                 del self.watchers[key]
         state.watched.clear()
+        state.read_fields.clear()
         state.updates.clear()
 
     def committed(
         self, state: ClientState, writes: Sequence[Write], database: int, exchange: Exchange
     ) -> None:
-        signature = signature_of(writes)
+        layout = layout_of(writes)
+        signature, found = layout[0], None
         if state.watched:
             if signature not in self._guarded and len(self._guarded) < MAX_ENTRIES:
                 self._guarded.add(signature)
@@ -244,8 +265,10 @@ class ContinuityTracker:
             else:
                 if signature in self._unguarded or len(self._unguarded) < MAX_ENTRIES:
                     self._unguarded[signature] += 1
+        if found is None and len(self._layouts) < MAX_ENTRIES:
+            self._layouts.add(layout)
         for write in writes:
-            self.wrote(state, write.key, database, exchange)
+            self.wrote(state, write, database, exchange)
 
     def _interrupted_before(self, new: ClientState) -> Iterator[ClientState]:
         """Yield the predecessors since whose end `new` has finished no transaction."""
@@ -255,6 +278,13 @@ class ContinuityTracker:
 
     def _knows_all_transactions(self) -> bool:
         return self._has_room(max(len(self._guarded), len(self._unguarded)))
+
+    def _has_other_fields(self, layout: Layout) -> bool:
+        """Return whether a transaction only resembles a known one, as an error handler's may."""
+        if not layout[1] or layout in self._layouts:
+            return False
+        self._is_incomplete |= len(self._layouts) >= MAX_ENTRIES
+        return True
 
     def _lost_watch(
         self, old: ClientState, new: ClientState, writes: Sequence[Write], commit: Exchange
@@ -270,11 +300,14 @@ class ContinuityTracker:
             return None
         if not is_known and (self._guarded or not is_related):
             return None
+        layout = layout_of(writes)
+        continues = any(map(old.has_read_field_of, writes)) or layout == layout_of(old.queued or ())
 
         def precedents() -> int:
             # The application's first transaction is only recognized by later ones.
             needs_watch = is_known or signature in self._guarded
-            return self._unguarded[signature] if needs_watch else ROUTINE_COUNT
+            is_other = not continues and self._has_other_fields(layout)
+            return max(self._unguarded[signature], is_other) if needs_watch else ROUTINE_COUNT
 
         what = f"committed without its WATCH of {name_text(next(iter(old.watched)))}"
         for update in old.updates:
@@ -297,8 +330,9 @@ class ContinuityTracker:
         if not self._knows_all_transactions() or not is_known:
             return None
         what = f"committed {_describe(writes[0])} without {_describe(old.queued[0])}"
+        harmed = not self._has_other_fields(layout_of([*old.queued, *writes]))
         return Suspicion(
-            "transaction", old, new, commit.called, what, True, lambda: self._unguarded[part]
+            "transaction", old, new, commit.called, what, harmed, lambda: self._unguarded[part]
         )
 
     def exec_without_multi(self, new: ClientState, ran: Sequence[Write], commit: Exchange) -> None:
@@ -319,17 +353,20 @@ class ContinuityTracker:
     # --- subscriptions
 
     def subscribed(self, state: ClientState, channel: bytes, *, is_pattern: bool) -> None:
-        if len(state.subscriptions) < MAX_ENTRIES:
-            state.subscriptions.add(channel)
-        for old in (*self._broken.values(), *self._open.values()):
-            if old.ended is None or old is state:
-                continue
-            renewed = old.subscriptions & {channel}
-            if is_pattern:
-                renewed |= {each for each in old.subscriptions if fnmatchcase(each, channel)}
-            if renewed:
-                old.subscriptions -= renewed
+        covered = [c for c in self._unrenewed if fnmatchcase(c, channel)] if is_pattern else []
+        for renewed in (channel, *covered):
+            for old in self._unrenewed.pop(renewed, set()) - {state}:
+                old.subscriptions.discard(renewed)
                 old.renewed_by = state if old.subscriptions else None
+        if state.ended is None and len(state.subscriptions) < MAX_ENTRIES:
+            state.subscriptions.add(channel)
+
+    def _expect_no_renewal(self, state: ClientState) -> None:
+        for channel in state.subscriptions:
+            if subscribers := self._unrenewed.get(channel):
+                subscribers.discard(state)
+                if not subscribers:
+                    del self._unrenewed[channel]
 
     def _partial_renewals(self) -> Iterator[Suspicion]:
         for old in self._broken.values():

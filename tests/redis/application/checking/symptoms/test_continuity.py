@@ -1,9 +1,12 @@
 """Clients that lose their session state fail with evidence of harm; their correct twins pass."""
 
+import time
+
 import pytest
 
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.continuity import tracker
+from harness.spec import Spec
 from tests.redis.application.checking.symptoms.scenario import (
     JOB,
     OK,
@@ -12,6 +15,7 @@ from tests.redis.application.checking.symptoms.scenario import (
     Scenario,
     outcome,
 )
+from tests.support.application_results import results_of
 from tests.support.exploration import random_for, seeds
 
 QUEUED, NO_MULTI = b"+QUEUED\r\n", b"-ERR EXEC without MULTI\r\n"
@@ -208,3 +212,93 @@ def test_connections_that_accumulate_are_a_warning(run, limit, result):
         if len(pool) > limit:
             run.close(run.tick(), pool.pop(0))
     assert run.result("connection-leak") == result
+
+
+@pytest.mark.parametrize(
+    ("faults", "fail_on", "code"),
+    [(2, "connection-leak", 2), (3, "connection-leak", 0), (2, "stuck", 0)],
+)
+def test_forbidding_leaks_needs_enough_faults(run, faults, fail_on, code):
+    run.open("SET k 1")
+    for start in (*range(1, faults + 1), 11):  # the last fault follows the application's exit
+        run.fault("pause", start, start + 0.2)
+    spec = Spec(application="app", fail_on=(fail_on,))
+    assert results_of(spec, True, **run.verdicts(10)).exit_code == code
+
+
+@pytest.mark.parametrize(
+    ("read", "rival", "field", "result"),
+    [
+        ("HGET h total", "HSET h total 5", "total", "failed"),
+        ("HGET h total", "DEL h", "total", "failed"),
+        ("HGET h alice", "HINCRBY h alice 1", "alice", "failed"),
+        ("HMGET h total limit", "HSET h limit 0", "total", "failed"),
+        ("HGETALL h", "HSET h limit 0", "total", "failed"),
+        ("HGET h total", "HSET h newest 5", "total", "possible"),
+        ("HGET h total", "HSET h total 5", "error", "possible"),
+        ("HGETALL h", "HSET h error 5", "error", "possible"),
+    ],
+)
+def test_a_lost_watch_distinguishes_the_fields_of_a_hash(run, read, rival, field, result):
+    old = run.open("WATCH h")
+    run.commit(old, "HSET h total 1")
+    run.send(old, "WATCH h", read)
+    run.interrupt(old)
+    run.open(rival, *["HSET h heartbeat 1"] * 20)
+    run.commit(run.open(), f"HSET h {field} 2")
+    assert run.result() == result
+
+
+@pytest.mark.parametrize(("field", "result"), [("total", "failed"), ("error", "possible")])
+def test_a_partial_transaction_has_the_fields_of_the_whole(run, field, result):
+    old = run.open()
+    run.commit(old, "SET k 1", "HSET h total 1")
+    run.send(old, "MULTI")
+    run.send(old, "SET k 2", reply=QUEUED)
+    run.interrupt(old)
+    run.commit(run.open(), f"HSET h {field} 2")
+    assert run.result() == result
+
+
+@pytest.mark.parametrize(("reply", "result"), [(ONE, "failed"), (b":0\r\n", "possible")])
+def test_removing_nothing_is_no_concurrent_update(run, reply, result):
+    old = run.open("WATCH k")
+    run.commit(old, "SET k 1")
+    run.send(old, "WATCH k")
+    run.interrupt(old)
+    run.send(run.open(), "DEL k", reply=reply)
+    run.commit(run.open(), "SET k 2")
+    assert run.result() == result
+
+
+@pytest.mark.parametrize("in_transaction", [False, True])
+@pytest.mark.parametrize("clean_up", ["DEL k", "EXPIRE k 1", "HDEL k f"])
+@pytest.mark.parametrize(
+    ("after", "result"),
+    [(["SET k 1"], "failed"), (["DEL k", "SET k 1"], "failed"), (["DEL k"], "passed"),
+     (["SELECT 3", "SET k 1"], "passed")],
+)  # fmt: skip
+def test_a_clean_up_hides_no_wrong_database(run, in_transaction, clean_up, after, result):
+    old = run.open("SELECT 3", "SET k 1")
+    if in_transaction:
+        run.commit(run.open(), clean_up)
+    else:
+        run.send(run.open(), clean_up, reply=b":0\r\n")
+    run.send(old, "SET k 2")  # the clean-up ran alongside this connection, so it is no successor
+    run.interrupt(old)
+    run.open(*after)
+    assert run.result() == result
+
+
+@pytest.mark.parametrize("have_ended", [False, True])
+def test_the_cost_of_a_subscription_is_independent_of_other_connections(have_ended):
+    def cpu_time(connections):
+        tracked, start = tracker.ContinuityTracker(), time.thread_time()
+        for number in range(connections):
+            state = tracked.opened(number, 0)
+            tracked.subscribed(state, b"%d" % number, is_pattern=False)
+            if have_ended:
+                tracked.ended(state, 1)
+        return time.thread_time() - start
+
+    assert min(cpu_time(5_000) for _ in range(3)) < 10 * sum(cpu_time(10) for _ in range(500))
