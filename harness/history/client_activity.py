@@ -175,6 +175,7 @@ class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         added: When the item's payload was first added.
         may_recover: The traffic suggests that the application can do without the delivery.
+        command: The command that took the item, if any, on `connection` to `node`.
     """
 
     key: str
@@ -183,6 +184,9 @@ class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):
     since: int
     until: int
     may_recover: bool = False
+    command: str = ""
+    connection: int = 0
+    node: str = ""
 
 
 class ItemSummary(msgspec.Struct, frozen=True, kw_only=True):
@@ -200,7 +204,7 @@ class ItemSummary(msgspec.Struct, frozen=True, kw_only=True):
 
 
 # Why a subscription delivered nothing: the server ended it, the client closed its connection
-# without unsubscribing, or the connection stayed open but received nothing.
+# without unsubscribing, or the connection stayed open but received no message.
 GapCause = Literal["dropped", "closed", "silent"]
 
 
@@ -214,6 +218,7 @@ class SubscriptionGap(msgspec.Struct, frozen=True, kw_only=True):
         retried: How long after `since` the application last tried in vain to subscribe.
         missed: The number of messages that the application published to the channel in the gap.
         last_missed: When the last of those messages was published.
+        may_recover: Most of a sample of those messages reached a client in other replies.
     """
 
     command: str
@@ -224,6 +229,7 @@ class SubscriptionGap(msgspec.Struct, frozen=True, kw_only=True):
     retried: int = 0
     missed: int = 0
     last_missed: int | None = None
+    may_recover: bool = False
 
 
 class CommandActivity(msgspec.Struct, frozen=True, kw_only=True):

@@ -185,6 +185,7 @@ class _Connection:
         if activity is not None and (
             reply is None
             or exchange.returned >= activity.skip_until.get(exchange.name, 0)
+            or activity.sightings.wanted
             or reply[0] in b"-!"
         ):
             activity.exchange(exchange, self._session.database)

@@ -63,14 +63,18 @@ class LostItems(_ItemCheck):
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         groups = defaultdict(list)
         for item, fault in _losses(activity, recovery):
-            groups[item.key, item.fate, _is_proven(item, recovery)].append((item.until, fault))
+            groups[item.key, item.fate, _is_proven(item, recovery)].append((item, fault))
         for (key, fate, proven), found in groups.items():
-            time, fault = min(found)
+            first, fault = min(found, key=lambda each: each[0].until)
+            where = f"first at {secs(first.until)}"
+            if first.command:
+                where += f" by {first.command} on connection {first.connection} to {first.node}"
+            harm = "reached no client" if proven else "may have reached no client"
             sentence = (
-                f"{format_count(len(found), 'item')} of {key} reached no client: "
-                f"{_EXPLANATIONS[fate]} (first at {secs(time)}, around the {fault.name} fault)"
+                f"{format_count(len(found), 'item')} of {key} {harm}: "
+                f"{_EXPLANATIONS[fate]} ({where}, around the {fault.name} fault)"
             )
-            yield symptom(sentence, time, 0, proven=proven, allowed_ns=0)
+            yield symptom(sentence, first.until, 0, proven=proven, allowed_ns=0)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         return "no item was lost between a queue and its consumers in a fault"

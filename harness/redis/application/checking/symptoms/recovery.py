@@ -11,7 +11,7 @@ from harness.history import client_activity
 from harness.history.application_events import ApplicationEnded
 from harness.history.client_activity import ClientActivity
 from harness.history.events import Primaries, RolesSeen
-from harness.history.faults import has_tag
+from harness.history.faults import has_tag, may_stop_processes
 from harness.history.recorded import Recorded
 
 SECOND_NS: Final = 1_000_000_000
@@ -29,10 +29,6 @@ POLL_DELAY_NS: Final = SECOND_NS // 2
 # Faults after whose injection new connections work at once, even if they are healed much later.
 _MOMENTARY: Final = frozenset(
     {"endpoint-move", "failover", "half-open", "reset", "restart", "server-failover", "takeover"}
-)
-# Faults that cannot make the database lose a write, except by causing a promotion.
-_KEEPING_DATA: Final = frozenset(
-    {"client-pause", "command", "debug-sleep", "half-open", "lossy", "pause", "reset", "slow"}
 )
 # What a client does this shortly before the application ends may be part of its shutdown.
 SHUTDOWN_NS: Final = 2 * SECOND_NS
@@ -181,11 +177,10 @@ class Recovery:
         """Yield the intervals at whose end the database may lack earlier writes."""
         yield from ((each.time - POLL_DELAY_NS, each.time) for each in self.promotions)
         for fault in self.faults:
-            if fault.name.startswith("partition") or fault.name in _KEEPING_DATA:
-                if any(fault.since <= each.time <= fault.healed for each in self.promotions):
-                    yield fault.since, fault.healed + AFTERMATH_NS  # two nodes accepted writes
-            else:
+            if may_stop_processes(fault.name) or has_tag(fault.name, "hands-over"):
                 yield fault.since, fault.down_until
+            elif any(fault.since <= each.time <= fault.healed for each in self.promotions):
+                yield fault.since, fault.healed + AFTERMATH_NS  # two nodes accepted writes
 
     def has_caught_up(self, since: int, resumed: int | None) -> bool:
         """Return whether a client resumed its work after a delay that a long backoff explains."""

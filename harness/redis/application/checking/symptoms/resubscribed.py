@@ -61,12 +61,15 @@ def _symptom_of(gap: SubscriptionGap, recovery: Recovery, comeback: int) -> Symp
     how = {
         "dropped": f"it was dropped at {secs(gap.since)}",
         "closed": f"the client closed its connection at {secs(gap.since)}, perhaps on purpose",
-        "silent": f"its connection received nothing after {secs(gap.since)}",
+        "silent": f"its connection received no message after {secs(gap.since)}",
     }[gap.cause]
     missed = f", and missed {format_count(gap.missed, 'message')}" if gap.missed else ""
+    if gap.may_recover:
+        missed += ", whose content clients read in other replies"
     # Without messages, the application may simply have finished with the channel.
     proven = (
         gap.cause != "closed"
+        and not gap.may_recover
         and not recovery.has_caught_up(gap.since, gap.renewed)
         and gap.missed >= MIN_MISSED
         and duration_ns(gap.since, gap.last_missed or 0) >= grace

@@ -69,11 +69,12 @@ class ConnectionActivity:
 
     Attributes:
         skip_until: By command name, the time before which successful replies need not be passed to
-            `exchange`.
+            `exchange`, unless `sightings` is searching for a payload.
     """
 
     def __init__(self, tracker: ActivityTracker, source: Source) -> None:
         self.skip_until = tracker.skip_until[source.node]
+        self.sightings = tracker.ledger.sightings
         self._counted_until = tracker.counted_until[source.node]
         self._tracker, self._source = tracker, source
         tracker.connections[source.node] += 1
@@ -138,8 +139,8 @@ class ConnectionActivity:
         if name in SCRIPT_CALLS:
             kind = _label(exchange)
             self._script(traces)
-        elif name in PUBLISH_COMMANDS and len(exchange.words) > 1:
-            tracker.subscriptions.published(name, exchange.words[1], attempt.called)
+        elif name in PUBLISH_COMMANDS and len(exchange.words) > 2:
+            tracker.subscriptions.published(name, exchange.words, attempt.called)
         time = attempt.returned
         if time < self._counted_until.get(kind, 0):
             return
@@ -154,8 +155,8 @@ class ConnectionActivity:
     def _script(self, traces: Sequence[Trace] | None) -> None:
         for trace in traces or ():
             for words in trace:
-                if (name := words[0].upper()) in PUBLISH_COMMANDS and len(words) > 1:
-                    self._tracker.subscriptions.published(name, words[1], self._attempt.called)
+                if (name := words[0].upper()) in PUBLISH_COMMANDS and len(words) > 2:
+                    self._tracker.subscriptions.published(name, words, self._attempt.called)
 
     def _succeeded(self, exchange: Exchange, *, write: bool) -> None:
         tracker, source, label = self._tracker, self._source, _label(exchange)

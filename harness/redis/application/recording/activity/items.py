@@ -19,7 +19,9 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.history.client_activity import MIN_GRACE_NS, Fate, ItemIncident, QueueActivity
+from harness.redis.application.recording.activity.queue_commands import Step
 from harness.redis.application.recording.activity.queues import Call, Consumers, name_text
+from harness.redis.application.recording.activity.sightings import Sample, Search
 from harness.redis.application.recording.activity.spans import Clock
 
 MAX_ARRIVALS: Final = 100
@@ -46,7 +48,11 @@ class Item(msgspec.Struct):
         early: The copies that were taken before the reply to their addition was recorded.
         is_resent: The payload was added again while its only copy was in transit.
         is_scripted: A script added the payload.
-        has_backup: A script may have stored the payload elsewhere, or a client read it elsewhere.
+        has_backup: A script may have stored the payload elsewhere.
+        prefix: The start of the payload, while a search may need it.
+        search: The search for the payload in other replies, if a copy may be lost.
+        reader: The connection that last read a copy without removing it.
+        taken_by: The command that last took a copy.
         holder: The account of the key that keeps a copy in transit, such as a move's destination.
         groups: The consumer groups that received the stream entry.
     """
@@ -64,6 +70,10 @@ class Item(msgspec.Struct):
     is_resent: bool = False
     is_scripted: bool = False
     has_backup: bool = False
+    prefix: bytes = b""
+    search: Search | None = None
+    reader: int | None = None
+    taken_by: bytes = b""
     holder: Account | None = None
     groups: tuple[bytes, ...] = ()
 
@@ -81,14 +91,19 @@ class Account:
         held: The items that are held.
         is_queue: A client tried to take items, or removed all the items that it had read.
         is_popped: A client tried to take items.
-        is_ranking: The key is used as a leaderboard.
+        is_ranking: The key is read or updated like a leaderboard.
+        is_emptied: A pop emptied the key or waited for items, unlike one that trims a leaderboard.
         is_exact: Every removal is known by its payload.
-        is_retired: The application deleted the queue, and has not consumed from it since.
+        is_retired: The application destroyed the stream's last group, and has not read since.
         node: The node that last added an item.
         drained: Items that were added before this time no longer wait.
         untraced: When a script whose commands are unknown last named the key.
         omitted: The items that were forgotten before the key was known to be a queue.
         horizon: The highest score that the last poll requested.
+        sample: Payloads that were taken and acknowledged. A retry repeats the ids of the others.
+        last_read: The command that last read new items.
+        poll: The command with which consumers read items before they remove them.
+        reading: By connection, the read whose reply is in transit, and the digests in that reply.
         groups: When each consumer group last read.
         unanswered: The pops whose replies were not recorded.
         final: The digests that the final read found; None if it did not read the key.
@@ -101,12 +116,16 @@ class Account:
         self.stored: OrderedDict[int, Item] = OrderedDict()
         self.held: dict[int, Item] = {}
         self.is_queue = self.is_ranking = self.is_stream = self.is_retired = False
-        self.is_exact, self.is_popped = True, False
+        self.is_exact, self.is_popped, self.is_emptied = True, False, False
         self.node = ""
         self.drained = self.untraced = self.received = self.omitted = 0
         self.horizon = math.inf
         self.groups: dict[bytes, int] = {}
-        self.unanswered: list[Call] = []
+        self.unanswered: list[tuple[bytes, Call]] = []
+        self.sample = Sample()
+        self.last_read = self.poll = b""
+        self.reading: dict[int, tuple[Step, Counter[int]]] = {}
+        self._read_lead = 0  # the pops of items that had been read, minus the other pops
         self.final: Counter[int] | None = None
         self._waits: list[QueueActivity] = []
         self._ending: tuple[Call, QueueActivity] | None = None
@@ -134,6 +153,27 @@ class Account:
         item.waiting.pop()
         item.held = item.held + 1 if item.score is None else 1
         self.held[item.digest] = item
+
+    def is_poll(self, name: bytes) -> bool:
+        """Return whether consumers read with a command. Other reads may come from a monitor."""
+        return name == self.poll if self.poll else not self.is_popped
+
+    def settle_read(self, item: Item, pop: Call) -> bool:
+        """Return whether a pop only acknowledges an item that its consumer has already read.
+
+        If consumers mostly pop without reading, a read on another connection was a monitor's, and
+        no longer counts as a delivery.
+        """
+        self._read_lead += 1 if item.held else -1
+        if not item.held:
+            return False
+        if self._read_lead > 0:
+            self.poll = self.last_read
+        elif item.received and item.reader not in (None, pop.connection):
+            item.received -= 1
+            self.received -= 1
+            return False
+        return True
 
     def remove(self, item: Item, call: Call) -> Call | None:
         """Remove one copy. If the copy was waiting, return the call that added it."""
@@ -187,15 +227,17 @@ class Account:
 
     def measure_wait(self, call: Call) -> None:
         """Note which items have waited for a call, before that call consumes any."""
-        is_late = self.is_queue and call.called - self.consumers.last >= MIN_GRACE_NS
-        if is_late and (self._ending is None or self._ending[0] is not call):
-            self._ending = call, self._wait(call.called)
+        if not self.is_queue or call.called - self.consumers.last < MIN_GRACE_NS:
+            return
+        if self._ending is not None:  # measure again only if that call's reply may have been lost
+            first = self._ending[0]
+            if first.connection == call.connection or call.called <= first.returned:
+                return
+        self._ending = call, self._wait(call.called)
 
     def progressed(self, name: bytes, call: Call, due: float = math.inf) -> None:
         """Record a consumer's progress. `due` is the due time of the item that it received."""
-        is_late = call.called - self.consumers.last >= MIN_GRACE_NS
-        if is_late and (self._ending is None or self._ending[0].returned < call.called):
-            self.measure_wait(call)
+        self.measure_wait(call)
         if self._ending is not None:
             (first, wait), self._ending, clock = self._ending, None, self._clocks.history
             if wait.waiting:
@@ -209,7 +251,6 @@ class Account:
             wait = self._wait(call.called)
             if wait.waiting:
                 self._waits.append(replace(wait, deleted=self._clocks.history(call.called)))
-        self.is_retired = self.is_queue and not self.held
         for item in list(self.stored.values()):
             self.discard(item)
 
@@ -275,13 +316,13 @@ class Account:
                 if is_passed and self.consumers.first < added.called and not item.in_transit:
                     yield self._incident("skipped", item, added.called, added.returned)
         elif self.final is not None and self.is_exact:
-            pops = sorted(self.unanswered, key=lambda call: call.returned)
+            pops = sorted(self.unanswered, key=lambda pop: pop[1].returned)
             for digest, item in self.stored.items():
                 missing = min(len(item.waiting), item.acknowledged - item.received)
                 for added in item.waiting[: max(0, missing - self.final[digest])]:
-                    if pop := next((each for each in pops if added.called < each.returned), None):
+                    if pop := next((p for p in pops if added.called < p[1].returned), None):
                         pops.remove(pop)
-                        yield self._incident("vanished", item, pop.called, pop.returned)
+                        yield self._loss("vanished", item, *pop)
 
     def _unreceived(self, item: Item) -> Iterator[ItemIncident]:
         left = len(item.waiting) if self.final is None else self.final[item.digest]
@@ -296,14 +337,19 @@ class Account:
                 return
         fate: Fate = "dropped" if holder is None else "stranded"
         for call in item.in_transit[: max(0, max(item.acknowledged, 1) - accounted)]:
-            yield self._incident(fate, item, call.called, call.returned)
+            yield self._loss(fate, item, item.taken_by, call)
+
+    def _loss(self, fate: Fate, item: Item, name: bytes, pop: Call) -> ItemIncident:
+        incident = self._incident(fate, item, pop.called, pop.returned)
+        return replace(incident, command=name.decode(), connection=pop.connection, node=pop.node)
 
     def _incident(self, fate: Fate, item: Item, since: int, until: int) -> ItemIncident:
         clock = self._clocks.history
         may_recover = (
             item.has_backup
             or not item.acknowledged
-            or (item.is_scripted and item.score is not None)
+            or (item.search is not None and item.search.is_found)
+            or (item.score is not None and (item.is_scripted or not self.is_emptied))
             or fate in ("stranded", "skipped")  # the item is still stored
             or self.untraced > until
             or self.consumers.attempts <= 1  # a key for one reply, whose request can be repeated

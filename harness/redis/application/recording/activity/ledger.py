@@ -8,9 +8,11 @@ item, or an acknowledgement, only when that reply is delivered. Each command the
 from __future__ import annotations
 
 import math
-from collections import Counter
+import zlib
+from collections import Counter, deque
 from collections.abc import Callable, Sequence
 from functools import partial
+from itertools import islice
 from typing import Any, Final
 
 import msgspec
@@ -30,10 +32,12 @@ from harness.redis.application.recording.activity.queue_commands import (
     names,
     payloads_popped,
     payloads_read,
+    removed_by,
     strings,
     timeout_ns,
 )
 from harness.redis.application.recording.activity.queues import Call, Failure
+from harness.redis.application.recording.activity.sightings import MAX_PAYLOAD_BYTES, Sightings
 from harness.redis.application.recording.replies import to_resp2_shape
 from harness.redis.command_table import COMMANDS, DATABASE_WRITES
 from harness.redis.resp import Command, decode
@@ -44,6 +48,9 @@ SWEEP_COMMANDS: Final = 20_000  # a settled item is remembered for at least this
 MAX_UNCONSUMED_ITEMS: Final = 50_000  # in all the keys that are not yet known to be queues
 MAX_UNCONSUMED_KEYS: Final = 2_000
 MAX_ANONYMOUS: Final = 1_000  # per stream
+MAX_SUSPECTS: Final = 100  # at each end of a queue, the items that an unanswered pop may have taken
+OVERDUE_NS: Final = 20_000_000  # most replies are delivered sooner, and need no search
+EVICTION_SLOTS: Final = 1 << 20  # keys that share a slot can only cause a needless blind spot
 # The errors that a malformed command in a script, or the reply of a faulty server, can cause.
 _MALFORMED: Final = (LookupError, TypeError, ValueError)
 
@@ -57,10 +64,12 @@ class Ledger:
 
     def __init__(self, clocks: Clocks) -> None:
         self.omitted: Counter[str] = Counter()
+        self.sightings = Sightings()
         self._clocks = clocks
         self._accounts: dict[tuple[int, bytes], Account] = {}
         self._consumed_on: dict[int, set[Account]] = {}  # by open connection
-        self._in_transit: dict[int, Item] = {}
+        self._taken: deque[tuple[int, Account, Item]] = deque()  # in the last `OVERDUE_NS`
+        self._evicted = bytearray(EVICTION_SLOTS)  # marks the keys whose items were forgotten
         self._until_sweep = SWEEP_COMMANDS
         self._now = self._last_sweep = self._untraced = 0
 
@@ -95,7 +104,10 @@ class Ledger:
         """Record a command that the server may have executed, although no reply was recorded."""
         if name in POPS and name not in MOVES:
             for queue in self._queues_of(name, words, call):
-                queue.unanswered.append(call)
+                queue.unanswered.append((name, call))
+                for end in iter(queue.stored.values()), reversed(queue.stored.values()):
+                    for item in islice(end, MAX_SUSPECTS):
+                        self._search(queue, item)
         elif _HANDLERS.get(name) not in (Ledger._push, Ledger._schedule, Ledger._read):
             for key in words[1:]:
                 if account := self._accounts.get((call.database, key)):
@@ -109,9 +121,21 @@ class Ledger:
     def closed(self, connection: int) -> None:
         self._consumed_on.pop(connection, None)
 
-    def is_relevant(self, name: bytes) -> bool:
-        """Return whether a command can have any effect at present."""
-        return bool(self._in_transit) if name in _OTHER_READS else name in _HANDLERS
+    def search_overdue(self, now: float) -> None:
+        """Begin to search other replies for the items whose own reply has not arrived."""
+        while self._taken:
+            taken, account, item = self._taken[0]
+            if item.in_transit:
+                if now - taken < OVERDUE_NS:
+                    return
+                self._search(account, item)
+            self._taken.popleft()
+
+    def _search(self, account: Account, item: Item) -> None:
+        if item.search is None:
+            item.search = self.sightings.start(
+                item.digest, item.prefix, account.sample, account.key
+            )
 
     def read_back(self, database: int, words: Command, reply: bytes) -> None:
         """Record the final read of a whole key."""
@@ -124,6 +148,7 @@ class Ledger:
     def _account(self, call: Call, key: bytes) -> Account:
         if (account := self._accounts.get((call.database, key))) is None:
             account = self._accounts[call.database, key] = Account(key, self._clocks)
+            account.omitted = self._evicted[zlib.crc32(key) % EVICTION_SLOTS]
         return account
 
     def _queues_of(self, name: bytes, words: Command, call: Call) -> list[Account]:
@@ -133,6 +158,7 @@ class Ledger:
         accounts = [self._account(call, key) for key in keys]
         for account in accounts:
             account.is_queue = account.is_popped = True
+            account.is_emptied |= name.startswith(b"B")
         return accounts
 
     # --- adding
@@ -140,7 +166,9 @@ class Ledger:
     def _add(self, step: Step, account: Account, payload: bytes, score: float | None) -> None:
         item = account.add(hash(payload), step.call, score)
         item.is_scripted = step.script is not None
-        step.receipts.append(partial(_acknowledge, item))
+        if account.is_popped and not account.is_stream:
+            item.prefix = payload[:MAX_PAYLOAD_BYTES]
+        step.receipts.append(partial(_acknowledge, account, item, payload))
 
     def _push(self, step: Step) -> None:
         account = self._account(step.call, step.words[1])
@@ -180,6 +208,7 @@ class Ledger:
             account.consumers.failed(step.name, Failure(call.returned, call.returned))
         else:
             account.drained = max(account.drained, call.called)
+            account.is_emptied |= not account.stored
             self._progress(step, account)
 
     def _pop(self, step: Step) -> None:
@@ -196,16 +225,16 @@ class Ledger:
                 step.receipts.append(partial(self._progress, step, account))
             else:
                 for payload in payloads:
-                    self._take(step, account, account.item(hash(payload), step.call))
+                    self._take(step, account, payload)
 
     def _pop_in_script(self, step: Step, script: Script, account: Account) -> None:
         """Take the items that the script returned. Otherwise assume that it removed the oldest."""
         count = int(step.words[-1]) if step.words[2:] and step.words[-1].isdigit() else 1
-        returned = [each for each in map(hash, strings(script.reply)) if each in account.stored]
+        returned = [each for each in strings(script.reply) if hash(each) in account.stored]
         account.is_exact = False
         if returned:
-            for digest in returned[:count]:
-                self._take(step, account, account.items[digest])
+            for payload in returned[:count]:
+                self._take(step, account, payload)
         else:
             self._progress(step, account)
             for _ in range(min(count, len(account.stored))):
@@ -214,10 +243,14 @@ class Ledger:
                 if step.name in MOVES:
                     self._account(step.call, step.words[2]).add(item.digest, step.call)
 
-    def _take(self, step: Step, account: Account, item: Item) -> None:
-        call, was_read = step.call, item.held > 0
+    def _take(self, step: Step, account: Account, payload: bytes) -> None:
+        call, item = step.call, account.item(hash(payload), step.call)
+        was_read = account.settle_read(item, call)
+        if item.acknowledged > item.received:
+            account.sample.add(payload)
         account.measure_wait(call)
         added = account.remove(item, call)
+        account.is_emptied |= added is not None and not account.stored
         if step.name in MOVES:
             item.holder = self._account(call, step.words[2])
             item.holder.add(item.digest, call)
@@ -228,13 +261,17 @@ class Ledger:
         if step.script is not None:
             item.has_backup = any(may_store(words) for words in step.script.commands)
         item.in_transit.append(call)
-        self._in_transit[item.digest] = item
+        item.taken_by, item.prefix = step.name, payload[:MAX_PAYLOAD_BYTES]
+        if item.holder is None:
+            self._taken.append((call.returned, account, item))
         step.receipts.append(partial(self._receive, step, account, item, added))
 
     def _receive(self, step: Step, account: Account, item: Item, added: Call | None) -> None:
         item.in_transit.remove(step.call)
         if not item.in_transit:
-            self._in_transit.pop(item.digest, None)
+            if item.search is not None:
+                self.sightings.stop(item.search)
+            item.search, item.prefix = None, b""
         item.received += 1
         account.received += 1
         self._progress(step, account, account.due(item, added) if added else math.inf)
@@ -250,14 +287,15 @@ class Ledger:
         elif b"SCORE" in step.name or b"BYSCORE" in map(bytes.upper, words[4:]):
             account.horizon = max(float(bound.lstrip(b"(")) for bound in words[2:4])
         if step.script is None:
-            payloads = payloads_read(step.name, words, step.reply)
-            step.receipts.append(partial(self._show, step, account, Counter(map(hash, payloads))))
-            self._read_elsewhere(step)
+            shown = Counter(map(hash, payloads_read(step.name, words, step.reply)))
+            step.receipts.append(partial(self._show, step, account, shown))
+            account.reading[step.call.connection] = step, shown
         elif step.name.startswith(b"Z"):
             self._progress(step, account)
 
     def _show(self, step: Step, account: Account, digests: Counter[int]) -> None:
         """Record that a client has received items without removing them."""
+        account.reading.pop(step.call.connection, None)
         unread = [
             item
             for digest, count in digests.items()
@@ -266,21 +304,18 @@ class Ledger:
         due = min((account.due(item, item.waiting[-1]) for item in unread), default=math.inf)
         # A monitor may glance at new items of a queue whose workers are gone. A scheduler that
         # polls a sorted set decides for itself which members are due.
-        is_glance = account.is_popped and step.call.called - due < MIN_GRACE_NS
-        if step.name.startswith(b"Z") or ((unread or not digests) and not is_glance):
+        is_poll = account.is_poll(step.name)
+        is_glance = not is_poll and step.call.called - due < MIN_GRACE_NS
+        if (is_poll and step.name.startswith(b"Z")) or ((unread or not digests) and not is_glance):
             self._progress(step, account, due)
         for item in unread:
+            item.reader, account.last_read = step.call.connection, step.name
             while item.waiting and item.held < digests[item.digest]:
                 account.hold(item)
                 item.received += 1
                 account.received += 1
             if account.is_stream:
                 account.discard(item)
-
-    def _read_elsewhere(self, step: Step) -> None:
-        for payload in strings(step.reply) if self._in_transit else ():
-            if item := self._in_transit.get(hash(payload)):
-                item.has_backup = True
 
     def _read_streams(self, step: Step) -> None:
         entries = dict(to_resp2_shape(step.name, step.reply) or ())
@@ -309,7 +344,7 @@ class Ledger:
         for entry in filter(None, entries):
             item = account.item(hash(entry[0]), step.call)
             if step.name != b"XREAD":  # which leaves the entry available to the same request
-                item.in_transit = [step.call]
+                item.in_transit, item.taken_by = [step.call], step.name
                 item.holder = None if b"NOACK" in map(bytes.upper, step.words) else account
             step.receipts.append(partial(self._receive_entry, step, account, item))
 
@@ -341,20 +376,37 @@ class Ledger:
                 account.keep_newest(stop - start + 1)
                 account.is_exact = False
                 return
+        if self._take_batch(step, account):
+            return
         had_read = bool(account.held)
         if step.script is not None and any(
             words[0].upper() in READS and words[1] == account.key for words in step.script.commands
         ):
             had_read = True
             self._progress(step, account)
-        elif had_read and account.is_popped:
+        elif had_read and (account.is_popped or not account.is_poll(account.last_read)):
             self._progress(step, account)
         _apply_removal(step, account)
         if step.name.startswith(b"ZREMRANGE") and account.horizon == math.inf:
             return  # a sliding window, or a cap on the size
         # The destination of a move holds items too, but nobody has read them there.
         if had_read and not account.held and account.consumers.attempts:
-            account.is_queue = True
+            account.is_queue, account.poll = True, account.last_read
+
+    def _take_batch(self, removal: Step, account: Account) -> bool:
+        """Apply a removal as a pop if it was sent with its read, in a transaction or pipeline."""
+        if account.is_stream or removal.call.connection not in account.reading:
+            return False
+        read, shown = account.reading[removal.call.connection]
+        if (payloads := removed_by(read, removal)) is None:
+            return False
+        del account.reading[removal.call.connection]
+        account.is_exact = False
+        account.is_queue |= bool(payloads)
+        shown.subtract(map(hash, payloads))  # the receipts of the pop deliver these
+        for payload in payloads:
+            self._take(read, account, payload)
+        return bool(payloads) and removal.name not in (b"DEL", b"UNLINK")
 
     def _delete(self, step: Step) -> None:
         for key in step.words[1:]:
@@ -371,6 +423,7 @@ class Ledger:
             account.groups.pop(step.words[3], None)
             if not account.groups:
                 account.deleted(step.call)
+                account.is_retired = True
 
     def _rank(self, step: Step) -> None:
         self._account(step.call, step.words[1]).is_ranking = True
@@ -390,6 +443,7 @@ class Ledger:
         ]
         for key in others[:-MAX_UNCONSUMED_KEYS]:
             account = self._accounts.pop(key)
+            self._evicted[zlib.crc32(account.key) % EVICTION_SLOTS] |= bool(account.stored)
             self._consumed_on.get(account.consumers.connection, set()).discard(account)
         for key in (kept := others[-MAX_UNCONSUMED_KEYS:]):
             account, share = self._accounts[key], MAX_UNCONSUMED_ITEMS // len(kept)
@@ -402,10 +456,15 @@ class Ledger:
 
     def summary(self, until: int) -> tuple[list[QueueActivity], ItemSummary]:
         """Return the waits and the fates of the items. Call this once, after the final read."""
-        queues = [each for each in self._accounts.values() if each.is_queue and not each.is_ranking]
+        queues = [
+            each
+            for each in self._accounts.values()
+            if each.is_queue and (each.is_emptied or not each.is_ranking)
+        ]
         waits = [wait for queue in queues for wait in queue.waits(max(until, self._now))]
         waits.sort(key=lambda wait: (not wait.may_stall, -wait.waiting, -wait.attempts))
         self.omitted["queues"] = sum(wait.may_stall for wait in waits[MAX_QUEUES:])
+        self.omitted["queues"] += sum(queue.omitted > 0 for queue in queues)
         self.omitted["items"] = sum(queue.omitted for queue in queues)
         incidents, counts = [], Counter[str]()
         for incident in (each for queue in queues for each in queue.incidents()):
@@ -422,8 +481,10 @@ class Ledger:
         )
 
 
-def _acknowledge(item: Item) -> None:
+def _acknowledge(account: Account, item: Item, payload: bytes) -> None:
     item.acknowledged += 1
+    if item.received >= item.acknowledged:  # the pop came first
+        account.sample.add(payload)
 
 
 def _apply_removal(step: Step, account: Account) -> None:
@@ -450,14 +511,12 @@ def _apply_removal(step: Step, account: Account) -> None:
         account.deleted(step.call)
 
 
-_OTHER_READS: Final = names("HGETALL HKEYS HSCAN HVALS SMEMBERS SPOP SSCAN")
 _HANDLERS: Final[dict[bytes, Callable[[Ledger, Step], None]]] = {
     **dict.fromkeys(names("LINSERT LPUSH LPUSHX RPUSH RPUSHX"), Ledger._push),
     b"ZADD": Ledger._schedule,
     b"XADD": Ledger._append,
     **dict.fromkeys(POPS, Ledger._pop),
     **dict.fromkeys(READS, Ledger._read),
-    **dict.fromkeys(_OTHER_READS, Ledger._read_elsewhere),
     **dict.fromkeys(STREAM_READS, Ledger._read_streams),
     **dict.fromkeys(names("XAUTOCLAIM XCLAIM"), Ledger._claim),
     **dict.fromkeys(

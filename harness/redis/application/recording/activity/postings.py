@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Sequence
+from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -16,6 +18,7 @@ from harness.redis.application.recording.reply_matching import Exchange, Trace
 from harness.redis.resp import decode
 
 _TRANSACTION_BOUNDS: Final = frozenset({b"DISCARD", b"EXEC", b"MULTI", b"RESET"})
+_POSTED: Final = LEDGER_COMMANDS | SCRIPT_CALLS
 
 
 class Postings:
@@ -25,18 +28,19 @@ class Postings:
     """
 
     def __init__(self, ledger: Ledger) -> None:
-        self._ledger = ledger
+        self._ledger, self._sightings = ledger, ledger.sightings
         self._queued: list[Exchange] = []
         self._receipts: list[Receipt] = []  # of the current exchange
         self._in_transit: deque[tuple[Exchange, Call, list[Receipt]]] = deque()
 
     def exchange(self, exchange: Exchange, call: Call) -> None:
         reply, name = exchange.reply, exchange.name
+        self._ledger.search_overdue(call.returned)
         if name in _TRANSACTION_BOUNDS:
             queued, self._queued = self._queued, []
             if name == b"EXEC" and queued:
                 self._transaction(exchange, queued, call)
-        elif exchange.injected or not (name in SCRIPT_CALLS or self._ledger.is_relevant(name)):
+        elif exchange.injected or not (name in _POSTED or (reply and self._sightings.wanted)):
             return
         elif reply == b"+QUEUED\r\n":
             self._queued.append(exchange)
@@ -55,12 +59,13 @@ class Postings:
         results, traces = exchange.reply and decode(exchange.reply), iter(exchange.traces or ())
         for each in queued:
             trace = next(traces, None) if each.name in SCRIPT_CALLS else None
-            if exchange.reply is None:
+            if exchange.reply is None and each.name in _POSTED:
                 self._ledger.untraced(each.words, call)
             elif type(results) is list and (back := exchange.number - each.number) <= len(results):
                 self._command(each, results[-back], trace, call)
 
     def _command(self, sent: Exchange, reply: Any, trace: Trace | None, call: Call) -> None:
+        step = Step(sent.name, sent.words, reply, call, self._receipts)
         if trace is not None:
             script = Script(trace, reply)
             for words in trace:
@@ -70,8 +75,10 @@ class Postings:
             return
         elif sent.name in SCRIPT_CALLS:
             self._ledger.untraced(sent.words, call)
-        else:
-            self._ledger.executed(Step(sent.name, sent.words, reply, call, self._receipts))
+        elif sent.name in LEDGER_COMMANDS:
+            self._ledger.executed(step)
+        if self._sightings.wanted and type(reply) in (bytes, list):
+            self._receipts.append(partial(self._sightings.delivered, step))
 
     def delivered(self, replies: int) -> None:
         """Record that the client has received the connection's first `replies` replies."""
@@ -84,4 +91,6 @@ class Postings:
     def closed(self, time: int, *, broken: bool) -> None:
         for sent, call, _ in self._in_transit:
             self._ledger.failed(sent.name, sent.words, replace(call, returned=time), broken=broken)
+        if self._in_transit:
+            self._ledger.search_overdue(math.inf)
         self._in_transit.clear()

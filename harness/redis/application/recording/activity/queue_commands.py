@@ -23,6 +23,8 @@ ONE_KEY_POPS: Final = names("LPOP RPOP ZPOPMAX ZPOPMIN") | MOVES
 POPS: Final = ONE_KEY_POPS.union(names("LMPOP ZMPOP"), map(str.encode, BLOCKING_POPS))
 STREAM_READS: Final = names("XREAD XREADGROUP")
 READS: Final = names("LINDEX LRANGE XRANGE XREVRANGE ZRANGE ZRANGEBYSCORE ZREVRANGEBYSCORE")
+_PAIR_READS: Final = names("HGETALL HSCAN ZSCAN")
+_MEMBER_READS: Final = READS | STREAM_READS | names("HKEYS SDIFF SMEMBERS SPOP SRANDMEMBER SSCAN")
 ZADD_OPTIONS: Final = names("CH GT INCR LT NX XX")
 
 
@@ -69,6 +71,33 @@ def payloads_read(name: bytes, words: Command, reply: Any) -> Sequence[bytes]:
         return [entry[0] for entry in reply]
     parts = list(strings(reply))
     return parts[::2] if b"WITHSCORES" in map(bytes.upper, words[4:]) else parts
+
+
+def members(step: Step) -> tuple[bytes, set[bytes]]:
+    """Return the key that a command read, and the members of a collection in its reply.
+
+    Scores, cursors, and the values of strings and hashes are not members.
+    """
+    name, key, reply = step.name, b"".join(step.words[1:2]), step.reply
+    if name in POPS and step.words[1:]:
+        key, payloads = payloads_popped(step)
+        return key, set(payloads)
+    parts = list(strings(reply))[name.endswith(b"SCAN") :]
+    if name in _PAIR_READS or b"WITHSCORES" in map(bytes.upper, step.words[4:]):
+        return key, set(parts[::2])
+    return key, set(parts if name in _MEMBER_READS else ())
+
+
+def removed_by(read: Step, removal: Step) -> Sequence[bytes] | None:
+    """Return the payloads of a read that a removal of the same range takes; otherwise None."""
+    payloads = payloads_read(read.name, read.words, read.reply)
+    if removal.name == b"LTRIM":
+        start, stop = map(int, removal.words[2:])
+        if start == 0:
+            return payloads[::-1][: -stop - 1]
+        return payloads[:start] if stop == -1 else payloads
+    is_same_range = removal.name.startswith(b"ZREMRANGE") and removal.words[2:4] == read.words[2:4]
+    return payloads if is_same_range or removal.name in (b"DEL", b"UNLINK") else None
 
 
 def may_store(words: Command) -> bool:

@@ -9,12 +9,15 @@ from msgspec.structs import replace
 
 from harness.history.client_activity import MIN_GRACE_NS, GapCause, SubscriptionGap
 from harness.redis.application.recording.activity.queues import name_text
+from harness.redis.application.recording.activity.sightings import Sample, Search, Sightings
 from harness.redis.application.recording.activity.spans import Clock
 from harness.redis.globs import glob_matcher
+from harness.redis.resp import Command
 
 PUBLISH_COMMANDS: Final = frozenset({b"PUBLISH", b"SPUBLISH"})
 MAX_SUBSCRIPTIONS: Final = 10_000
 MAX_GAPS: Final = 200  # those that missed messages for longest are kept
+MAX_SEARCHES: Final = 100  # the missed messages of a gap that are sought in other replies
 # A subscriber that receives a message within this time was merely slow.
 MIN_SILENCE_NS: Final = 1_000_000_000
 
@@ -41,6 +44,8 @@ class _Subscription:
         self.holders: set[Subscriber] = set()
         self.cause: GapCause = "silent"
         self.since = self.missed = self.last_missed = self.last_attempt = 0
+        self.sample = Sample()
+        self.searches: list[Search] = []
 
 
 class SubscriptionTracker:
@@ -50,11 +55,12 @@ class SubscriptionTracker:
         omitted: The number of subscriptions and gaps that exceeded the size limits.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, sightings: Sightings) -> None:
         self.omitted = 0
+        self._sightings = sightings
         self._wanted: dict[tuple[bytes, bytes], _Subscription] = {}
         self._patterns: dict[bytes, Callable[[bytes], bool]] = {}
-        self._gaps: list[SubscriptionGap] = []  # on the recorder's clock
+        self._gaps: list[tuple[SubscriptionGap, list[Search]]] = []  # on the recorder's clock
 
     def subscribed(self, subscriber: Subscriber, key: tuple[bytes, bytes], time: int) -> None:
         """Record a confirmed subscription. `key` is (command, channel)."""
@@ -92,10 +98,15 @@ class SubscriptionTracker:
         elif is_silent:
             wanted.cause = "silent"
         elif was_held:
-            wanted.cause, wanted.since, wanted.missed = cause, time, 0
+            wanted.cause, wanted.since = cause, time
+            self._clear_missed(wanted)
+
+    def _clear_missed(self, wanted: _Subscription) -> None:
+        self._sightings.stop(*wanted.searches)
+        wanted.missed, wanted.searches = 0, []
 
     def _forget(self, key: tuple[bytes, bytes]) -> None:
-        del self._wanted[key]
+        self._clear_missed(self._wanted.pop(key))
         if key[0] == b"PSUBSCRIBE":
             del self._patterns[key[1]]
 
@@ -110,10 +121,11 @@ class SubscriptionTracker:
             self._end_gap(key, wanted, time)
             self._forget(key)
 
-    def published(self, command: bytes, channel: bytes, called: int) -> None:
+    def published(self, command: bytes, words: Command, called: int) -> None:
         """Record a successful PUBLISH or SPUBLISH, which was sent at `called`."""
         if not self._wanted:
             return
+        channel, payload = words[1:3]
         keys = [(b"SSUBSCRIBE" if command == b"SPUBLISH" else b"SUBSCRIBE", channel)]
         if command == b"PUBLISH":
             patterns = self._patterns.items()
@@ -123,14 +135,22 @@ class SubscriptionTracker:
         for _, wanted in matching:
             if wanted.holders and (not wanted.missed or self._has_received(wanted)):
                 # The message counts as missed until a subscriber receives something.
-                wanted.since, wanted.missed, is_received = called, 0, True
+                wanted.since, is_received = called, True
+                self._clear_missed(wanted)
         for key, wanted in matching:
             if is_received and not wanted.holders:  # another subscription has taken over
                 self._end_gap(key, wanted, called)
                 self._forget(key)
             elif not (is_received and wanted.missed):
-                wanted.missed += 1
-                wanted.last_missed = called
+                self._miss(wanted, payload, called)
+
+    def _miss(self, wanted: _Subscription, payload: bytes, called: int) -> None:
+        wanted.missed += 1
+        wanted.last_missed = called
+        wanted.sample.add(payload)
+        if called - wanted.since >= MIN_SILENCE_NS and len(wanted.searches) < MAX_SEARCHES:
+            search = self._sightings.start(hash(payload), payload, wanted.sample, None)
+            wanted.searches.append(search)
 
     @staticmethod
     def _has_received(wanted: _Subscription) -> bool:
@@ -143,24 +163,25 @@ class SubscriptionTracker:
         else:
             is_gap = wanted.missed > 0 or (time is None and wanted.cause == "dropped")
         if is_gap:
-            self._gaps.append(
-                SubscriptionGap(
-                    command=key[0].decode(), channel=name_text(key[1]), cause=wanted.cause,
-                    since=wanted.since, renewed=time, missed=wanted.missed,
-                    retried=max(0, wanted.last_attempt - wanted.since),
-                    last_missed=wanted.last_missed if wanted.missed else None,
-                )
+            gap = SubscriptionGap(
+                command=key[0].decode(), channel=name_text(key[1]), cause=wanted.cause,
+                since=wanted.since, renewed=time, missed=wanted.missed,
+                retried=max(0, wanted.last_attempt - wanted.since),
+                last_missed=wanted.last_missed if wanted.missed else None,
             )  # fmt: skip
+            self._gaps.append((gap, wanted.searches))
+            if _duration(gap) >= MIN_GRACE_NS:  # the searches go on, as the client may catch up
+                wanted.searches = []
             if len(self._gaps) > 2 * MAX_GAPS:
                 self._keep_largest()
-        wanted.cause, wanted.missed = "silent", 0
+        wanted.cause = "silent"
+        self._clear_missed(wanted)
 
     def _keep_largest(self) -> None:
-        def duration(gap: SubscriptionGap) -> int:
-            return (gap.last_missed or gap.since) - gap.since
-
-        self._gaps.sort(key=duration, reverse=True)
-        self.omitted += sum(duration(gap) >= MIN_GRACE_NS for gap in self._gaps[MAX_GAPS:])
+        self._gaps.sort(key=lambda each: _duration(each[0]), reverse=True)
+        for gap, searches in self._gaps[MAX_GAPS:]:
+            self.omitted += _duration(gap) >= MIN_GRACE_NS
+            self._sightings.stop(*searches)
         del self._gaps[MAX_GAPS:]
 
     def summary(self, clock: Clock) -> list[SubscriptionGap]:
@@ -174,6 +195,11 @@ class SubscriptionTracker:
                 since=clock(gap.since),
                 renewed=None if gap.renewed is None else clock(gap.renewed),
                 last_missed=None if gap.last_missed is None else clock(gap.last_missed),
+                may_recover=2 * sum(each.is_found for each in searches) > len(searches),
             )
-            for gap in self._gaps
+            for gap, searches in self._gaps
         ]
+
+
+def _duration(gap: SubscriptionGap) -> int:
+    return (gap.last_missed or gap.since) - gap.since

@@ -54,7 +54,7 @@ class ActivityTracker:
 
     def __init__(self, server: Server, shards: Mapping[str, str], clocks: Clocks) -> None:
         self.ledger = Ledger(clocks)
-        self.subscriptions = SubscriptionTracker()
+        self.subscriptions = SubscriptionTracker(self.ledger.sightings)
         self.streaks = StreakTracker()
         self.outages = OutageTracker()
         self.until = self.exact_until = self.last_success = 0

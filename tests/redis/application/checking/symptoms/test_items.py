@@ -255,3 +255,135 @@ def test_forgotten_items_of_a_queue_are_a_blind_spot(tmp_path, monkeypatch, comm
     run.fault("reset", 2)
     run.call(3, run.connect(3), command, JOB)
     assert outcome(run.verdicts(9)["lost-items"]) == expected
+
+
+@pytest.mark.parametrize(("key", "expected"), [("q", "unknown"), ("other", "passed")])
+def test_a_forgotten_key_is_a_blind_spot_once_it_is_consumed(tmp_path, monkeypatch, key, expected):
+    monkeypatch.setattr(ledger, "SWEEP_COMMANDS", 1)
+    monkeypatch.setattr(ledger, "MAX_UNCONSUMED_KEYS", 1)
+    run = Scenario(tmp_path)
+    for time, name in enumerate("qabcd"):
+        run.call(time, run.connect(0), f"RPUSH {name} job", ONE)
+    run.call(5, run.connect(0), f"LPOP {key}", JOB)
+    run.fault("reset", 6)
+    verdicts = run.verdicts(9)
+    assert outcome(verdicts["lost-items"]) == outcome(verdicts["stalled"]) == expected
+
+
+def seventh_job_is_lost(folder, payload="#", *, is_recorded=True, peeks=False):
+    """A worker on connection 1 receives six jobs. In `payload`, # stands for the job's number."""
+    run = Scenario(folder)
+    worker = run.connect(0)
+    for number in range(1, 8):
+        time, job = number / 5, payload.replace("#", str(number))
+        run.call(time, worker, f"RPUSH q {job}", ONE)
+        if number < 7:
+            run.calls([time + 0.01] * peeks, worker, "LINDEX q 0", encode(job.encode()))
+            run.call(time + 0.02, worker, "LPOP q", encode(job.encode()))
+    run.fault("reset", 2)
+    drop_reply(run, 2, "LPOP q", encode(job.encode()) if is_recorded else None)
+    return run
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+@pytest.mark.parametrize(
+    ("payload", "command", "reply", "expected"),
+    [
+        ("#", "BLPOP retries q 1", [b"retries", b"7"], "possible"),
+        ("#", "BLPOP retries q 1", [b"retries", b"17"], "failed"),
+        ("#", "HGETALL pending", [b"7", b"mail"], "possible"),
+        ("#", "HGETALL stats", [b"done", b"7"], "failed"),
+        ("#", "GET done", b"7", "failed"),
+        ("#", "SSCAN pending 0", [b"7", []], "failed"),
+        ("#", "ZRANGE top 0 0 WITHSCORES", [b"ann", b"7"], "failed"),
+        ("job:#", "SCAN 0", [b"0", [b"job:7"]], "possible"),
+        ("job:#", "SCAN 0", [b"7", [b"job:70", b"user:7"]], "failed"),
+        ("job-#", "GET backup", b'{"retry": "job-7"}', "possible"),
+        ("{id:#,to:mailer,at:#.5}", "LPOP q", b"{id:7,to:mailer,at:9.5}", "possible"),
+        ("{id:#,to:mailer,at:#.5}", "LPOP q", b"{id:8,to:mailer,at:7}", "failed"),
+        ("refresh", "GET mode", b"refresh", "failed"),
+    ],
+)
+def test_a_loss_is_only_possible_if_a_later_reply_identifies_the_item(
+    tmp_path, payload, command, reply, expected, is_recorded
+):
+    run = seventh_job_is_lost(tmp_path, payload, is_recorded=is_recorded)
+    run.call(2.995, 1, command, NULL)  # the reader usually skips a command that recurs so soon
+    run.call(3, 1, command, encode(reply))
+    verdicts = run.verdicts(9, last=final_read({"LRANGE q 0 -1": []}))
+    assert outcome(verdicts["lost-items"]) == expected
+
+
+@pytest.mark.parametrize(("is_retry", "expected"), [(True, "possible"), (False, "failed")])
+def test_only_retries_may_repeat_an_identifier(tmp_path, is_retry, expected):
+    run = seventh_job_is_lost(tmp_path, "id:#,try:1")
+    for number in 1, 2, 3:
+        time, job = number / 5 - 0.1, f"id:{number},try:0"
+        run.call(time, run.connect(time), f"RPUSH q {job}", None if is_retry else ONE)
+        run.call(time + 0.01, 1, "LPOP q", encode(job.encode()))
+    run.call(3, 1, "LPOP q", encode(b"id:7,try:2"))
+    assert outcome(run.verdicts(9)["lost-items"]) == expected
+
+
+def test_a_reply_that_is_not_delivered_recovers_nothing(tmp_path):
+    run = seventh_job_is_lost(tmp_path)
+    drop_reply(run, 3, "SMEMBERS pending", encode([b"7"]))
+    verdict = run.verdicts(9)["lost-items"]
+    assert outcome(verdict) == "failed"
+    assert "first at 2.0 s by LPOP on connection 2 to n1" in verdict.why
+
+
+@pytest.mark.parametrize(("peeks", "expected"), [(False, "failed"), (True, "passed")])
+def test_a_read_delivers_an_item_only_if_workers_read_before_they_pop(tmp_path, peeks, expected):
+    run = seventh_job_is_lost(tmp_path, peeks=peeks)
+    run.call(1.9, run.connect(1), "LINDEX q 0", encode(b"7"))
+    assert outcome(run.verdicts(9)["lost-items"]) == expected
+
+
+@pytest.mark.parametrize(("fault", "expected"), [("slow-disk", "failed"), ("power", "possible")])
+def test_only_a_fault_that_can_lose_data_excuses_a_loss(tmp_path, fault, expected):
+    run = seventh_job_is_lost(tmp_path)
+    run.fault(fault, 1, 5)
+    assert outcome(run.verdicts(9)["lost-items"]) == expected
+
+
+@pytest.mark.parametrize("is_delivered", [True, False])
+@pytest.mark.parametrize(
+    ("add", "read", "remove", "taken"),
+    [
+        ("RPUSH q a# b#", "LRANGE q 0 9", "LTRIM q 10 -1", 2),
+        ("RPUSH q a# b#", "LRANGE q -10 -1", "LTRIM q 0 -11", 2),
+        ("RPUSH q a# b#", "LRANGE q 0 -1", "DEL q", 2),
+        ("RPUSH q a# b#", "LRANGE q 0 -1", "LTRIM q 0 99", 0),
+        ("ZADD q 1 a# 1 b#", "ZRANGEBYSCORE q 0 5", "ZREMRANGEBYSCORE q 0 5", 2),
+        ("ZADD q 1 a# 1 b#", "ZRANGE q 0 -1", "ZREMRANGEBYSCORE q 0 0", 0),
+    ],
+)
+def test_an_atomic_read_and_removal_is_a_pop(tmp_path, add, read, remove, taken, is_delivered):
+    run = Scenario(tmp_path)
+    worker = run.connect(0)
+    for time in 1, 2, 3:
+        run.call(time, worker, add.replace("#", str(time)), ONE)
+        run.call(time + 0.1, worker, "MULTI")
+        run.call(time + 0.2, worker, read, b"+QUEUED\r\n")
+        run.call(time + 0.3, worker, remove, b"+QUEUED\r\n")
+        run.call(time + 0.4, worker, "EXEC", None)
+        run.frame(time + 0.41, frames.REPLY, worker, encode([[b"a%d" % time, b"b%d" % time], 1]))
+        if time < 3 or is_delivered:
+            run.frame(time + 0.41, frames.DELIVERED, worker)
+    run.fault("reset", 3.41, drops=[worker])
+    verdict, lost = run.verdicts(9)["lost-items"], 0 if is_delivered else taken
+    assert (verdict.valid, verdict.evidence["lost"]) == (not lost, lost)
+
+
+@pytest.mark.parametrize(("size", "expected"), [(0, "failed"), (3, "possible")])
+def test_pops_that_never_empty_a_sorted_set_may_only_trim_it(tmp_path, size, expected):
+    run = Scenario(tmp_path)
+    client = run.connect(0)
+    for time in range(8):
+        run.call(time, client, f"ZADD q 1 {time}", ONE)
+        reply = encode([b"%d" % (time - size), b"1"])
+        run.calls([time + 0.1] * (size <= time < 7), client, "ZPOPMIN q", reply)
+    run.fault("reset", 7)
+    drop_reply(run, 7.1, "ZPOPMIN q", reply)
+    assert outcome(run.verdicts(9)["lost-items"]) == expected

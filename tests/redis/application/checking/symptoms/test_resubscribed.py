@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.redis.application.recording import frames
+from harness.redis.resp import encode
 from tests.redis.application.checking.symptoms.scenario import ONE, Scenario, every, outcome
 
 KINDS = [
@@ -142,3 +143,27 @@ def test_heartbeats_and_a_final_unsubscribe_do_not_hide_missed_messages(tmp_path
     run.calls(every(0.5, 2, 9), connection, "PING", b"*2\r\n$4\r\npong\r\n$0\r\n\r\n")
     run.call(9, connection, "UNSUBSCRIBE news", confirmation("UNSUBSCRIBE news"))
     assert outcome(run.verdicts(9)["resubscribed"]) == "failed"
+
+
+@pytest.mark.parametrize(
+    ("read", "step", "expected"),
+    [("LINDEX log -1", 1, "possible"), ("LINDEX log -1", 10, "failed"), ("GET turn", 1, "failed")],
+)
+def test_a_subscriber_may_fall_back_to_polling(tmp_path, read, step, expected):
+    run = Scenario(tmp_path)
+    client = run.connect(0)
+    run.fault("reset", 2, drops=[subscribe(run, 0, until=2)])
+    for number, time in enumerate(every(0.1, 0.05, 9)):
+        run.call(time, client, f"PUBLISH news {number}", ONE)
+        if number % step == 0:
+            run.call(time + 0.01, client, read, encode(b"%d" % number))
+    assert outcome(run.verdicts(9)["resubscribed"]) == expected
+
+
+@pytest.mark.parametrize("until", [2, 9])
+def test_a_subscriber_that_receives_only_pongs_has_received_no_message(tmp_path, until):
+    run = publishing(tmp_path)
+    run.calls(every(1, 1, 9), subscribe(run, 0, until=until), "PING", encode([b"pong", b""]))
+    run.fault("failover", 2)
+    why = run.verdicts(9)["resubscribed"].why
+    assert ("its connection received no message after" in why) is (until == 2)

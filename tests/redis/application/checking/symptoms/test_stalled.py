@@ -7,6 +7,7 @@ import io
 import pytest
 
 from harness.redis.application.recording import frames
+from harness.redis.application.recording.activity.items import Account
 from harness.redis.application.recording.monitor import Monitor
 from harness.redis.resp import Simple, encode
 from tests.redis.application.checking.symptoms.scenario import (
@@ -84,8 +85,8 @@ def test_time_during_a_fault_that_is_still_active_does_not_count(tmp_path):
 
 
 @pytest.mark.parametrize("command", ["DEL other q", "FLUSHDB", "FLUSHALL"])
-@pytest.mark.parametrize(("time", "is_stall"), [(4, False), (7.5, True)])
-def test_work_waits_only_until_its_queue_is_deleted(tmp_path, command, time, is_stall):
+@pytest.mark.parametrize(("time", "is_stall"), [(4, True), (5.5, False), (7.5, True)])
+def test_a_deletion_ends_the_wait_of_earlier_items_only(tmp_path, command, time, is_stall):
     run = interrupted(tmp_path)
     run.call(time, run.connect(time), command)
     assert (outcome(run.verdicts(8)["stalled"]) == "failed") is is_stall
@@ -258,3 +259,40 @@ def test_a_consumer_may_continue_in_batches(tmp_path):
     run.calls(every(0.5, 3.5, 8), worker, "LRANGE q 0 99", encode([b"job"] * 5))
     run.calls(every(0.5, 3.51, 8), worker, "LTRIM q 100 -1")
     assert outcome(run.verdicts(8)["stalled"]) == "passed"
+
+
+@pytest.mark.parametrize("dies", [True, False])
+@pytest.mark.parametrize(
+    ("consume", "other", "times"),
+    [
+        (["ZPOPMIN q"], "ZRANGE q 0 0", every(1, 2.55, 12)),
+        (["ZRANGEBYSCORE q 0 5", "ZREM q {}"], "ZRANGE q 0 0", every(1, 2.55, 12)),
+        (["ZPOPMIN q"], "ZREVRANGE q 0 0", [2.15]),
+        (["ZPOPMIN q"], "DEL q", [2.08]),
+    ],
+)
+def test_another_client_does_not_hide_a_dead_worker(tmp_path, consume, other, times, dies):
+    run = Scenario(tmp_path)
+    producer, first, second = run.connect(0), run.connect(0), run.connect(2.06)
+    run.fault("reset", 2.05, drops=[first])
+    for job, time in enumerate(every(0.1, 0.1, 12), 1):
+        run.call(time, producer, f"ZADD q 1 {job}", ONE)
+        for at, command in enumerate([] if dies and job > 20 else consume, 1):
+            reply = encode([b"%d" % job]) if at == 1 else ONE
+            run.call(time + at / 100, second if job > 20 else first, command.format(job), reply)
+    run.calls(times, producer, other, encode(0 if other == "DEL q" else [b"21"] * dies))
+    assert outcome(run.verdicts(12)["stalled"]) == ("failed" if dies else "passed")
+
+
+@pytest.mark.parametrize("pops", [1, 40])
+def test_a_pipeline_of_pops_measures_the_backlog_once(tmp_path, monkeypatch, pops):
+    measure, times = Account._wait, []
+    monkeypatch.setattr(Account, "_wait", lambda q, time: times.append(time) or measure(q, time))
+    run = interrupted(tmp_path)
+    worker = run.connect(9)
+    for _ in range(pops):
+        run.call(9, worker, "LPOP q", None)
+        run.frame(9.1, frames.REPLY, worker, JOB)
+    run.frame(9.2, frames.DELIVERED, worker)
+    assert "(51 items)" in run.verdicts(10)["stalled"].why
+    assert times.count(ns(9)) == 1
