@@ -92,7 +92,7 @@ class ErrorReplies:
         }  # fmt: skip
         intended = {(e.code, e.command) for e in errors if e.is_result and e.code not in _PERMANENT}
         total = refused.total() + writes.accepted
-        # A program may expect ERR every time, as when it polls with RENAME.
+        # A poll may get ERR every time.
         hopeless = Counter(
             (code, name)
             for code, name in refused.elements()
@@ -150,7 +150,7 @@ class _Writes:
         self._last_by_node[node] = self._last_by_target[_target(pair)] = time
         if pair.invoke.f != "write":
             self._last_script = time
-        if not is_error(command.reply):
+        if not _has_only_errors(pair):
             self.commands.add(_label(pair))
             self.commands.update(str(args[0]).upper() for args in command.commands)
             # A poll of an empty queue stores nothing.
@@ -162,7 +162,9 @@ class _Writes:
         if error.pair.invoke.f == "read":
             return False
         if error.is_result:
-            return error.pair.invoke.f != "exec" and code != "BUSYGROUP"
+            # A command that sometimes succeeds may be a poll, as with RENAME.
+            is_intended = code == "BUSYGROUP" or error.command in self.commands
+            return _has_only_errors(error.pair) and (code in _PERMANENT or not is_intended)
         replied = error.pair.outcome.time
         if any(
             code == each and since <= replied and time <= end for since, end, each in self._injected
@@ -204,6 +206,13 @@ def _errors_of(pair: Pair) -> Iterator[_Error]:
             if isinstance(reply, list | tuple) and is_error(reply):
                 text = str(reply[0][1])[:MAX_MESSAGE_CHARS]
                 yield _Error(text, text, str(args[0]).upper(), pair, is_result=True)
+
+
+def _has_only_errors(pair: Pair) -> bool:
+    """Return whether a command, or every command of a transaction, got an error."""
+    command = command_of(pair)
+    replies = [reply for _, reply in command.results] if pair.invoke.f == "exec" else []
+    return all(map(is_error, replies or [command.reply]))
 
 
 def _label(pair: Pair) -> str:

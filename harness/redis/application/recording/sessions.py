@@ -163,7 +163,8 @@ def _is_refused_write(failed: Exchange) -> bool:
 
     The generic ERR may concern only the transaction, so the model would not expect it.
     """
-    is_generic = (failed.reply or b"").startswith(b"-ERR ")
+    reply = failed.reply or b""
+    is_generic = reply.startswith(b"-ERR ") and not reply.startswith(_MALFORMED_COMMAND)
     return not is_generic and COMMANDS.find(failed.words).may_write
 
 
@@ -175,6 +176,7 @@ def _is_well_formed(change: Exchange) -> bool:
     return len(change.words) == (2 if change.name == b"SELECT" else 1)
 
 
+_MALFORMED_COMMAND: Final = (b"-ERR unknown command", b"-ERR wrong number of arguments")
 # Commands that are executed at once in a transaction, not queued.
 _NEVER_QUEUED: Final = frozenset(map(str.encode, NEVER_QUEUED))
 _STATE_CHANGE_HANDLERS: Final[dict[bytes, Callable[[Session, Command], None]]] = {

@@ -90,6 +90,31 @@ def test_invalid_arguments_matter_if_most_writes_have_them(run, accepted, valid)
     assert check(run).valid == valid
 
 
+@pytest.mark.parametrize(
+    ("line", "queued", "executed", "valid"),
+    [
+        ("SETEX k 0 1", b"+QUEUED\r\n", b"*1\r\n-ERR invalid expire time\r\n", UNKNOWN),
+        ("HSET h f", b"-ERR wrong number of arguments\r\n", b"-EXECABORT discarded\r\n", UNKNOWN),
+        ("SETEX k 9 1", b"+QUEUED\r\n", b"*1\r\n" + OK, True),
+    ],
+)
+def test_invalid_arguments_also_matter_in_transactions(run, line, queued, executed, valid):
+    client = run.connect(0)
+    run.call(0.1, client, "SET k 1")
+    for time in every(1, 1, END_S):
+        run.call(time, client, "MULTI")
+        run.call(time + 0.01, client, line, queued)
+        run.call(time + 0.02, client, "EXEC", executed)
+    assert check(run).valid == valid
+
+
+def test_a_command_that_sometimes_succeeds_may_poll(run):
+    client = run.connect(0)
+    run.call(0.1, client, "RENAME inbox batch")
+    run.calls(every(1, 1, END_S), client, "RENAME inbox batch", b"-ERR no such key\r\n")
+    assert check(run).valid is True
+
+
 def test_polls_and_flushes_do_not_count_as_accepted_writes(run):
     client = run.connect(0)
     run.calls(every(0.1, 0.01, 5), client, "LPOP jobs", NULL)
