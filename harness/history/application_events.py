@@ -29,6 +29,7 @@ class Epoch(msgspec.Struct, kw_only=True, omit_defaults=True):
         parent: The replication id of the history that this epoch continues, if it reported one.
         fork: The last offset of the parent's history that this epoch contains.
         began_empty: Whether the node had no data before the epoch's first write.
+        has_whole_aof: Whether the process loaded all writes of the previous epoch from its AOF.
         is_final: Whether the final read went to this epoch.
     """
 
@@ -41,6 +42,7 @@ class Epoch(msgspec.Struct, kw_only=True, omit_defaults=True):
     parent: str | None = None
     fork: int | None = None
     began_empty: bool = False
+    has_whole_aof: bool = False
     is_final: bool = False
 
 

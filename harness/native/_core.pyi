@@ -346,8 +346,8 @@ class Traffic:
         """Reset both sockets of all connections that are blocked permanently."""
     def set_commands(self, rows: list[Sequence[object]]) -> None:
         """Replace the command table; see `CommandRow`. Unlisted commands count as writes."""
-    def enable_probes(self) -> None:
-        """Send position probes on the recorded connections that are accepted from now on."""
+    def enable_probes(self, request: str) -> None:
+        """Send a RESP request as the position probe of the recorded connections from now on."""
     def add_rule(
         self,
         action: str,

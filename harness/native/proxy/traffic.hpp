@@ -164,8 +164,8 @@ class Traffic {
   }
 
   // Sends position probes on the recorded connections that are accepted from now on.
-  void enable_probes() {
-    run_on_thread([&] { context_.probes = true; });
+  void enable_probes(std::string request) {
+    run_on_thread([&] { context_.probe = request; });
   }
 
   // Starts a `command` fault, and returns its id.

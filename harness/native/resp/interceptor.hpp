@@ -49,7 +49,7 @@ struct InterceptorSettings {
   CommandTable commands;
   CommandRules rules;
   AddressRewriteCallback rewrite_addresses;  // may be empty
-  bool probes = false;                       // whether new recorded connections get position probes
+  std::string probe;  // the position probe of new recorded connections, if they get any
 };
 
 // The connection on which a `CommandInterceptor` acts.
@@ -76,7 +76,7 @@ class CommandInterceptor {
   CommandInterceptor(InterceptedConnection& connection, InterceptorSettings& settings,
                      std::string node, ConnectionRecorder* recorder = nullptr)
       : connection_(connection), settings_(settings), node_(std::move(node)), recorder_(recorder) {
-    if (recorder && settings.probes) prober_.emplace();
+    if (recorder && !settings.probe.empty()) prober_.emplace();
   }
 
   // Takes bytes that the client sent.
@@ -294,8 +294,8 @@ class CommandInterceptor {
   void send_probe(Probe probe) {
     if (probe == Probe::NONE) return;
     matcher_.expect("info", {}, {ReplyRole::PROBE, static_cast<size_t>(probe)});
-    output_ += probe == Probe::FULL ? "*1\r\n$4\r\nINFO\r\n"
-                                    : "*2\r\n$4\r\nINFO\r\n$11\r\nreplication\r\n";
+    output_ += probe == Probe::FULL ? std::string_view("*1\r\n$4\r\nINFO\r\n")
+                                    : std::string_view(settings_.probe);
   }
 
   void handle_reply(std::string_view reply) {

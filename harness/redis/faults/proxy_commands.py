@@ -17,6 +17,7 @@ from harness.redis.client import ConnectFailed
 from harness.redis.client.connection import configured_for
 from harness.redis.command_table import COMMANDS, SCRIPTS, CommandFacts, CommandTable, KeySpec
 from harness.redis.database import RedisDatabase
+from harness.redis.resp import pack
 
 TIMEOUT_S: Final = 2.0
 # A fault acts on these commands only if it names them, so that a fault for all commands reaches
@@ -29,12 +30,12 @@ CONNECTION_COMMANDS: Final = frozenset(
 
 
 async def send_command_table(
-    target: Database, nodes: Sequence[str], *, probes: bool = False
+    target: Database, nodes: Sequence[str], *, probe: Sequence[bytes] = ()
 ) -> CommandTable:
     """Send and return the table of the first of `nodes`, or else the bundled table.
 
-    With `probes`, the proxy sends position probes on all recorded connections that it accepts
-    afterwards (see `prober.hpp`). A later call without `probes` leaves them enabled.
+    The proxy sends the position probe `probe` on all recorded connections that it accepts
+    afterwards (see `prober.hpp`). A later call without `probe` leaves it enabled.
     """
     env, reply = target.env, None
     if nodes and isinstance(target, RedisDatabase):
@@ -50,8 +51,8 @@ async def send_command_table(
     if isinstance(env, ProxiesApplications):
         await env.proxy.send_command("set_commands", rows=rows_of(table))
         env.proxy.has_server_commands = reply is not None
-        if probes:
-            await env.proxy.send_command("enable_probes")
+        if probe:
+            await env.proxy.send_command("enable_probes", request=pack(probe).decode())
     return table
 
 

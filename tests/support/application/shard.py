@@ -40,6 +40,8 @@ class Primary:
     parent: tuple[str, int] | None = None
     has_backlog: bool = True
     state: State = field(default_factory=State)
+    aof_rewrites: int | None = None  # None without an AOF
+    expired: int = 0  # deletions that the process has appended by itself
 
     def __post_init__(self):
         inherited, self.log = self.log, []
@@ -62,7 +64,12 @@ class Primary:
             f"master_replid2:{replid2}", f"master_repl_offset:{len(self.log) * self.has_backlog}",
             f"second_repl_offset:{fork + 1}", f"repl_backlog_active:{self.has_backlog:d}",
         ]  # fmt: skip
+        if self.aof_rewrites is not None:
+            lines += ["aof_enabled:1", f"aof_rewrites:{self.aof_rewrites}", "aof_base_size:89"]
+            lines += [f"aof_current_size:{89 + 2 * len(self.log) + 3 * self.expired}"]
+            lines += ["aof_buffer_length:0"]
         if full:
+            lines += [f"expired_keys:{self.expired}", "evicted_keys:0"]
             lines += [f"run_id:{self.run_id}", "loading:0", "# Keyspace"]
             lines += [f"rdb_changes_since_last_save:{len(self.log)}"]
         return bulk("\r\n".join([*lines, ""]).encode())
@@ -120,6 +127,7 @@ class Shard:
         parent = None if restart else (old.replid, len(kept) + misreported)
         name = self._epochs
         self.primary = Primary(node, f"p{name}", f"h{name}", kept, parent, old.has_backlog)
+        self.primary.aof_rewrites = old.aof_rewrites
         self.tape.time += 500 * MS
         self.changes.append((self.tape.time, "s1", node))
         return old

@@ -27,7 +27,7 @@ def proxied(
         traffic.record(os.open(recording, os.O_WRONLY | os.O_CREAT | os.O_TRUNC), 1 << 30, 1 << 30)
     if probes:
         traffic.set_commands(_ROWS)
-        traffic.enable_probes()
+        traffic.enable_probes(SHORT_PROBE.decode())
     client, accepted = socket.socketpair()
     for each in accepted, server:
         each.setblocking(False)

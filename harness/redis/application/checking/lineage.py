@@ -130,7 +130,7 @@ class Lineage:
         own = [each for each in in_shard if self.epochs[each].node == epoch.node]
         if own and epoch.process and epoch.parent is None:
             # Redis chooses a new id when it creates or frees its backlog, and loses nothing.
-            if self.epochs[own[-1]].process == epoch.process:
+            if self.epochs[own[-1]].process == epoch.process or epoch.has_whole_aof:
                 return _Fork(own[-1], WHOLE)
             in_shard = own  # the process restarted from its own files
         # An unrelated id proves no loss, because the node may have loaded the data from disk.

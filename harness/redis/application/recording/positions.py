@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from harness.history.application_events import Epoch
 from harness.history.operations import Position
+from harness.redis.application.recording.aof_lengths import AofLengths
 from harness.redis.application.recording.collector import RecordedOperation
 from harness.redis.resp import error_text
 
@@ -83,6 +84,7 @@ class EpochLog:
     def __init__(self, shards: Mapping[str, str]) -> None:
         """`shards` has the shard of each node."""
         self.unmeasured: str | None = None
+        self.aof = AofLengths()
         self._shards = shards
         self._epochs: list[Epoch] = []
         self._numbers: dict[tuple[str, bytes, bytes], int] = {}
@@ -112,6 +114,7 @@ class EpochLog:
             self._epochs.append(
                 Epoch(node=node, shard=shard, process=process, history=history, since=time, until=0)
             )
+        self.aof.observe(fields[b"run_id"], info)
         epoch = self._epochs[number]
         epoch.since, epoch.until = min(epoch.since, time), max(epoch.until, time)
         if epoch.parent is None and found.parent is not None:
@@ -138,6 +141,12 @@ class EpochLog:
         """Return the epochs. `since` converts a time of the recorder's clock to history time."""
         for number, time in self._empty_at.items():
             self._epochs[number].began_empty = time <= self._written_after.get(number, time)
+        latest: dict[str, Epoch] = {}
+        for new in sorted(self._epochs, key=lambda epoch: epoch.since):
+            old, latest[new.shard] = latest.get(new.shard, new), new
+            if old.node == new.node and old.process != new.process:
+                run_ids = (each.process.encode("latin-1") for each in (old, new))
+                new.has_whole_aof = self.aof.has_reloaded(*run_ids)
         return [replace(e, since=since(e.since), until=since(e.until)) for e in self._epochs]
 
 
@@ -160,9 +169,12 @@ class ConnectionProbes:
     def add(self, operations: Iterable[RecordedOperation], executed_ns: int | None) -> None:
         """Begin the intervals of the writes among the operations of an answered command."""
         for op in operations:
-            if op.f != "read" and self._refusal is not None:
+            if op.f == "read":
+                continue
+            self._log.aof.count_unbounded(self._run_id, +1)
+            if self._refusal is not None:
                 self._log.note_refusal(self._node, self._refusal)
-            if op.f != "read" and self.has_answer:
+            if self.has_answer:
                 self._open.append((op, executed_ns))
                 if self._latest is not None:
                     self._log.note_write(self._latest)
@@ -186,4 +198,6 @@ class ConnectionProbes:
                 op.position = Position(probe.epoch, executed=executed_ns)
             else:
                 op.position = Position(probe.epoch, before.offset, probe.offset)
+        if probe is not None:
+            self._log.aof.count_unbounded(self._run_id, -len(self._open))
         self._open.clear()

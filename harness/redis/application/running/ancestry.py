@@ -35,8 +35,8 @@ class AncestrySampler:
         self._run = run
         self._tasks: list[asyncio.Task[None]] = []
 
-    async def start(self) -> bool:
-        """Start sampling if the primaries report their positions, and return whether they do."""
+    async def start(self) -> list[bytes]:
+        """Start sampling if the primaries report their positions, and return the probe, if any."""
         target = self._run.target
         if target.leaderless or target.features.any_node:
             self.log.unmeasured = "every node of this target accepts writes"
@@ -46,7 +46,8 @@ class AncestrySampler:
             self.log.unmeasured = self.log.unmeasured or "no primary replied to INFO"
         if self.log.unmeasured is None:
             self._tasks = [asyncio.create_task(self._follow(node)) for node in self._run.env.nodes]
-        return bool(self._tasks)
+            return [b"INFO", b"replication", *[b"persistence"] * self.log.aof.is_enabled]
+        return []
 
     async def stop(self) -> None:
         for task in self._tasks:

@@ -74,8 +74,8 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     run.owns_keys = False
     ancestry = AncestrySampler(run)
     run.undo.push_async_callback(ancestry.stop)
-    has_positions = await ancestry.start()
-    command_table = await send_command_table(run.target, env.nodes, probes=has_positions)
+    probe = await ancestry.start()
+    command_table = await send_command_table(run.target, env.nodes, probe=probe)
     start_history_clock(run)
     await run.probes.watch_clocks()
     ahead_ms = await _clock_ahead_ms(run)

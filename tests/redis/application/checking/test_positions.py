@@ -27,8 +27,9 @@ def random_command(rng, number):
     )  # fmt: skip
 
 
-def random_run(folder, seed, *, restarts, has_backlog=True):
+def random_run(folder, seed, *, restarts, has_backlog=True, has_aof=False):
     rng, shard = random.Random(seed), Shard(folder, has_backlog=has_backlog)
+    shard.primary.aof_rewrites = 0 if has_aof else None
     numbers, stale = iter(range(10**6)), None
     shard.send("SET start 1")
     shard.send("GET start")
@@ -60,10 +61,13 @@ def test_offsets_identify_exactly_the_lost_writes(tmp_path, seed):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("has_aof", [True, False])
 @pytest.mark.parametrize("has_backlog", [True, False])
 @pytest.mark.parametrize("seed", seeds(20))
-def test_restarts_give_no_wrong_verdict(tmp_path, seed, has_backlog):
-    shard = random_run(tmp_path, seed, restarts=0.6 if has_backlog else 1, has_backlog=has_backlog)
+def test_restarts_give_no_wrong_verdict(tmp_path, seed, has_backlog, has_aof):
+    shard = random_run(
+        tmp_path, seed, restarts=0.6 if has_backlog else 1, has_backlog=has_backlog, has_aof=has_aof
+    )
     found = shard.check()
     assert found["linearizable"].valid is not False
     if not shard.lost:
@@ -156,6 +160,28 @@ def test_a_reader_without_positions_does_not_affect_the_writers(shard, is_denied
     shard.send("JSON.SET doc $ 1")
     shard.replace_primary(lost=1)
     assert shard.check()["kept-writes"].valid is False
+
+
+@pytest.mark.parametrize(
+    ("case", "verdict"),
+    [("whole", True), ("unanswered", True), ("truncated", UNKNOWN), ("expiry", UNKNOWN),
+     ("rewritten", UNKNOWN), ("unprobed", UNKNOWN)],
+)  # fmt: skip
+def test_the_length_of_the_aof_shows_that_a_restart_lost_nothing(tmp_path, case, verdict):
+    shard = Shard(tmp_path, has_backlog=False)
+    shard.primary.aof_rewrites = int(case == "rewritten")
+    for line in ("SET a 1", "GET a", "JSON.SET doc $ 1"):
+        shard.send(line)
+    if case in ("unanswered", "unprobed"):
+        shard.tape.request("JSON.SET doc $ 2", 1)
+        reply = shard.primary.execute("JSON.SET doc $ 2")
+        if case == "unprobed":
+            shard.tape.reply(reply, 1)
+    shard.replace_primary(lost=case in ("truncated", "expiry", "unprobed"), restart=True)
+    shard.primary.expired = int(case == "expiry")
+    shard.send("SET b 1")
+    shard.check()
+    assert shard.verdict == verdict
 
 
 def test_a_write_without_effect_is_not_lost(shard):
