@@ -49,7 +49,7 @@ struct InterceptorSettings {
   CommandTable commands;
   CommandRules rules;
   AddressRewriteCallback rewrite_addresses;  // may be empty
-  std::string probe;  // the position probe of new recorded connections, if they get any
+  std::string probe = {};  // the position probe of new recorded connections, if they get any
 };
 
 // The connection on which a `CommandInterceptor` acts.
