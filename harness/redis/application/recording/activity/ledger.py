@@ -268,6 +268,7 @@ class Ledger:
 
     def _receive(self, step: Step, account: Account, item: Item, added: Call | None) -> None:
         item.in_transit.remove(step.call)
+        account.sample.received.append(item.prefix)
         if not item.in_transit:
             if item.search is not None:
                 self.sightings.stop(item.search)

@@ -7,7 +7,7 @@ that contains the payload does not prove a recovery, but the loss is then no lon
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Iterator
 from itertools import pairwise
 from typing import Final
@@ -31,10 +31,15 @@ def _fields(payload: bytes) -> Iterator[Field]:
 
 
 class Sample:
-    """The first payloads of a queue or channel, which show what distinguishes its payloads."""
+    """The first payloads of a queue or channel, which show what distinguishes its payloads.
+
+    Attributes:
+        received: The latest payloads that reached a client.
+    """
 
     def __init__(self) -> None:
         self.payloads: list[bytes] = []
+        self.received: deque[bytes] = deque(maxlen=SAMPLE_SIZE)
         self._labels: set[bytes] | None = None
 
     def add(self, payload: bytes) -> None:
@@ -84,6 +89,10 @@ class Sightings:
     def start(self, digest: int, payload: bytes, sample: Sample, key: bytes | None) -> Search:
         is_ambiguous = bool(_AMBIGUOUS.fullmatch(payload)) or sample.payloads.count(payload) > 1
         search = Search(digest, key, {digest, *sample.identifiers(payload)}, is_ambiguous)
+        # A producer that retries may have sent an earlier copy in another envelope.
+        earlier = (each for each in sample.received if each != payload)
+        if any(not search.marks.isdisjoint(sample.identifiers(each)) for each in earlier):
+            search.marks, search.is_found = set(), True
         for mark in search.marks:
             self.wanted.setdefault(mark, set()).add(search)
         return search

@@ -387,3 +387,17 @@ def test_pops_that_never_empty_a_sorted_set_may_only_trim_it(tmp_path, size, exp
     run.fault("reset", 7)
     drop_reply(run, 7.1, "ZPOPMIN q", reply)
     assert outcome(run.verdicts(9)["lost-items"]) == expected
+
+
+@pytest.mark.parametrize(("job", "expected"), [(39, "possible"), (40, "failed")])
+def test_a_lost_retry_of_a_job_that_has_arrived_is_no_proof(tmp_path, job, expected):
+    run = Scenario(tmp_path)
+    client = run.connect(0)
+    for number in range(40):
+        payload = f"id={number},at={1000 + number}"
+        run.call(0.1 + number / 20, client, f"RPUSH q {payload}", ONE)
+        run.call(0.12 + number / 20, client, "LPOP q", encode(payload.encode()))
+    run.fault("command", 3, 4)
+    run.call(3.1, client, f"RPUSH q id={job},at=2000", ONE)
+    drop_reply(run, 3.2, "LPOP q", encode(b"id=%d,at=2000" % job))
+    assert outcome(run.verdicts(10)["lost-items"]) == expected
