@@ -259,7 +259,13 @@ def test_excluded_commands_never_reach_a_running_server(tmp_path: Path, port: in
 def test_dialogues_run_without_a_leader(tmp_path: Path, port: int) -> None:
     file = tmp_path / "test.toml"
     file.write_text(f'nodes = "127.0.0.1:{port}"\n[database]\nprotocol = "redis"\n')
-    options = "--workload", "dialogues", "--time-limit", "3", "--results", tmp_path
+    # These commands can trigger Redis's bug `overwrite-wakes-nobody`, which makes a run invalid.
+    overwriting = (
+        "GEORADIUS,GEORADIUSBYMEMBER,GEOSEARCHSTORE,SORT,ZDIFFSTORE,ZINTERSTORE,ZRANGESTORE,"
+        "ZUNIONSTORE"
+    )
+    options = ["--workload", "dialogues", "--time-limit", "3", "--results", tmp_path]
+    options += ["--without", overwriting]
     subprocess.run([sys.executable, "-m", "harness", "run", file, *options], check=True)
 
 
