@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from fnmatch import fnmatchcase
 from typing import Final, NamedTuple
 
 from harness.history.observations import CLIENT_ACTIVITY, BlindSpot
@@ -30,6 +29,7 @@ from harness.redis.application.recording.continuity.state import (
     signature_of,
 )
 from harness.redis.application.recording.reply_matching import Exchange
+from harness.redis.globs import matches_glob
 
 MAX_ENTRIES: Final = 10_000  # of each table
 MAX_BROKEN: Final = 1_000  # the latest broken connections that can still get a successor
@@ -353,7 +353,7 @@ class ContinuityTracker:
     # --- subscriptions
 
     def subscribed(self, state: ClientState, channel: bytes, *, is_pattern: bool) -> None:
-        covered = [c for c in self._unrenewed if fnmatchcase(c, channel)] if is_pattern else []
+        covered = [c for c in self._unrenewed if matches_glob(c, channel)] if is_pattern else []
         for renewed in (channel, *covered):
             for old in self._unrenewed.pop(renewed, set()) - {state}:
                 old.subscriptions.discard(renewed)

@@ -77,15 +77,15 @@ def test_a_pool_fails_exactly_if_a_reconnection_harms_it(run, seed, bug):
     rng = random_for(seed)
     select = f"SELECT {rng.randint(1, 9)}"
     pool = [run.open(select) for _ in range(rng.randint(1, 4))]
-    rival, cache = run.open(select), run.open()
+    writer, cache = run.open(select), run.open()
     turns = rng.randint(6, 25)
     for turn in range(turns):
         slot, key = turn % len(pool), f"account:{rng.randrange(3)}"
         writes = f"SET {key} {turn}", f"SET audit:{turn} 1"
         mistake = bug if turn == turns - 1 else None
         if rng.random() < 0.2:
-            run.interrupt(rival, rng.choice(BREAKS))
-            rival = run.open(select)
+            run.interrupt(writer, rng.choice(BREAKS))
+            writer = run.open(select)
         run.send(cache, f"SET page:{turn} 1")
         run.send(pool[slot], f"SET seen:{turn} 1", f"WATCH {key}", f"GET {key}")
         if mistake or rng.random() < 0.4 * bool(turn):
@@ -93,7 +93,7 @@ def test_a_pool_fails_exactly_if_a_reconnection_harms_it(run, seed, bug):
             run.send(pool[slot], writes[0], reply=QUEUED)
             run.interrupt(pool[slot], rng.choice(BREAKS))
             if mistake == "watch" or rng.random() < 0.5:
-                run.commit(rival, f"INCR {key}")
+                run.commit(writer, f"INCR {key}")
             pool[slot] = run.open() if mistake == "select" else run.open(select)
             if mistake in (None, "select"):
                 run.send(pool[slot], f"WATCH {key}", f"GET {key}")
@@ -107,7 +107,7 @@ def test_a_pool_fails_exactly_if_a_reconnection_harms_it(run, seed, bug):
 
 
 @pytest.mark.parametrize(
-    ("rival", "again", "result"),
+    ("writer", "again", "result"),
     [
         (["INCR k"], [], "failed"),
         ([], [], "possible"),
@@ -116,12 +116,12 @@ def test_a_pool_fails_exactly_if_a_reconnection_harms_it(run, seed, bug):
         (["INCR k"], ["WATCH k", "GET k"], "passed"),
     ],
 )
-def test_a_lost_watch_needs_a_concurrent_update(run, rival, again, result):
+def test_a_lost_watch_needs_a_concurrent_update(run, writer, again, result):
     old = run.open("WATCH k")
     run.commit(old, "SET k 1")
     run.send(old, "WATCH k", "GET k")
     run.interrupt(old)
-    run.open(*rival)
+    run.open(*writer)
     run.commit(run.open(*again), "SET k 2")
     assert run.result() == result
 
@@ -227,7 +227,7 @@ def test_forbidding_leaks_needs_enough_faults(run, faults, fail_on, code):
 
 
 @pytest.mark.parametrize(
-    ("read", "rival", "field", "result"),
+    ("read", "writer", "field", "result"),
     [
         ("HGET h total", "HSET h total 5", "total", "failed"),
         ("HGET h total", "DEL h", "total", "failed"),
@@ -239,12 +239,12 @@ def test_forbidding_leaks_needs_enough_faults(run, faults, fail_on, code):
         ("HGETALL h", "HSET h error 5", "error", "possible"),
     ],
 )
-def test_a_lost_watch_distinguishes_the_fields_of_a_hash(run, read, rival, field, result):
+def test_a_lost_watch_distinguishes_the_fields_of_a_hash(run, read, writer, field, result):
     old = run.open("WATCH h")
     run.commit(old, "HSET h total 1")
     run.send(old, "WATCH h", read)
     run.interrupt(old)
-    run.open(rival, *["HSET h heartbeat 1"] * 20)
+    run.open(writer, *["HSET h heartbeat 1"] * 20)
     run.commit(run.open(), f"HSET h {field} 2")
     assert run.result() == result
 
