@@ -20,9 +20,9 @@ from pathlib import Path
 from harness import pipeline
 from harness.history.operations import Pair
 from harness.redis.checkers.commands import error_in
-from harness.redis.workloads.command_arguments import KEYS_PER_KIND
-from harness.redis.workloads.command_docs import read_docs
+from harness.redis.generation.docs import read_docs
 from harness.redis.workloads.command_generator import LONG_TTLS, CommandGenerator
+from harness.redis.workloads.command_values import KEYS_PER_KIND
 from harness.results import Run, plan_run
 from harness.spec import Spec
 from harness.verdicts import VERDICT_NAMES

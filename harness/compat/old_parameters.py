@@ -51,7 +51,7 @@ RENAMED_PARAMETERS: Final = {
     "harness.redis.probes.clocks:offset_bounds": {"answers": "samples"},
     "harness.redis.probes.streams:read_in_parts": {"ask": "query"},
     "harness.redis.resp:read_reply": {"replies": "stream"},
-    "harness.redis.workloads.command_docs:fill_in_subcommands": {"own": "fallback"},
+    "harness.redis.generation.docs:fill_in_subcommands": {"own": "fallback"},
     "harness.redis.workloads.command_watch:generate_watched": {"look": "read", "soon": "may_expire"},
     "harness.redis.workloads.command_watch:send_watched": {"asked": "steps"},
     "harness.redis.workloads.commands:kind_of": {"words": "args"},

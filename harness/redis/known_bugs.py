@@ -273,6 +273,15 @@ GEO_SEARCH_OF_ABSENT_KEY: Final = KnownBug(
     comparisons=(),
     commands=_GEO_SEARCHES,
 )
+PAST_FIELD_EXPIRY: Final = KnownBug(
+    id="past-field-expiry",
+    summary="HEXPIRE and its variants ignore NX and XX if the expiry time is in the past",
+    reference="observed in Valkey 9.0.0",
+    versions={"valkey": "9.0..9.0.3"},
+    comparisons=(),
+    commands=("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"),
+    trigger=lambda command, _: "NX" in command or "XX" in command,
+)
 FIELD_EXPIRY_COMMANDS: Final = KnownBug(
     id="field-expiry-commands",
     summary="commands for the TTLs of hash fields can break a connection or a history",

@@ -16,7 +16,7 @@ from harness.redis.blocking.records import (
     Waiter,
     Wakeup,
 )
-from harness.redis.workloads.command_arguments import chance, pick
+from harness.redis.generation.values import chance, pick
 
 TYPES: Final = ("list", "zset", "stream")
 TIMEOUT_MS: Final = 140

@@ -42,10 +42,10 @@ from harness.redis.blocking.wakeup_checker import Wakeups
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.client.parsers import rejection_text
 from harness.redis.client.version import query_version
+from harness.redis.generation.values import chance
 from harness.redis.known_bugs import FLUSH_MISSES_WATCHERS
 from harness.redis.requirements import WATCHING, UsesCommands
 from harness.redis.version import Version
-from harness.redis.workloads.command_arguments import chance
 from harness.workloads.base import WorkloadOptions
 
 MAX_LINGERING_WORKERS: Final = 8

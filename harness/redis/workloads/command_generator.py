@@ -1,35 +1,35 @@
-"""Generates random commands: most have an effect, some are invalid, and some read back a key."""
+"""Selects random calls with a model: most have an effect, and some are extreme or invalid."""
 
 from __future__ import annotations
 
 import math
 import random
 import sys
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
 from harness.history.columns import freeze
 from harness.redis.command_table import WHOLE_KEY_READS
-from harness.redis.workloads.command_arguments import (
+from harness.redis.generation.arguments import Arguments
+from harness.redis.generation.docs import CommandDoc
+from harness.redis.generation.shapes import Shapes
+from harness.redis.generation.values import CONSUMERS, STRING_KINDS, chance, kinds_for, pick
+from harness.redis.workloads.command_values import (
     ADDING_COMMANDS,
-    CONSUMERS,
     KEYS_PER_KIND,
-    NUMERIC_COMMANDS,
-    SORTABLE_KINDS,
-    ArgumentGenerator,
     Contents,
     KeyPool,
+    ModelValues,
+    TtlChoices,
     Word,
-    chance,
-    pick,
+    to_word,
 )
-from harness.redis.workloads.command_docs import CommandDoc, generate_command
 from harness.registry import load
 
 # Of this many randomly sampled commands, the generator uses the one that has least often changed or
 # returned data so far.
-CANDIDATE_COMMANDS: Final = 4
+CANDIDATE_COMMANDS: Final = 6
 # The ways to make a valid call invalid.
 OTHER_TYPE, ABSENT_KEY, TOO_FEW_ARGUMENTS, TOO_MANY_ARGUMENTS, INVALID_VALUE = INVALID_KINDS = (
     "a key of another type", "an absent key", "too few words", "a word too many", "nonsense",
@@ -42,6 +42,9 @@ EFFECT_ATTEMPTS: Final = 8
 ADDING_PERCENT: Final = 30  # share of the writes that are chosen from the commands that add data
 # Share of the writes that would change nothing which are replaced by a command that adds data.
 REPLACE_INEFFECTIVE_PERCENT: Final = 80
+# Share of the commands that get boundary values, and the probability of each such value in them.
+BOUNDARY_PERCENT, BOUNDARY_SHARE = 25, 0.5
+TIMEOUT_MS: Final = 10  # of blocking commands
 INVALID_PERCENT: Final = 10  # share of all commands that are made invalid
 # Share of the writes whose key is read next. After an invalid call, it is always read.
 READ_BACK_PERCENT: Final = 25
@@ -57,10 +60,7 @@ ANY_STRING_COMMANDS: Final = frozenset(
 )  # fmt: skip
 # Replacements for an argument of an invalid call.
 INVALID_ARGUMENTS: Final = ("x", "", "-1", "1.5", "99999999999999999999", "inf")
-# An additional replacement for increments and decrements, to provoke an overflow.
-INT64_MAX: Final = "9223372036854775807"
-# Candidate TTLs by argument name. With SHORT_TTLS, keys may expire during the run.
-TtlChoices = Mapping[str, Sequence[str]]
+# With SHORT_TTLS, keys may expire during the run.
 LONG_TTLS: Final[TtlChoices] = {
     "seconds": ("1000", "100000", "100000", "-1"), "milliseconds": ("1000000", "100000000", "-1"),
 }  # fmt: skip
@@ -90,8 +90,8 @@ DRAINING_STAGES: Final = (
     (("LREM", "ZREM", "XDEL"), range(3, sys.maxsize)),
     (("LTRIM", "ZREMRANGEBYSCORE", "XTRIM"), range(1, sys.maxsize)),
 )
-# For a command that needs a rare state, the command that creates this state.
-PREREQUISITES: Final = {"XACK": "XREADGROUP", "XGROUP DELCONSUMER": "XREADGROUP"}
+# For a command that needs a rare state, the commands that create this state, from last to first.
+PREREQUISITES: Final = dict.fromkeys(("XACK", "XGROUP DELCONSUMER"), ("XREADGROUP", "XADD"))
 # Commands whose effects the server chooses, or that differ between servers.
 NONDETERMINISTIC_PREFIXES: Final = ("X", "PF", "SPOP")
 
@@ -172,10 +172,16 @@ class CommandGenerator:
         command = sample[0] if is_invalid else min(sample, key=lambda c: counts.get(name_of(c), 0))
         if not reads and chance(rng, ADDING_PERCENT):
             command = pick(rng, self._adding)
+        elif not is_invalid and chance(rng, BOUNDARY_PERCENT):
+            # Such a call is sent even without an effect, as `LPOP key 0` has none.
+            for args, _ in self._calls(command, rng, context, boundary_share=BOUNDARY_SHARE):
+                if self._is_understood(args, context):
+                    return GeneratedCommand(args, None if reads else self._model.keys_of(args)[0])
         candidate = self._find_effective_call(command, rng, context)
-        prerequisite = self._by_name.get(PREREQUISITES.get(name_of(command), ""))
-        if prerequisite and candidate and not (candidate.effect or is_invalid):
-            command, candidate = prerequisite, self._find_effective_call(prerequisite, rng, context)
+        for prerequisite in map(self._by_name.get, PREREQUISITES.get(name_of(command), ())):
+            if prerequisite and candidate and not (candidate.effect or is_invalid):
+                command = prerequisite
+                candidate = self._find_effective_call(command, rng, context)
         # A write usually has no effect because its keys are empty, so add data of that kind.
         if (
             candidate
@@ -199,6 +205,11 @@ class CommandGenerator:
             args = self._invalid_call(args, len(command.words), rng, context)
             named_keys = self._model.keys_of(args) or named_keys  # an invalid call may name no key
         return GeneratedCommand(args, named_keys[0] if named_keys else None)
+
+    def _is_understood(self, args: Sequence[Word], context: GenerationContext) -> bool:
+        """Return whether the model knows all options of a call, which an effect proves cheaply."""
+        has_effect: bool = self._model.dry_run(context.known, args, context.time_ms).effect
+        return has_effect or self._model_supports(args, context.keys.names)
 
     def _model_supports(self, args: Sequence[Word], names: Sequence[str]) -> bool:
         """Return whether the model supports a command.
@@ -224,21 +235,30 @@ class CommandGenerator:
             kind: The kind of keys to use; by default, any kind that suits the command.
         """
         fallback = None
-        if command.group == "hash" and not self._expire_fields:
-            context = context._replace(times=LONG_TTLS)
-        for _ in range(EFFECT_ATTEMPTS):
-            key_kind = kind or pick(rng, key_kinds_for(command))
-            args = generate_command(
-                command,
-                ArgumentGenerator(
-                    command.words[0], context.keys, rng, key_kind, times=context.times
-                ),
-            )
-            if self._model.may_support(args, context.keys.names):
-                if self._model.dry_run(context.known, args, context.time_ms).effect:
-                    return CandidateCall(args, key_kind, effect=True)
-                fallback = fallback or CandidateCall(args, key_kind, effect=False)
+        for args, key_kind in self._calls(command, rng, context, kind):
+            if self._model.dry_run(context.known, args, context.time_ms).effect:
+                return CandidateCall(args, key_kind, effect=True)
+            fallback = fallback or CandidateCall(args, key_kind, effect=False)
         return fallback
+
+    def _calls(
+        self, command: CommandDoc, rng: random.Random, context: GenerationContext,
+        kind: str | None = None, boundary_share: float = 0.0,
+    ) -> Iterator[tuple[list[Word], str]]:  # fmt: skip
+        """Yield a few calls that the model may support, each with its kind of keys.
+
+        With a `boundary_share`, each call has at least one boundary value.
+        """
+        times = LONG_TTLS if command.group == "hash" and not self._expire_fields else context.times
+        values = ModelValues(rng, self._model, context.keys, times)
+        for _ in range(EFFECT_ATTEMPTS):
+            values.boundary_share, values.boundary_count = boundary_share, 0
+            key_kind = kind or pick(rng, key_kinds_for(command))
+            arguments = Arguments(values, command, key_kind, Shapes(rng).generate(command))
+            args = list(map(to_word, arguments.generate(TIMEOUT_MS)))
+            is_wanted = values.boundary_count or not boundary_share
+            if is_wanted and self._model.may_support(args, context.keys.names):
+                yield args, key_kind
 
     def _invalid_call(
         self, args: list[Word], first: int, rng: random.Random, context: GenerationContext
@@ -287,14 +307,8 @@ class CommandGenerator:
                 corrupted.append("x")
             elif at < len(args) and args[at] not in keys.names:
                 # Blocking commands get no huge numbers, which as a timeout would block the client.
-                junk = (
-                    (*INVALID_ARGUMENTS, INT64_MAX)
-                    if "INCR" in args[0] or "DECR" in args[0]
-                    else INVALID_ARGUMENTS
-                )
-                corrupted[at] = pick(
-                    rng, INVALID_ARGUMENTS[:3] if "BLOCK" in args or args[0][0] == "B" else junk
-                )
+                may_block = "BLOCK" in args or args[0][0] == "B"
+                corrupted[at] = pick(rng, INVALID_ARGUMENTS[:3] if may_block else INVALID_ARGUMENTS)
             if corrupted != args and self._model.may_support(corrupted, keys.names):
                 return corrupted
         return None
@@ -313,8 +327,8 @@ class CommandGenerator:
         if contents is None:
             return [["TYPE", key]]
         pending = [
-            ["XREADGROUP", "GROUP", group.name, consumer, "STREAMS", key, "0"]
-            for group in contents.groups if group.pending for consumer in CONSUMERS
+            ["XREADGROUP", "GROUP", group.name, consumer.decode(), "STREAMS", key, "0"]
+            for group in contents.groups if group.pending for consumer in dict.fromkeys(CONSUMERS)
         ]  # fmt: skip
         return [self.read_back(known, key, time_ms), ["PTTL", key], *pending]
 
@@ -372,13 +386,9 @@ def name_of(command: CommandDoc) -> str:
 
 def key_kinds_for(command: CommandDoc) -> Sequence[str]:
     """Return the kinds of data, such as `number` or `list`, whose keys a command can use."""
-    name, group = command.words[0], command.group
-    if group == "string":
-        if name in NUMERIC_COMMANDS:
-            return ("number",)
-        if name == "LCS":
-            return ("text",)
-        return ("text", "payload", "number") if name in ANY_STRING_COMMANDS else ("text", "payload")
-    if name.startswith("SORT"):
-        return SORTABLE_KINDS
-    return (group,) if group in KEYS_PER_KIND else tuple(KEYS_PER_KIND)
+    name, kinds = command.words[0], kinds_for(command)
+    if name == "SETRANGE":  # LCS takes quadratic time, so the keys of the kind `string` stay short
+        return ("bitmap", "payload")
+    if kinds == STRING_KINDS:
+        return ("string", "payload", *["number"] * (name in ANY_STRING_COMMANDS))
+    return kinds if kinds[0] in KEYS_PER_KIND else tuple(KEYS_PER_KIND)

@@ -17,7 +17,8 @@ import redis.exceptions as rx
 from harness.errors import error_reason
 from harness.redis.client import DEFINITE_CODES, RedisConnection, error_code, replies, with_roles
 from harness.redis.client.support import is_declared_definite
-from harness.redis.workloads.command_arguments import Word, pick
+from harness.redis.generation.values import pick
+from harness.redis.workloads.command_values import Word
 from harness.redis.workloads.server_info import query_clock_ms
 
 WATCH: Final = "WATCH"

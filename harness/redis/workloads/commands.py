@@ -47,8 +47,8 @@ from harness.redis.client import (
     with_roles,
 )
 from harness.redis.client.support import is_declared_definite, is_missing
+from harness.redis.generation.values import STRING_KINDS, chance, pick
 from harness.redis.requirements import WATCHING, UsesCommands
-from harness.redis.workloads.command_arguments import KEYS_PER_KIND, STRING_KINDS, chance, pick
 from harness.redis.workloads.command_generator import (
     DRAINING_STAGES,
     LONG_TTLS,
@@ -57,6 +57,7 @@ from harness.redis.workloads.command_generator import (
     CommandGenerator,
     OutcomeCounts,
 )
+from harness.redis.workloads.command_values import KEYS_PER_KIND
 from harness.redis.workloads.command_watch import NOT_EXECUTED_CODES, generate_watched, send_watched
 from harness.redis.workloads.server_info import (
     expected_commands,

@@ -35,9 +35,10 @@ from harness.history.dialogues import (
     Step,
     Words,
 )
-from harness.redis.workloads.command_arguments import CONSUMERS, GROUPS, KEYS_PER_KIND, chance, pick
-from harness.redis.workloads.command_docs import CommandDoc, has_several_keys
+from harness.redis.generation.docs import CommandDoc, has_several_keys
+from harness.redis.generation.values import CONSUMERS, GROUPS, chance, pick
 from harness.redis.workloads.command_generator import LONG_TTLS, SHORT_TTLS, CommandGenerator
+from harness.redis.workloads.command_values import KEYS_PER_KIND
 
 # Each key is used for every data type, so that commands also meet keys of the wrong type.
 KEY_POOL_NAMES: Final = tuple(KEYS[i] for count in KEYS_PER_KIND.values() for i in range(count))
@@ -84,8 +85,9 @@ REWRITTEN_COMMANDS: Final = (
 # Sets up a pending stream entry, a state that random commands rarely reach.
 PENDING_ENTRY_SETUP: Final = (
     ["XADD", KEYS[0], "1-1", "f", "v"], ["XADD", KEYS[0], "2-1", "f", "w"],
-    ["XGROUP", "CREATE", KEYS[0], GROUPS[0], "0"],
-    ["XREADGROUP", "GROUP", GROUPS[0], CONSUMERS[0], "COUNT", "1", "STREAMS", KEYS[0], ">"],
+    ["XGROUP", "CREATE", KEYS[0], GROUPS[0].decode(), "0"],
+    ["XREADGROUP", "GROUP", GROUPS[0].decode(), CONSUMERS[0].decode(), "COUNT", "1",
+     "STREAMS", KEYS[0], ">"],
 )  # fmt: skip
 REVEALING_COMMAND_ATTEMPTS: Final = 3  # attempts to find a command whose reply reveals a change
 

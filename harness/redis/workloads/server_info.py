@@ -12,7 +12,7 @@ from harness.errors import UsageError
 from harness.redis.client import RedisConnection, error_code, replies
 from harness.redis.client.support import is_missing, missing_on
 from harness.redis.client.version import query_version
-from harness.redis.workloads.command_docs import CommandDoc, fill_in_subcommands, read_docs
+from harness.redis.generation.docs import CommandDoc, fill_in_subcommands, read_docs
 from harness.registry import load
 
 FAST_ROUND_TRIP_MS = 1.0  # a round trip this short bounds the server's clock offset tightly enough

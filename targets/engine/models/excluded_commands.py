@@ -1,19 +1,19 @@
 """Commands that the model excludes because they have no single correct reply.
 
-Their replies depend on the server's machine, on randomness or on the patch release.
+Their replies depend on the server's machine, on randomness or on a known bug.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import cache
 from typing import Any, Final
 
 from harness.redis.command_table import SCRIPTS
-from harness.redis.known_bugs import FIELD_EXPIRY_COMMANDS, GEO_SEARCH_OF_ABSENT_KEY
+from harness.redis.known_bugs import KNOWN_BUGS, KnownBug
 from harness.redis.version import Version
 from targets.engine.introspection.syntax import RANDOM
 from targets.engine.models.replies import TTL_REPLY_UNITS_MS, uppercase_args
-from targets.engine.version import VALKEY_9_0
 
 RANDOM_MEMBER_COMMANDS: Final = ("SPOP", "SRANDMEMBER")
 # Commands whose replies depend on the server, on chance, or on an unspecified order.
@@ -41,8 +41,23 @@ _EXCLUDED_OPTIONS: Final = frozenset(
     {"*", "~", "BY", "GET", "GT", "LT", "DB", "BYLEX", "TIME", "IDLE", "ANY", "BYPOLYGON",
      "IDMP", "IDMPAUTO", "IFNE"}
 )  # fmt: skip
-# The model's version has no patch level, so a bug of a first release excludes the whole series.
-_BUGS: Final = (FIELD_EXPIRY_COMMANDS, GEO_SEARCH_OF_ABSENT_KEY)
+
+
+def avoided_bugs(version: Version) -> list[KnownBug]:
+    """Return the known bugs of a server version whose triggers are never generated.
+
+    A bug that only makes copies differ in some aspects is excused there, and need not be avoided.
+    """
+    return [
+        bug
+        for bug in KNOWN_BUGS
+        if bug.commands and bug.affects(version) and ("model" in bug.comparisons or not bug.aspects)
+    ]
+
+
+@cache
+def _avoided_in(name: str, version: Version) -> list[KnownBug]:
+    return [bug for bug in avoided_bugs(version) if name.partition("|")[0] in bug.commands]
 
 
 def is_excluded_command(name: str, version: Version) -> bool:
@@ -51,27 +66,25 @@ def is_excluded_command(name: str, version: Version) -> bool:
         name in _EXCLUDED_COMMANDS
         # the engine returns Valkey's error messages, not Redis's
         or (name == "MSETEX" and version.kind == "redis")
-        or any(name in bug.commands and bug.affects(version) for bug in _BUGS)
+        # the default trigger matches every form
+        or any(bug.trigger is KnownBug.trigger for bug in _avoided_in(name, version))
     )
 
 
 def depends_on_release(name: str, words: Sequence[Any], fits: bool, version: Version) -> bool:
-    """Return whether some patch release of a version replies differently from the model.
+    """Return whether a command may trigger a known bug, or an error that the model lacks.
 
     `fits` is whether the command has a valid number of arguments.
     """
+    for bug in _avoided_in(name, version):
+        if bug.trigger(tuple(str(word).upper() for word in words), ()):
+            return True
     if version.number < (7, 0):
-        if name in ("LPOP", "RPOP"):
-            # with a count of 0, some releases do not look up the key
-            return list(words[2:]) == ["0"]
         # Redis 6.2 looks up the key and the group before it checks the number of arguments.
         return name.startswith(("XGROUP", "XINFO")) and not fits
     if name == "SET" and version.since((8, 4)):
         # the engine returns Valkey's error messages, not Redis's
         return "IFEQ" in uppercase_args(words[3:])
-    if version == VALKEY_9_0 and name in ("HEXPIRE", "HPEXPIRE", "HEXPIREAT", "HPEXPIREAT"):
-        # 9.0.0 ignores the condition if the expiry time is in the past; 9.0.3 does not.
-        return bool({"NX", "XX"} & uppercase_args(words[3:]))
     return False
 
 
@@ -84,10 +97,10 @@ def has_several_outcomes(name: str, words: Sequence[Any]) -> bool:
         return True  # the server breaks ties in distance arbitrarily
     if name.startswith("GEO") and "inf" in words:
         return True
-    if "BLOCK" in words and (name == "XREADGROUP" or "$" in words):
+    if "BLOCK" in words and (name == "XREADGROUP" or "$" in words or "+" in words):
         return True  # the command does not take effect at a single instant
-    if name == "BITFIELD" and "FAIL" in given:
-        return True  # If every write fails, only the primary pads the string (redis 15599).
+    if name == "ZADD":  # only expiry times are too uncertain to compare
+        given -= {"GT", "LT"}
     if name == "SET" or name.startswith("BITFIELD"):
         given -= {"GET"}
     return bool(_EXCLUDED_OPTIONS & given)

@@ -11,7 +11,7 @@ import pytest
 
 from harness.redis.differential.generation import Grammar, Round, Scope, inner_commands
 from harness.redis.differential.generation.old_payloads import old_payload
-from harness.redis.differential.generation.scripts import SCRIPTS, script_arguments
+from harness.redis.generation.scripts import SCRIPTS, script_arguments
 from targets.engine.models.sequential import CommandModel
 from tests.support.exploration import random_for, seeds, soak
 from tests.support.live_redis import redis_server

@@ -3,6 +3,6 @@
 from harness.redis.differential.generation.grammar import Grammar, query_grammar
 from harness.redis.differential.generation.round import Round
 from harness.redis.differential.generation.scope import Command, Scope, Step
-from harness.redis.differential.generation.scripts import inner_commands
+from harness.redis.generation.scripts import inner_commands
 
 __all__ = ["Command", "Grammar", "Round", "Scope", "Step", "inner_commands", "query_grammar"]

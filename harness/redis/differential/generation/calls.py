@@ -5,31 +5,18 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from harness.redis.differential.generation.arguments import Arguments
 from harness.redis.differential.generation.scope import Command
-from harness.redis.differential.generation.shapes import Shape, Shapes
-from harness.redis.differential.generation.values import Values
-from harness.redis.workloads.command_arguments import DESTINATION_ARGUMENTS, SORTABLE_KINDS, pick
-from harness.redis.workloads.command_docs import Argument, CommandDoc
+from harness.redis.differential.generation.values import RoundValues
+from harness.redis.generation.arguments import Arguments
+from harness.redis.generation.docs import CommandDoc
+from harness.redis.generation.shapes import Shapes
+from harness.redis.generation.values import kinds_for, pick
 
 BLOCKING_PREFIXES: Final = (b"BL", b"BR", b"BZ")
 # None of these is a valid size or timeout.
 _INVALID_VALUES: Final = (b"x", b"-1", b"nan", b"(x", b"1-x", b"-1e30")
-_STRING_KINDS: Final = ("string", "number", "bitmap")
 # An explicit stream id that follows `XADD *` must stay ahead of the server's clock.
 _CLOCK_MARGIN_MS: Final = 60_000
-
-
-def kinds_for(command: CommandDoc) -> Sequence[str]:
-    """Return the kinds of data that a command of a data type suits."""
-    name = command.words[0]
-    if name.startswith(("INCR", "DECR")):
-        return ("number",)
-    if name.startswith("SORT"):
-        return SORTABLE_KINDS
-    if name == "LCS":
-        return ("string",)
-    return _STRING_KINDS if command.group == "string" else (command.group,)
 
 
 class Calls:
@@ -39,13 +26,12 @@ class Calls:
         dumps: The payloads for RESTORE by kind of data, and for FUNCTION RESTORE under `functions`.
     """
 
-    def __init__(self, values: Values, dumps: Mapping[str, Sequence[bytes]]) -> None:
+    def __init__(self, values: RoundValues, dumps: Mapping[str, Sequence[bytes]]) -> None:
         self._values = values
         self._dumps = dumps
         self._rng = rng = values.rng
         self._shapes = Shapes(rng)
         self._invalid_share = rng.choice((0.0, 0.02, 0.05, 0.2))
-        self._other_kind_share = rng.choice((0.0, 0.0, 0.03, 0.2))
 
     def generate(self, command: CommandDoc, timeout_ms: int = 1) -> Command:
         """Return a call of a command, which blocks for at most `timeout_ms`."""
@@ -53,47 +39,16 @@ class Calls:
         kind = pick(rng, [k for k in kinds_for(command) if k in values.keys] or values.kinds)
         shape = self._shapes.generate(command)
         dumps = self._dumps.get("functions" if name == "FUNCTION" else kind, ())
-        arguments = Arguments(values, name, kind, shape, dumps)
-        call = [word.encode() for word in command.words]
-        for part in shape:
-            if isinstance(part, bytes):
-                call.append(part)
-            elif isinstance(part, int):
-                call.append(b"%d" % part)
-            elif part.type == "key":
-                call.append(self._key(name, kind, part, shape))
-                arguments.keys.append(call[-1])
-            elif part.token == "BLOCK" or part.name.startswith("timeout"):
-                # Old servers round 0.001 seconds down to 0 ms, which means no timeout.
-                seconds = (timeout_ms + 0.1) / 1000
-                call.append(b"%g" % (seconds if part.type == "double" else timeout_ms))
-            elif isinstance(value := arguments.value_of(part), bytes):
-                call.append(value)
-            else:
-                call += value
+        arguments = Arguments(values, command, kind, shape, dumps)
+        call = arguments.generate(timeout_ms)
         if name == "XADD" and b"*" in shape:
             values.add_stream_id(call[1], (values.now_ms + _CLOCK_MARGIN_MS, 0), is_entry=False)
         # A module's arguments stay in place, because only the documented forms are known as safe.
         if rng.random() < self._invalid_share and not command.group.startswith("module"):
             self._corrupt(call, len(command.words), arguments.keys)
-        if name == "SORT" and b"STORE" in call and call.count(b"GET") > 1:
+        if name == "SORT" and b"STORE" in call and shape.count(b"GET") > 1:
             call += b"LIMIT", b"0", b"20"  # otherwise, repeated calls grow a list exponentially
         return tuple(call)
-
-    def _key(self, name: str, kind: str, argument: Argument, shape: Shape) -> bytes:
-        rng, values = self._rng, self._values
-        is_destination = argument.name in DESTINATION_ARGUMENTS
-        if name == "LCS":
-            kind = "short"
-        elif kind == "sorted-set" and ("LEX" in name or b"BYLEX" in shape) and not is_destination:
-            kind = "lex"
-        elif rng.random() < self._other_kind_share:
-            kind = pick(rng, values.kinds)
-        elif name == "SORT" and is_destination and "list" in values.keys:
-            kind = "list"
-        elif name.startswith(("ZUNION", "ZINTER", "ZDIFF")) and "set" in values.keys:
-            kind = kind if is_destination else pick(rng, (kind, "set"))
-        return pick(rng, values.keys[kind])
 
     def _corrupt(self, call: list[bytes], first: int, keys: Sequence[bytes]) -> None:
         """Truncate, extend or alter a call, without moving another value into a key's position."""

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from harness.redis.client import RedisConnection
 from harness.redis.client.support import is_missing, missing_on
 from harness.redis.command_table import SCRIPTS, command_entries
-from harness.redis.workloads.command_docs import Argument, CommandDoc, read_docs
+from harness.redis.generation.docs import Argument, CommandDoc, read_docs
 from harness.redis.workloads.server_info import model_of
 
 # The built-in groups of commands that operate on keys. Any other group is treated as a module.

@@ -11,15 +11,15 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Any, Final
 
-from harness.redis.differential.generation import scripts
-from harness.redis.differential.generation.calls import BLOCKING_PREFIXES, Calls, kinds_for
+from harness.redis.differential.generation.calls import BLOCKING_PREFIXES, Calls
 from harness.redis.differential.generation.grammar import ALLOW_LIST, DATA_GROUPS, Grammar
 from harness.redis.differential.generation.scope import Command, Scope, Step
 from harness.redis.differential.generation.seed_data import seed_commands
 from harness.redis.differential.generation.settings import choose_settings
-from harness.redis.differential.generation.values import Values
-from harness.redis.workloads.command_arguments import pick
-from harness.redis.workloads.command_docs import Argument, CommandDoc
+from harness.redis.differential.generation.values import RoundValues
+from harness.redis.generation import scripts
+from harness.redis.generation.docs import Argument, CommandDoc
+from harness.redis.generation.values import kinds_for, pick
 
 # Kinds of data with more commands and more state get more rounds. The default weight is 2.
 _KIND_WEIGHTS: Final = {"stream": 7, "sorted-set": 5, "set": 4, "hash": 4, "list": 4, "string": 3}
@@ -71,7 +71,7 @@ class Round:
             name, *options = entry.encode().split()
             self._excluded.setdefault(name, []).append(set(options))
         commands = grammar.keyed + grammar.privileged if scope.owned else grammar.keyed
-        self._values = values = Values(rng, scope, _choose_kinds(rng, commands))
+        self._values = values = RoundValues(rng, scope, _choose_kinds(rng, commands))
         self._calls = Calls(values, grammar.dumps)
         self._kind_of = {key: kind for kind, keys in values.keys.items() for key in keys}
         self.keys = tuple(self._kind_of)
@@ -208,7 +208,7 @@ class Round:
 
     def _allows(self, command: Command) -> bool:
         excluded = self._excluded.get(command[0])
-        if excluded and any(options.issubset(command) for options in excluded):
+        if excluded and any(options.issubset(map(bytes.upper, command)) for options in excluded):
             return False
         return command[0] in self._names
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from harness.redis.differential.generation.old_payloads import MAX_SIZE, RDB_TYPES, old_payload
 from harness.redis.differential.generation.scope import Command
-from harness.redis.differential.generation.values import (
+from harness.redis.generation.values import (
     BOUNDARY_FLOATS,
     CONSUMERS,
     FLOATS,

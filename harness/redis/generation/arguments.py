@@ -11,9 +11,10 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache
 from typing import Final
 
-from harness.redis.differential.generation import scripts
-from harness.redis.differential.generation.shapes import Shape
-from harness.redis.differential.generation.values import (
+from harness.redis.generation import scripts
+from harness.redis.generation.docs import Argument, CommandDoc
+from harness.redis.generation.shapes import Shape
+from harness.redis.generation.values import (
     BOUNDARY_FLOATS,
     BOUNDARY_INTEGERS,
     CONSUMERS,
@@ -22,14 +23,27 @@ from harness.redis.differential.generation.values import (
     INT64_MAX,
     INT64_MIN,
     INTEGERS,
+    Part,
     Values,
     pool,
 )
-from harness.redis.workloads.command_docs import Argument
 
 _SMALL: Final = pool("1 1 2 2 3 5 10")
-_COUNTS: Final = (_SMALL, (*pool("0 0 -1 60 130 1000"), INT64_MAX))
-_INDEXES: Final = (pool("0 0 1 2 3 -1 -2 -3"), (*pool("64 100 -100"), INT64_MAX, INT64_MIN))
+_DESTINATIONS: Final = ("destination", "destkey", "newkey", "dst", "storekey", "storedistkey")
+# The share of the tokens that are sent in lower case. Redis 6.2 accepts units only in lower case.
+# Other tokens stay in upper case, because the harness searches commands for them.
+_LOWER_CASE_SHARES: Final = {
+    **dict.fromkeys(pool("M KM FT MI"), 0.7),
+    **dict.fromkeys(pool("NX XX CH GET KEEPTTL EX PX EXAT PXAT BEFORE AFTER BIT BYTE SAT"), 0.1),
+}
+_BEYOND_32_BITS: Final = (b"%d" % 2**31, b"%d" % 2**32)
+# for commands that reserve memory for their count, or repeat elements if it is negative
+_ALLOCATING_COUNTS: Final = (_SMALL, (*pool("0 0 -1 60 130 1000"), INT64_MAX))
+_COUNTS: Final = (_SMALL, (b"0", *_ALLOCATING_COUNTS[1], *_BEYOND_32_BITS, INT64_MIN))
+_INDEXES: Final = (
+    pool("0 0 1 2 3 -1 -2 -3"),
+    (*pool("64 100 -100 -100 -4294967296"), *_BEYOND_32_BITS, INT64_MAX, INT64_MIN),
+)
 _END_INDEXES: Final = (pool("-1 -1 -1 -2 0 1 2 5 70"), _INDEXES[1])
 _ARRAY_INDEXES: Final = (pool("0 1 2 3 5 8 20"), pool("255 256 4095 4096 5000 -1"))
 _OFFSETS: Final = (pool("0 0 1 2 7 8 15 44 100 300"), (*pool("-1 1023 5000"), b"%d" % 2**62))
@@ -66,37 +80,63 @@ _POOLS: Final[Mapping[str, tuple[Sequence[bytes], Sequence[bytes]]]] = {
     "weight": (FLOATS, BOUNDARY_FLOATS),
 }
 _SYNONYMS: Final = {
-    "attributes": "json", "by_pattern": "pattern", "comparison_value": "value",
+    "attributes": "json", "by_pattern": "pattern", "comparison_value": "pivot",
     "consumername": "consumer", "destination_db": "db", "entries_added": "entries_read",
     "entriesread": "entries_read", "get_pattern": "pattern", "groupname": "group",
-    "height": "radius", "ifdeq_digest": "digest", "ifdne_digest": "digest", "ifeq_value": "value",
-    "ifne_value": "value", "integer": "increment", "lastid": "stream_id", "len": "limit",
+    "height": "radius", "ifdeq_digest": "digest", "ifdne_digest": "digest", "ifeq_value": "pivot",
+    "ifne_value": "pivot", "integer": "increment", "lastid": "stream_id", "len": "limit",
     "max": "end", "max_deleted_entry_id": "stream_id", "max_deleted_id": "stream_id",
-    "min": "start", "num_matches": "limit", "pivot": "value", "stop": "end",
+    "min": "start", "num_matches": "limit", "stop": "end",
     "vector_or_element": "vector", "width": "radius",
 }  # fmt: skip
 
 
 class Arguments:
-    """Chooses the values, other than keys and timeouts, for one call of a command.
+    """Chooses the keys and values for one call of a command.
 
     Attributes:
         keys: The call's keys so far. Later arguments refer to the first key's contents.
     """
 
     def __init__(
-        self, values: Values, name: str, kind: str, shape: Shape, dumps: Sequence[bytes]
-    ) -> None:
+        self, values: Values, command: CommandDoc, kind: str, shape: Shape,
+        dumps: Sequence[bytes] = (),
+    ) -> None:  # fmt: skip
         self.keys: list[bytes] = []
         self._values = values
         self._choose = values.choose
         self._random = values.rng.random
-        self._name = name
+        self._words = command.words
+        self._name = command.words[0]
         self._kind = kind
         self._shape = shape
         self._dumps = dumps
 
-    def value_of(self, argument: Argument) -> bytes | list[bytes]:
+    def generate(self, timeout_ms: int) -> list[bytes]:
+        """Return the call, which blocks for at most `timeout_ms`."""
+        call = [word.encode() for word in self._words]
+        for position, part in enumerate(self._shape):
+            if isinstance(part, bytes):
+                share = _LOWER_CASE_SHARES.get(part)
+                call.append(part.lower() if share and self._random() < share else part)
+            elif isinstance(part, int):
+                call.append(b"%d" % part)
+            elif part.type == "key":
+                partial, stores = [*call, *self._shape[position:]], part.name in _DESTINATIONS
+                key = self._values.key(self._name, self._kind, partial, is_destination=stores)
+                call.append(key)
+                self.keys.append(key)
+            elif part.token == "BLOCK" or part.name.startswith("timeout"):
+                # Old servers round 0.001 seconds down to 0 ms, which means no timeout.
+                seconds = (timeout_ms + 0.1) / 1000
+                call.append(b"%g" % (seconds if part.type == "double" else timeout_ms))
+            elif isinstance(value := self._value_of(part), bytes):
+                call.append(value)
+            else:
+                call += value
+        return call
+
+    def _value_of(self, argument: Argument) -> bytes | list[bytes]:
         """Return an argument's value, or a list if it takes another number of values than one."""
         name, method = _lookup(argument.name)
         if self._kind == "array" and name in ("index", "start", "end"):
@@ -109,7 +149,12 @@ class Arguments:
             return self._choose(*_POOLS[name])
         if argument.type == "double":
             return self._choose(FLOATS, BOUNDARY_FLOATS)
-        return self._choose(_SMALL if argument.type == "integer" else self._values.members)
+        return self._choose(_SMALL) if argument.type == "integer" else self._for_member(argument)
+
+    def _prefer(self, part: Part, share: float, others: Sequence[bytes]) -> Sequence[bytes]:
+        """Return a part of the key's contents with the probability `share`, or else `others`."""
+        existing = self._values.existing(self.keys[0], part) if self.keys else ()
+        return existing if existing and self._random() < share else others
 
     # --- one method for each argument name; `_lookup` finds them
 
@@ -118,10 +163,19 @@ class Arguments:
             return self._choose((b"0", b"1"))
         return self._values.value("number" if argument.type == "integer" else self._kind)
 
+    def _for_pivot(self, argument: Argument) -> bytes:
+        return self._choose(self._prefer("elements", 0.9, [self._for_value(argument)]))
+
+    def _for_member(self, argument: Argument) -> bytes:
+        share = 0.3 if "ADD" in self._name or "SET" in self._name else 0.8
+        return self._choose(self._prefer("elements", share, self._values.members))
+
     def _for_element(self, argument: Argument) -> bytes:
         if self._name == "PFADD" and self._random() < 0.7:
             return b"%d" % (self._random() * 100_000)
-        return self._choose(self._values.strings if self._kind == "list" else self._values.members)
+        if self._name in ("LREM", "LPOS"):
+            return self._for_pivot(argument)
+        return self._for_value(argument) if self._kind == "list" else self._for_member(argument)
 
     def _for_increment(self, argument: Argument) -> bytes:
         if argument.type == "double" or self._name == "ZINCRBY":
@@ -131,7 +185,8 @@ class Arguments:
     def _for_count(self, argument: Argument) -> bytes:
         if ("RAND" in self._name or self._name == "LREM") and self._random() < 0.4:
             return self._choose(pool("0 -1 -2 -5 -20"))
-        return self._choose(*_COUNTS)
+        allocates = "RAND" in self._name or self._name == "XAUTOCLAIM" or self._kind == "array"
+        return self._choose(*(_ALLOCATING_COUNTS if allocates else _COUNTS))
 
     def _for_offset(self, argument: Argument) -> bytes:
         if b"LIMIT" in self._shape:
@@ -141,7 +196,7 @@ class Arguments:
         return self._choose(*_OFFSETS)
 
     def _for_index(self, argument: Argument) -> bytes:
-        return self._choose(*_INDEXES)
+        return self._choose(_INDEXES[0], self._prefer("ends", 0.4, _INDEXES[1]))
 
     def _for_start(self, argument: Argument) -> bytes:
         return self._range_limit(is_end=False)
@@ -158,9 +213,11 @@ class Arguments:
         if "LEX" in name or b"BYLEX" in shape or name == "VRANGE":
             return infinity if is_open else (exclusive or b"[") + self._choose(self._values.members)
         if "SCORE" in name or b"BYSCORE" in shape or name == "ZCOUNT":
-            score = infinity + b"inf" if is_open else self._choose(FLOATS, _SCORE_LIMITS)
+            scores = self._prefer("scores", 0.6, FLOATS)
+            score = infinity + b"inf" if is_open else self._choose(scores, _SCORE_LIMITS)
             return exclusive + score
-        return self._choose(*(_END_INDEXES if is_end else _INDEXES))
+        usual, boundary = _END_INDEXES if is_end else _INDEXES
+        return self._choose(usual, self._prefer("ends", 0.4, boundary))
 
     def _for_pattern(self, argument: Argument) -> bytes:
         prefix = self._values.prefix
@@ -221,7 +278,9 @@ class Arguments:
             return b">" if share < 0.7 else self._choose((b"0",), (b"$", b"+"))
         if self._name == "XREAD" and share < 0.5:
             return self._choose((b"0", b"$", b"+"), (b">",))
-        return b"0" if self._name == "XGROUP" and share < 0.3 else self._for_stream_id(argument)
+        if self._name.startswith("XACK"):
+            return self._choose(self._prefer("pending", 0.8, [self._for_stream_id(argument)]))
+        return b"0" if self._name == "XGROUP" and share < 0.5 else self._for_stream_id(argument)
 
     def _for_last_id(self, argument: Argument) -> bytes:
         if self._random() < 0.5:
@@ -234,7 +293,7 @@ class Arguments:
         return self._choose((b"0", *_SMALL), _COUNTS[1])
 
     def _for_entries_read(self, argument: Argument) -> bytes:
-        added = b"%d" % self._values.entries_added(self.keys[0])
+        added = b"%d" % (len(self._values.stream_ids(self.keys[0])) - 1)
         return self._choose((added, added, b"0", b"1", b"3", b"100"), (b"-1", b"-2", b"%d" % 2**40))
 
 

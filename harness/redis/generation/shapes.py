@@ -9,12 +9,13 @@ import random
 from collections.abc import Sequence
 from typing import Final
 
-from harness.redis.workloads.command_arguments import pick
-from harness.redis.workloads.command_docs import COUNT_ARGUMENTS, Argument, CommandDoc
+from harness.redis.generation.docs import Argument, CommandDoc
+from harness.redis.generation.values import pick
 
 # literal tokens, counts such as `numkeys`, and the arguments that still need a value
 Shape = list[bytes | int | Argument]
 
+_COUNT_ARGUMENTS: Final = ("numkeys", "numfields", "numids", "num-vertices")
 _OPTION_SHARES: Final = (0.0, 0.2, 0.5, 0.8)
 _BLOCK_SHARES: Final = (0.0, 0.4, 0.8, 0.9)  # higher, because a block may contain further options
 _REPEATS: Final = (1, 1, 1, 2, 2, 3, 4)
@@ -22,7 +23,7 @@ _ATTEMPTS: Final = 4
 
 
 class Shapes:
-    """Generates shapes. Each option has a probability, possibly zero, for the whole round."""
+    """Generates shapes. Each option keeps one random probability, which may be zero."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
@@ -79,7 +80,7 @@ class Shapes:
                 self._add(self._rng.choices(argument.arguments, weights)[0])
             elif argument.type == "block":
                 self._add_all(argument.arguments)
-            elif argument.name in COUNT_ARGUMENTS or argument.name == "num-vertices":
+            elif argument.name in _COUNT_ARGUMENTS:
                 self._count_position = len(shape)
                 shape.append(1)
             elif argument.type != "pure-token":

@@ -7,7 +7,7 @@ import random
 from collections.abc import Sequence
 from typing import Final
 
-from harness.redis.differential.generation.scope import Command
+from harness.redis.resp import Command
 
 # ARGV holds each command's length, followed by the command.
 _BODY: Final = (
