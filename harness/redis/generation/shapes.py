@@ -23,12 +23,16 @@ _ATTEMPTS: Final = 4
 
 
 class Shapes:
-    """Generates shapes. Each option keeps one random probability, which may be zero."""
+    """Generates shapes. Each option keeps one random probability, which may be zero.
 
-    def __init__(self, rng: random.Random) -> None:
+    Args:
+        disorder_share: The share of the shapes with shuffled and repeated options.
+    """
+
+    def __init__(self, rng: random.Random, disorder_share: float = 0.0) -> None:
         self._rng = rng
         self._shares: dict[int, float] = {}
-        self._disorder_share = rng.choice((0.0, 0.0, 0.05, 0.3))
+        self._disorder_share = disorder_share
         self._shape: Shape = []
         self._count_position: int | None = None
         self._key_count = 1

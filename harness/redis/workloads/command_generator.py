@@ -38,12 +38,12 @@ OTHER_TYPE, ABSENT_KEY, TOO_FEW_ARGUMENTS, TOO_MANY_ARGUMENTS, INVALID_VALUE = I
 CORRUPTION_ATTEMPTS: Final = 4
 KEY_PLACEHOLDER: Final = "a key"
 # How many random argument lists to try until the command changes or returns data.
-EFFECT_ATTEMPTS: Final = 8
-ADDING_PERCENT: Final = 30  # share of the writes that are chosen from the commands that add data
+EFFECT_ATTEMPTS: Final = 12
+ADDING_PERCENT: Final = 25  # share of the writes that are chosen from the commands that add data
 # Share of the writes that would change nothing which are replaced by a command that adds data.
 REPLACE_INEFFECTIVE_PERCENT: Final = 80
 # Share of the commands that get boundary values, and the probability of each such value in them.
-BOUNDARY_PERCENT, BOUNDARY_SHARE = 25, 0.5
+BOUNDARY_PERCENT, BOUNDARY_SHARE = 20, 0.5
 TIMEOUT_MS: Final = 10  # of blocking commands
 INVALID_PERCENT: Final = 10  # share of all commands that are made invalid
 # Share of the writes whose key is read next. After an invalid call, it is always read.

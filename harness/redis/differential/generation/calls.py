@@ -30,7 +30,7 @@ class Calls:
         self._values = values
         self._dumps = dumps
         self._rng = rng = values.rng
-        self._shapes = Shapes(rng)
+        self._shapes = Shapes(rng, disorder_share=rng.choice((0.0, 0.0, 0.05, 0.3)))
         self._invalid_share = rng.choice((0.0, 0.02, 0.05, 0.2))
 
     def generate(self, command: CommandDoc, timeout_ms: int = 1) -> Command:
