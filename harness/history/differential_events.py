@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import msgspec
+
+# The workload option that lists the triggers to avoid from the start, separated by commas.
+AVOID_OPTION: Final = "avoid"
 
 
 class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -16,6 +19,7 @@ class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         failure: The server crashed or could not load its data, and `actual` quotes the error.
         type: The type of the key; empty if the mismatch concerns no single key.
         expected: The state of the primary.
+        logged: The latest error that the replica logged, if it failed to apply a command.
     """
 
     comparison: str
@@ -26,6 +30,7 @@ class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     type: str = ""
     expected: str = ""
     actual: str = ""
+    logged: str = ""
 
     @property
     def signature(self) -> tuple[str, str, str]:
@@ -47,6 +52,7 @@ class MismatchFound(msgspec.Struct, frozen=True, kw_only=True):
         script: The commands as lines for redis-cli. They are shrunk if `reproduced` is positive.
         last_write: The name of the last writing command of a shrunk script.
         event: The server event, such as a restart, that a shrunk script needs.
+        trigger: The command or event that the run avoided afterwards; see `AVOID_OPTION`.
         trials: The number of replays of `script` on fault-free servers.
         reproduced: The number of those replays that had the mismatch.
     """
@@ -59,6 +65,7 @@ class MismatchFound(msgspec.Struct, frozen=True, kw_only=True):
     script: list[str] = []
     last_write: str = ""
     event: str = ""
+    trigger: str = ""
     trials: int = 0
     reproduced: int = 0
 

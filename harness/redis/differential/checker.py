@@ -62,7 +62,7 @@ class NoMismatches:
         findings = Findings(recorded)
         for event in recorded.events.of(MismatchFound):
             if event.what.mismatch.comparison in self._comparisons:
-                _report(findings, event.what, recorded)
+                _report(findings, event.what)
         totals = next((event.what for event in recorded.events.of(RoundsCompared)), None)
         evidence = {} if totals is None else self._evidence(totals)
         if findings:
@@ -96,6 +96,8 @@ class NoMismatches:
         if discarded := evidence.get("discarded_comparisons"):
             count = format_count(discarded, "comparison")
             notes.append(f"discarded {count} {AFTER_INTERRUPTION}")
+        if totals.avoided:
+            notes.append(f"avoided: {join_with_and(totals.avoided, MAX_NAMES)}")
         if names := totals.not_generated:
             notes.append(f"write commands not generated: {join_with_and(names, MAX_NAMES)}")
         return Verdict(valid=True, why="; ".join([why, *notes]), evidence=evidence)
@@ -117,7 +119,7 @@ class NoMismatches:
         return evidence | {name: value for name, value in optional.items() if value}
 
 
-def _report(findings: Findings, found: MismatchFound, recorded: Recorded) -> None:
+def _report(findings: Findings, found: MismatchFound) -> None:
     mismatch = found.mismatch
     of_file = "saved-data-unloadable" if mismatch.failure else "reloaded-data-mismatch"
     copy = "replica" if mismatch.comparison == "reads" else SUBJECTS.get(mismatch.comparison, "")
@@ -125,14 +127,17 @@ def _report(findings: Findings, found: MismatchFound, recorded: Recorded) -> Non
         replays = f"reproduced in {found.reproduced} of {found.trials} replays without faults"
     else:
         tried = f"not reproduced in {found.trials} replays without faults"
-        replays = f"{tried if found.trials else 'not replayed'}; history.jsonl has the commands"
+        where = "history.jsonl has the commands" if found.script else "the commands are unknown"
+        replays = f"{tried if found.trials else 'not replayed'}; {where}"
+    if mismatch.logged:
+        replays = f"the replica logged {mismatch.logged}; {replays}"
     trigger = found.event or (found.last_write if mismatch.comparison != "reads" else "")
     findings.report(
         TYPES[_TYPE_IDS.get(mismatch.comparison, of_file)],
         key=mismatch.key or None,
         nodes=found.nodes,
         time=found.at,
-        cause=_cause(found, recorded),
+        cause=_cause(found),
         reproduction=found.script if found.reproduced else [],
         noun="library" if mismatch.type == "function" else "key",
         mismatch=mismatch,
@@ -144,19 +149,17 @@ def _report(findings: Findings, found: MismatchFound, recorded: Recorded) -> Non
     )
 
 
-def _cause(found: MismatchFound, recorded: Recorded) -> str:
+def _cause(found: MismatchFound) -> str:
     """Return a text that is equal for the mismatches that one bug causes in different runs."""
     mismatch = found.mismatch
     if mismatch.failure:
         # An assertion or a stack frame identifies a bug, but a signal alone does not.
         is_vague = re.fullmatch(r"signal .*|SIG\w+", mismatch.aspect) and found.last_write
         return f"{mismatch.aspect} after {found.last_write}" if is_vague else mismatch.aspect
+    if mismatch.logged and (found.reproduced or not mismatch.key):
+        return f"the replica logged {mismatch.logged}"
     if found.event:
         return f"{mismatch.comparison}: data after {found.event}"
-    faults = [b.what.fault for b, _ in recorded.events.faults() if b.happened and b.time < found.at]
-    if found.nodes and found.trials and faults and mismatch.type not in ("", "function"):
-        # A fault corrupts whichever key is being written, so the key's type means nothing.
-        return f"{mismatch.comparison}: data after the fault {faults[-1]}"
     is_named = found.last_write and mismatch.depends_on_command and mismatch.comparison != "reads"
     # Commands such as RENAME and PERSIST treat all types alike.
     is_generic = is_named and mismatch.aspect in ("existence", "expiry", "type")

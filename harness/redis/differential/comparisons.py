@@ -9,6 +9,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final
 
+from msgspec.structs import replace
+
 from harness.history.differential_events import Mismatch
 from harness.redis.differential.actions import Action, commands_of, name_of
 from harness.redis.differential.connection import Interrupted
@@ -103,6 +105,8 @@ class QuietPoint:
             if suspected or not outcome.mismatches:
                 if errors := await replica.increase("unexpected_error_replies"):
                     outcome.mismatches.append(_of_server("failed commands", 0, errors))
+                    logged = await replica.logged_error()
+                    outcome.mismatches = [replace(m, logged=logged) for m in outcome.mismatches]
                 return outcome
             # Read everything again, because a clock that jumps can hide a key from one reading.
             suspected = True

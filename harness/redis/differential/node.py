@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from itertools import groupby
 from typing import Any, Final, NamedTuple
 
+from harness.history.logged_errors import logged_errors
 from harness.redis.differential.actions import Action
 from harness.redis.differential.connection import Interrupted, Pipeline
 from harness.redis.probes.state import ServerState
@@ -16,6 +17,7 @@ from harness.redis.resp import Command
 Observer = Callable[[Command, Any], None]
 # Ends the name of a key that changes with every batch, and that is left out of comparisons.
 MARKER: Final = ":batch"
+LOG_LINES: Final = 200
 _FIELD: Final = re.compile(r"^(\w+):(.*?)\r?$", re.MULTILINE)
 
 
@@ -33,6 +35,7 @@ class Node:
         writer: The connection of the generated commands, which may change its database.
         admin: The connection for inspections, which stays in database 0.
         marker: The key that identifies the history of a server that has no replication id.
+        log_tail: Returns a number of final lines of the server's log.
     """
 
     def __init__(self, name: str, connection: Pipeline) -> None:
@@ -40,6 +43,7 @@ class Node:
         self.writer, self.admin = connection, connection.another(text=True)
         self.reader = StateReader(name, self.admin.calls)
         self.marker = MARKER
+        self.log_tail: Callable[[int], Awaitable[str]] | None = None
         self._idle: list[Pipeline] = []
         self._blocked: list[tuple[Pipeline, Any, Command]] = []  # with the reply to CLIENT ID
         self._counters: dict[str, int] = {}
@@ -76,6 +80,11 @@ class Node:
         before = self._counters.get(counter, 0)
         self._counters[counter] = int((await self.info("stats")).get(counter, 0))
         return max(0, self._counters[counter] - before)
+
+    async def logged_error(self) -> str:
+        """Return the latest logged error of a replicated command; empty if there is none."""
+        errors = logged_errors(await self.log_tail(LOG_LINES)) if self.log_tail else []
+        return errors[-1] if errors else ""
 
     async def state(self) -> ServerState:
         try:

@@ -15,6 +15,7 @@ from harness.redis.differential.actions import (
     Where,
     action,
     commands_of,
+    name_of,
 )
 from harness.redis.differential.comparisons import Outcome
 from harness.redis.differential.generation import Grammar, Round, Scope, Step
@@ -69,6 +70,8 @@ EVENT_NAMES: Final = {
 # A HyperLogLog's encoding is its string value, so all servers need the same threshold at all times.
 HLL_THRESHOLD: Final = "hll-sparse-max-bytes"
 SHORT_TTLS_MS: Final = (b"2", b"20", b"20")
+# Follows the name of a command that is avoided only between MULTI and EXEC.
+IN_MULTI: Final = "IN MULTI"
 
 
 @dataclass
@@ -97,6 +100,13 @@ class Source:
     known: Counter[str] = field(default_factory=Counter)
     compared: Counter[str] = field(default_factory=Counter)
     unverified: dict[str, str] = field(default_factory=dict)
+
+    def avoid(self, trigger: str) -> None:
+        """Stop generating a command, such as `XTRIM MINID`, or one of the `EVENT_NAMES`."""
+        if events := [event for event, name in EVENT_NAMES.items() if name == trigger]:
+            self.avoided_events += events
+        elif trigger:
+            self.avoided.add(trigger.upper())
 
     def count(self, comparison: str, outcome: Outcome) -> None:
         self.compared[comparison] += 1
@@ -238,6 +248,9 @@ class RoundPlan:
         actions, source = [], self._source
         for step in steps:
             each = Action(step, where, now_ms)
+            queued = commands_of([each]) if source.avoided and (b"MULTI",) in step else ()
+            if any(f"{name_of(command)} {IN_MULTI}" in source.avoided for command in queued):
+                continue
             bugs = (to_avoid(c, v) for c in commands_of([each]) for v in source.versions)
             if known := next(filter(None, bugs), None):
                 source.known[known.label] += 1

@@ -97,6 +97,10 @@ class ScratchServers:
         self._nodes = [self._clone(PRIMARY), self._clone(REPLICA)]
         self.primary = self._nodes[0]
         self.replica: Node | None = self._nodes[1]
+        self.replica.log_tail = self._replica_log_tail
+
+    async def _replica_log_tail(self, lines: int) -> str:
+        return self._processes.tail(REPLICA, lines)
 
     def _clone(self, name: str) -> Node:
         target: Any = self._run.target

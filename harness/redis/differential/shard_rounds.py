@@ -103,6 +103,7 @@ class ShardRounds:
             self._nodes[name] = Node(
                 name, Pipeline(address, login, self._timeout_s, self._source.missing)
             )
+            self._nodes[name].log_tail = lambda lines: self._run.env.log_tail(name, lines)
         elif self._nodes[name].writer.address != address:
             self._nodes.pop(name).close()
             return self._node(name)

@@ -12,7 +12,7 @@ from harness.history.differential_events import Mismatch, MismatchFound
 from harness.redis.differential.actions import Action, last_write, name_of, script_of
 from harness.redis.differential.connection import Interrupted, NoReply
 from harness.redis.differential.reloading import RELOADS, WAIT
-from harness.redis.differential.rounds import EVENT_NAMES, REWRITE, Source
+from harness.redis.differential.rounds import EVENT_NAMES, IN_MULTI, REWRITE, Source
 from harness.redis.differential.shrinking import Shrinker, concerning
 from harness.redis.differential.trials import Trials
 
@@ -141,18 +141,19 @@ class Triage:
         if mismatch.comparison.startswith("aof"):
             script.insert(0, "# on a server with appendonly yes")
         name = name_of(command) if command else ""
-        event = next((each for each in EVENT_NAMES if each in suspects), None)
-        if event is not None:
-            self._source.avoided_events.append(event)
-        elif command and (mismatch.depends_on_command or mismatch.failure):
+        event = trigger = next((text for each, text in EVENT_NAMES.items() if each in suspects), "")
+        if not event and command and (mismatch.depends_on_command or mismatch.failure):
             # An option that survived shrinking is needed, so the command is safe without it.
             arguments = [a for a in command[len(name.split()) :] if a not in REQUIRED_TOKENS]
             options = [a.decode() for a in arguments if len(a) > 1 and a.isalpha() and a.isupper()]
-            self._source.avoided.add(" ".join([name, *options[-1:]]))
+            if any({(b"MULTI",), command} <= {*each.commands} for each in actions):
+                options.append(IN_MULTI)
+            trigger = " ".join([name, *options[-1:]])
+        self._source.avoid(trigger)
         self._store(
             MismatchFound(
                 mismatch=mismatch, at=observed.at, script=script, last_write=name, trials=trials,
-                reproduced=reproduced, event=EVENT_NAMES[event] if event else "",
+                reproduced=reproduced, event=event, trigger=trigger,
             )
         )  # fmt: skip
 
@@ -161,7 +162,10 @@ class Triage:
         if mismatch == SUSPECTED_CRASH:
             return
         if mismatch.key:
-            actions = concerning(actions, mismatch.key.encode("latin-1"))
+            key = mismatch.key.encode("latin-1")
+            actions = concerning(actions, key) or actions
+            if len(actions) > MAX_SCRIPT_ACTIONS:  # settings and pauses would displace the writes
+                actions = [a for a in actions if any(key in c for c in a.commands)] or actions
         script = list(script_of(actions[-MAX_SCRIPT_ACTIONS:]))
         self._store(
             MismatchFound(mismatch=mismatch, at=at, nodes=list(nodes), script=script, trials=trials)

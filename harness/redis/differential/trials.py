@@ -81,13 +81,14 @@ class Trials:
         names = {"aof-use-rdb-preamble", "notify-keyspace-events"}
         names |= {c[2].decode() for a in self.actions for c in a.commands if c[0] == b"CONFIG"}
         undo = [("CONFIG", "SET", n, self._defaults[n]) for n in names if n in self._defaults]
-        self.actions, self._loading = [], None
+        self._loading = None
         await self.primary.writer.calls(*undo, *RESET)
         if (replica := self.servers.replica) is not None:
             await replica.writer.calls(*undo)
             await self._quiet_point()
             await replica.increase("unexpected_error_replies")
             await self._resynchronizations()
+        self.actions = []  # only now, because they may have caused a crash during the reset
 
     async def _restart(self) -> None:
         await self.servers.restart()

@@ -16,6 +16,7 @@ from harness.db import Database
 from harness.environments.protocol import CanStart
 from harness.errors import UsageError
 from harness.generators import Delay, Generator, On, Repeat
+from harness.history.differential_events import AVOID_OPTION
 from harness.history.operations import Op
 from harness.redis.client import RedisConnection
 from harness.redis.differential.checker import CHECKS, NoMismatches
@@ -29,6 +30,7 @@ from harness.running.context import RunContext
 from harness.running.execution.driving import drive, run_final_reads
 from harness.running.phases import Phase, after
 from harness.spec import Spec
+from harness.workloads.tunables import Tunable
 
 BATCH_INTERVAL_NS: Final = 25_000_000
 # Without faults, the CPU time is better spent on the scratch servers, which have more comparisons.
@@ -50,6 +52,9 @@ class Differential(UsesCommands):
         "execution": "Command execution",
     }
     minimum: Mapping[str, int] = {"batch": 5}
+    tunables: Mapping[str, Tunable] = {
+        AVOID_OPTION: Tunable(str, "commands or events, separated by commas"),
+    }
     least_timeout_s = 3.0
     required_commands = "GET SET DEL TYPE TIME INFO KEYS FLUSHALL"
     optional_commands = {
@@ -94,6 +99,8 @@ class Differential(UsesCommands):
         databases = DATABASES if can_select else 1
         grammar = await query_grammar(connection)
         self._source = Source(grammar, [version], databases, connection.missing)
+        for trigger in self.tuned().get(AVOID_OPTION, "").split(","):
+            self._source.avoid(trigger.strip())
 
     def phases(self, spec: Spec) -> Sequence[Phase]:
         phases = list(after(run_final_reads, self._finish))

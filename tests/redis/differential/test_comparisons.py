@@ -24,6 +24,7 @@ def node(*values, offsets=(5,), history="a", errors=0, stored=1, type="string"):
         position=returning(lambda: Position(history, next(offsets))),
         state=returning(lambda: ServerState({(0, "k"): KeyState(type, next(values))}, 0)),
         increase=returning(lambda: errors),
+        logged_error=returning(lambda: ""),
         info=returning(lambda: {"db0": f"keys={stored},expires=0"}),
     )
 

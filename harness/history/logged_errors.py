@@ -1,0 +1,20 @@
+"""Finds the errors that a server logs when a command from its primary or its AOF fails."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from harness.history.crash_reports import normalize_log_line
+
+_FAILED_COMMAND: Final = re.compile(
+    r"is sending an error to its [\w-]+: '-?(.*?)\s*' after processing the command '(.*?)'"
+)
+
+
+def logged_errors(log: str) -> list[str]:
+    """Return texts such as `'EXEC without MULTI' for EXEC`, without the numbers that vary."""
+    return [
+        f"'{normalize_log_line(error.partition('. ')[0])}' for {command.upper()}"
+        for error, command in _FAILED_COMMAND.findall(log)
+    ]
