@@ -23,6 +23,14 @@ class UsageError(HarnessError):
     """The user's options or input are invalid; the message says how to fix them."""
 
 
+class ChoiceRefused(UsageError):
+    """The started servers cannot run `choice`, which is `workload=NAME` or `fault=NAME`."""
+
+    def __init__(self, message: str, choice: str = "") -> None:
+        super().__init__(message)
+        self.choice = choice
+
+
 class HistoryError(HarnessError):
     """A history file can't be written, or is not a history."""
 

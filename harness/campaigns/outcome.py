@@ -10,6 +10,7 @@ from pathlib import Path
 import msgspec
 
 from harness import pipeline
+from harness.campaigns.clues import Clues, clues_of
 from harness.campaigns.independent import fingerprint, independent_violations
 from harness.campaigns.load import cpu_time
 from harness.campaigns.unexpected import unexpected_violations
@@ -35,13 +36,15 @@ class Signature(msgspec.Struct, frozen=True, kw_only=True):
     """The properties of a violation by which the fuzzer groups equivalent failures.
 
     See `ViolationRecord` for the fields. Hunts of release 0.3 recorded no `id`, so their groups are
-    identified by `kind`.
+    identified by `kind`. `origin` is the documented bug or the logged error of a group. It
+    separates bugs with the same symptom, and `includes` ignores it.
     """
 
     claim: str
     id: str = ""
     kind: str
     cause: str = ""
+    origin: str = ""
 
     def includes(self, other: Signature) -> bool:
         """Return whether a failure with the signature `other` belongs to this signature's group."""
@@ -76,6 +79,7 @@ class RunFailure(msgspec.Struct, frozen=True, omit_defaults=True):
     headline: str
     reproduction: list[str] = []
     fingerprint: str = ""
+    clues: Clues = Clues()
 
 
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
@@ -100,6 +104,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         faults: The kinds of fault that were injected; None if that was not recorded.
         unused_commands: The commands that no server executed; None if that was not measured.
         known_bugs: The server's known bugs that checks excused or avoided.
+        occurred_bugs: The known bugs that occurred; None if the release did not record that.
     """
 
     spec: Spec
@@ -120,6 +125,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     faults: list[str] | None = None
     unused_commands: list[str] | None = None
     known_bugs: list[str] = []
+    occurred_bugs: list[str] | None = None
 
     @property
     def guidance(self) -> list[str]:
@@ -199,10 +205,14 @@ def outcome_of(judged: CheckedRun) -> Outcome:
         application_undecided=results.application_exit_code == UNDECIDED,
         failures=_independent_failures(judged, found),
         faults=sorted({e.what.fault for e in judged.recorded.events.of(FaultBegan) if e.happened}),
-        known_bugs=sorted(
-            {bug for v in results.claims.values() for bug in v.evidence.get("known_bugs", ())}
-        ),
+        known_bugs=_bug_labels(judged, "known_bugs", "avoided_bugs"),
+        occurred_bugs=_bug_labels(judged, "known_bugs"),
     )
+
+
+def _bug_labels(judged: CheckedRun, *fields: str) -> list[str]:
+    verdicts = judged.results.claims.values()
+    return sorted({bug for v in verdicts for field in fields for bug in v.evidence.get(field, ())})
 
 
 def _independent_failures(judged: CheckedRun, found: list[Violation]) -> list[RunFailure]:
@@ -213,6 +223,7 @@ def _independent_failures(judged: CheckedRun, found: list[Violation]) -> list[Ru
             violation_headline(each, recorded),
             each.reproduction,
             fingerprint(each.reproduction, each.keys),
+            clues_of(each, judged),
         )
         for each in independent_violations(found, lambda i: keys_of(recorded.by_index[i].invoke))
     ]

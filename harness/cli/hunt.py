@@ -175,7 +175,7 @@ def _run_hunt(
 def _hunt_with_workers(state: HuntState, folder: Path, executor: Executor) -> HuntState:
     spec = state.asked.spec
     if not state.runs:  # a resumed hunt must generate the same runs as before
-        unsupported = _unsupported_choices(spec, state.asked.fixed)
+        unsupported = _survey(state.asked)
         state.asked = msgspec.structs.replace(state.asked, unsupported=unsupported)
     generator = SpecGenerator(
         spec.target, spec.seed, state.asked.fixed_values, state.asked.unsupported
@@ -221,13 +221,23 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
     return HuntOptions(spec=spec, fixed=fixed, simulated=simulated)
 
 
+def _survey(asked: HuntOptions) -> dict[str, str]:
+    """Return `HuntOptions.unsupported`. Raises `HarnessError` for a user's unusable server."""
+    spec = asked.spec
+    if spec.program or spec.database or spec.addresses or spec.without:
+        return _unsupported_choices(spec, asked.fixed)
+    # A built-in target may start only on remote workers, or only with the hunt's own options.
+    # Its runs then report what the server refuses.
+    with contextlib.suppress(HarnessError):
+        return {} if asked.simulated else _unsupported_choices(spec, asked.fixed)
+    return {}
+
+
 def _unsupported_choices(spec: Spec, fixed: Collection[str]) -> dict[str, str]:
-    """Return `HuntOptions.unsupported` for a user's server, which may lack commands.
+    """Probe the server, and return the reason for each choice that it cannot run.
 
     The user's own choices are not listed, so that the first run rejects them with the reason.
     """
-    if not (spec.program or spec.database or spec.addresses or spec.without):
-        return {}
     listed = spec.database.workloads if spec.database else ()
     workloads = listed or [name for name in names("harness.workloads") if name != APPLICATION]
     found = find_unsupported(

@@ -65,6 +65,7 @@ WORKLOAD_WEIGHTS: Final = {
     "differential": 10, "dialogues": 4, "blocking": 4, "commands": 3, "register": 1,
 }  # fmt: skip
 FAULT_FREE_S: Final = 8.0
+FAULT_FREE_PERIOD: Final = 4  # scenarios between two further fault-free runs
 BLOCKING_S: Final = 20.0  # this workload mostly waits, so a longer run costs little CPU time
 # Faults must last this long for the servers to elect a new primary.
 ELECTION: Final[Mapping[str, Any]] = {"interval_s": 4.5, "rest_s": 1.5}
@@ -214,7 +215,13 @@ def replication(version: str) -> Hunting:
         durable = _exclusive("slow-disk,power", "set", EVERYSEC, write_concern="waitaof=1,1")
         scenarios.insert(len(scenarios) // 2, durable)
     if server.acl:
-        scenarios.append(_exclusive("restart", "bank", ACL, {"user": "default off"}))
+        default_off = _exclusive("restart", "bank", ACL, {"user": "default off"})
+        scenarios.insert(len(scenarios) // 2, default_off)
+    # These runs find the most bugs per CPU second, and each avoids the bugs of the previous ones.
+    differential = _exclusive("none", "differential differential", EVERYSEC)
+    blocking = _exclusive("none", "blocking", EVERYSEC, time_limit_s=BLOCKING_S)
+    for turn, at in enumerate(range(FAULT_FREE_PERIOD, len(scenarios), FAULT_FREE_PERIOD)):
+        scenarios.insert(at + turn, (differential, differential, blocking)[turn % 3])
     variants = (*common.variants, Variant(options=CHAINED), Variant(options=WRITABLE_REPLICAS))
     # WAIT counts only direct replicas, and some workloads expect replicas to reject writes.
     only_with = {

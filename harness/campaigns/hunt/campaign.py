@@ -21,9 +21,11 @@ from typing import Any, Final, NamedTuple, Protocol
 import msgspec
 
 from harness import pipeline
+from harness.campaigns.clues import catalogue_of
 from harness.campaigns.engine import Executor, Job, execute
+from harness.campaigns.hunt.avoidance import Avoidance, avoided_in
 from harness.campaigns.hunt.gaps import Unexercised, unknown_reason
-from harness.campaigns.hunt.generator import SpecGenerator
+from harness.campaigns.hunt.generator import MAX_ATTEMPTS, SpecGenerator
 from harness.campaigns.hunt.groups import PROGRESS, FailureGroups, Group
 from harness.campaigns.hunt.space import SIMULATED
 from harness.campaigns.journal import StateFile, append_entry, read_entries
@@ -32,11 +34,11 @@ from harness.campaigns.outcome import Outcome, Signature, outcome_of, run_one
 from harness.campaigns.shrinking.real_trials import ReproductionRate, can_repeat
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
 from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
-from harness.errors import Unreachable, UsageError
+from harness.errors import ChoiceRefused, Unreachable, UsageError
 from harness.inputs.user_errors import describe_exception
 from harness.judging.baseline import KnownFailure
 from harness.results import Run
-from harness.spec import Spec
+from harness.spec import ALL, Spec
 from harness.verdicts import CODES, UNKNOWN, VERDICT_NAMES, Valid
 
 LOG: Final = "runs.jsonl"
@@ -96,6 +98,11 @@ class HuntState(msgspec.Struct, kw_only=True):
         jobs: The highest number of parallel jobs.
         unknown_reasons: The number of unknown runs by reason, the most frequent first.
         known_bugs: The server's known bugs that any run excused or avoided.
+        occurred_bugs: The known bugs that occurred in a run, and were excused.
+        avoided_bugs: The known bugs that were only avoided.
+        bug_summaries: A sentence about each known bug and each group's `bug`, by label.
+        avoided: The number of runs that avoided a command or event from their start.
+        refused: Like `HuntOptions.unsupported`, for the choices that a run found unsupported.
         by_design: The number of invalid runs whose violations the target has by design.
     """
 
@@ -116,6 +123,24 @@ class HuntState(msgspec.Struct, kw_only=True):
     known_bugs: list[str] = []
     unexercised: Unexercised = msgspec.field(default_factory=Unexercised)
     by_design: int = 0
+    occurred_bugs: list[str] = []
+    avoided_bugs: list[str] = []
+    bug_summaries: dict[str, str] = {}
+    avoided: dict[str, int] = {}
+    refused: dict[str, str] = {}
+
+    def describe_bug(self, label: str) -> str:
+        return ": ".join(filter(None, [label, self.bug_summaries.get(label)]))
+
+    def known_bugs_by_status(self) -> dict[str, list[str]]:
+        """Describe the known bugs. Earlier releases did not record whether a bug occurred."""
+        unclear = sorted({*self.known_bugs} - {*self.occurred_bugs, *self.avoided_bugs})
+        lists = {
+            "occurred, and excused": self.occurred_bugs,
+            "avoided, so not tested": self.avoided_bugs,
+            "excused or avoided": unclear,
+        }
+        return {status: [*map(self.describe_bug, bugs)] for status, bugs in lists.items() if bugs}
 
     @property
     def runs(self) -> int:
@@ -203,10 +228,12 @@ class Hunt:
         self._generator, self._listener = generator, listener
         self._state = HuntState(
             asked=state.asked, cpu_s=state.overhead_cpu_s, overhead_cpu_s=state.overhead_cpu_s,
-            shrinking_s=state.shrinking_s, jobs=state.jobs,
+            shrinking_s=state.shrinking_s, jobs=state.jobs, refused=dict(state.refused),
             unexercised=Unexercised.of(generator.choices()),
         )  # fmt: skip
         self._groups = FailureGroups(folder, simulated=state.asked.simulated)
+        self._avoidance = Avoidance()
+        self._skipped = 0  # generated runs with a refused choice; they do not count for --runs
         self._durations: dict[int, float] = {}  # wall-clock seconds, by run number
         self._own_cpu_s = 0.0  # the CPU time of this process that the state includes
         self._specs: dict[int, Spec] = {}  # specs of the runs in flight, by run number
@@ -226,17 +253,16 @@ class Hunt:
     def run(self, executor: Executor) -> HuntState:
         """Hunt until the budget is spent, and return the final state. Raises `HarnessError`."""
         self._save()
-        for key, future in execute(self._jobs(), executor, completed=self._completed):
+        for key, future in execute(self._jobs(), executor):
             self._state.jobs = max(self._state.jobs, len(self._specs) + len(self._shrinking))
             if isinstance(key, Signature):
                 del self._shrinking[key]
                 self._finish_shrink(self._groups[key], future)
-            else:
-                outcome = self._finish_run(key, future)
+            elif outcome := self._finish_run(key, future):
                 executor.record_usage(outcome.cpu_s, outcome.wall_s)
             self._save()
             # A real failure may wait long for its share of the time.
-            queued = len(self._shrink_queue) if self._options.simulated else 0
+            queued = len(self._shrink_candidates()) if self._options.simulated else 0
             self._listener.on_progress(self._state, len(self._shrinking) + queued)
         return self._state
 
@@ -244,6 +270,10 @@ class Hunt:
         before, self._own_cpu_s = self._own_cpu_s, time.process_time()
         self._add_overhead(self._own_cpu_s - before)
         self._state.groups = self._groups.distinct()
+        labels = {*self._state.known_bugs, *(g.bug for g in self._state.groups if g.bug)}
+        if labels and (catalogue := catalogue_of(self._options.spec.target)):
+            summaries = catalogue.summaries().items()
+            self._state.bug_summaries = {bug: text for bug, text in summaries if bug in labels}
         STATE.write(self._folder, self._state)
 
     def _add_overhead(self, cpu_s: float) -> None:
@@ -252,9 +282,9 @@ class Hunt:
 
     def _jobs(self) -> Iterator[Job[int | Signature] | None]:
         """Yield the next job, minimizations first, or None if no job can start yet."""
-        number = 0
+        number = last_started = 0
         while True:
-            budgets = {each: self._shrink_budget_s(each) for each in self._shrink_queue}
+            budgets = {each: self._shrink_budget_s(each) for each in self._shrink_candidates()}
             if signature := next(filter(budgets.get, budgets), None):
                 self._shrink_queue.remove(signature)
                 budget_s = self._shrinking[signature] = budgets[signature]
@@ -265,18 +295,42 @@ class Hunt:
                 yield Job(signature, call)
             elif self._has_budget(number) and self._generator.is_ready():
                 spec = self._generator.next()
-                if number not in self._completed:
-                    self._specs[number] = spec
-                yield Job(number, partial(isolated, run_job, spec))
+                if number in self._completed:
+                    last_started = number
+                elif reason := self._why_refused(spec):
+                    if number - last_started > MAX_ATTEMPTS:
+                        raise UsageError(reason)
+                    self._skip(number, spec)
+                else:
+                    spec = self._specs[number] = self._avoidance.apply(spec)
+                    last_started = number
+                    yield Job(number, partial(isolated, run_job, spec))
                 number += 1
             else:
                 yield None
+
+    def _why_refused(self, spec: Spec) -> str | None:
+        choices = self._generator.choices_in(spec) if self._state.refused else ()
+        return next(filter(None, map(self._state.refused.get, choices)), None)
+
+    def _skip(self, number: int, spec: Spec) -> None:
+        """Omit a run. The generator retains the choice, so that --resume gets the same specs."""
+        self._skipped += 1
+        self._generator.record(number, spec, [])
+
+    def _is_generated(self, choice: str, spec: Spec) -> bool:
+        fixed = self._options.fixed_values
+        if choice.startswith("fault="):
+            is_fixed = fixed.get("nemesis", ALL) != ALL or "plan" in fixed
+        else:
+            is_fixed = "workload" in fixed
+        return not is_fixed and choice in self._generator.choices_in(spec)
 
     def _has_budget(self, number: int) -> bool:
         options = self._options
         return not (
             (options.until_invalid and len(self._groups))
-            or (options.runs is not None and number >= options.runs)
+            or (options.runs is not None and number - self._skipped >= options.runs)
             or (options.for_s is not None and self._spent_s() >= options.for_s)
         )
 
@@ -290,6 +344,17 @@ class Hunt:
         is_possible = options.simulated or can_repeat(options.spec)
         if options.shrinks and is_possible and group.shrunk is None and not group.reproduction:
             self._shrink_queue.append(self._groups.signature(group))
+
+    def _shrink_candidates(self) -> list[Signature]:
+        """Return one queued group for each bug that is not minimized. Data loss excludes others."""
+        found = []
+        for groups in self._groups.by_bug() if self._shrink_queue else ():
+            signatures = [self._groups.signature(group) for group in groups]
+            is_done = any(g.reproduction or g.shrunk is not None for g in groups)
+            if not is_done and self._shrinking.keys().isdisjoint(signatures):
+                queued = [each for each in signatures if each in self._shrink_queue]
+                found += sorted(queued, key=lambda each: each.type.rank != "lost")[:1]
+        return [each for each in found if each.type.rank == "lost"] or found
 
     def _shrink_budget_s(self, signature: Signature) -> float:
         """Return the wall-clock time for minimizing a group now, or 0 if the group must wait."""
@@ -318,14 +383,19 @@ class Hunt:
         if group.shrunk:
             self._listener.on_group(group, self._groups.report(group))
 
-    def _finish_run(self, number: int, future: Future[tuple[Outcome, bytes]]) -> Outcome:
+    def _finish_run(self, number: int, future: Future[tuple[Outcome, bytes]]) -> Outcome | None:
         spec, files = self._specs.pop(number), b""
         try:
             outcome, files = future.result()
         except CancelledError as e:
             raise Unreachable(SCHEDULER_LOST) from e
         except UsageError as e:
-            if not self._state.runs:  # every other run would fail in the same way
+            if isinstance(e, ChoiceRefused) and self._is_generated(e.choice, spec):
+                self._state.refused[e.choice] = str(e).partition("; ")[0]
+                self._skip(number, spec)
+                return None
+            # The first run is the plainest, so its error is likely to lie in the user's options.
+            if number == 0 and not self._state.conclusive_runs:
                 raise
             outcome = Outcome(spec=spec, verdict=UNKNOWN, error=str(e))
         except Exception as e:  # an error in one run must not end the hunt
@@ -335,9 +405,10 @@ class Hunt:
         entry = RunEntry(number, round(spent_s, 2), outcome)
         new = self._record_run(entry, files)
         append_entry(self._folder / LOG, entry)
+        for groups in self._groups.by_bug() if new else ():
+            if all(group in new for group in groups):
+                self._listener.on_group(groups[0], self._groups.report(groups[0]))
         for group in new:
-            if any(each.folder == group.folder for each in self._groups.distinct()):
-                self._listener.on_group(group, self._groups.report(group))
             self._queue_shrink(group)
         return outcome
 
@@ -352,7 +423,9 @@ class Hunt:
         state.error = outcome.error or state.error
         state.spent_s = entry.spent_s
         state.cpu_s += outcome.cpu_s
-        state.known_bugs = sorted({*state.known_bugs, *outcome.known_bugs})
+        self._record_known_bugs(outcome)
+        self._avoidance.record(outcome)
+        state.avoided = dict(Counter(state.avoided) + Counter(avoided_in(outcome.spec)))
         state.unexercised.record(outcome, self._generator.choices_in(outcome.spec))
         self._durations[entry.number] = outcome.wall_s or outcome.spec.time_limit_s
         if outcome.verdict == UNKNOWN:
@@ -369,6 +442,14 @@ class Hunt:
                 self._groups.store_crashed(outcome.spec.seed, files)
             return []
         return self._groups.add(entry.number, outcome, entry.spent_s, files)
+
+    def _record_known_bugs(self, outcome: Outcome) -> None:
+        state = self._state
+        new = {*outcome.known_bugs} - {*state.known_bugs}
+        state.known_bugs = sorted({*state.known_bugs, *new})
+        if outcome.occurred_bugs is not None:
+            state.occurred_bugs = sorted({*state.occurred_bugs, *outcome.occurred_bugs})
+            state.avoided_bugs = sorted({*state.avoided_bugs, *new} - {*state.occurred_bugs})
 
 
 # --- jobs, which run in a worker process

@@ -65,5 +65,8 @@ def unknown_reason(outcome: Outcome) -> str:
     """Return the first clause of an unknown run's reason, without its nodes and numbers."""
     reason = outcome.reason.removeprefix(f"{INCONCLUSIVE}: ")
     reason = re.sub(r"\bn\d+((, | and )n\d+)*\b", "a node", reason)
-    clause = re.split(r"[;:] | \(|\n", reason)[0]
+    # An introduction, such as `on the scratch servers: `, is not a reason by itself.
+    context = re.match(r"(on|in|after|before|during|while) [^:;]*: ", reason)
+    start = context.end() if context else 0
+    clause = reason[:start] + re.split(r"[;:] | \(|\n", reason[start:])[0]
     return re.sub(r"\b\d+([.,]\d+)*", "N", clause) or "no reason was recorded"

@@ -13,10 +13,12 @@ import shutil
 import textwrap
 from collections.abc import Iterator, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import msgspec
 
 from harness import pipeline
+from harness.campaigns.clues import Clues
 from harness.campaigns.independent import fingerprint
 from harness.campaigns.outcome import Outcome, RunFailure, Signature, outcome_of
 from harness.campaigns.shrinking.real_trials import ReproductionRate
@@ -46,7 +48,7 @@ class Group(msgspec.Struct, kw_only=True):
     Attributes:
         folder: The group's folder, relative to the folder of the hunt.
         headline: The one-line verdict of the minimized run if there is one, otherwise of the first
-            run.
+            run, unless a later run has minimized commands or needs no faults.
         command: The command line that repeats the run that `headline` describes.
         number: The number of the first run, from 0.
         spent_s: The part of the time budget that was used when the first run finished.
@@ -56,8 +58,10 @@ class Group(msgspec.Struct, kw_only=True):
             Several such groups may share an `id`.
         reproduction: The counterexample as client commands, if the workload has minimized it.
         rate: How often `command` reproduces the failure on real servers; None if not measured.
-        merged: The titles of the groups with the same minimized counterexample, by their folders.
+        merged: The titles of the groups that appear to have the same bug, by their folders.
             `times` includes their runs.
+        error: The assertion or error that the server logged, if any.
+        bug: The label of the documented bug that the failure matches, if any.
     """
 
     claim: str
@@ -75,6 +79,8 @@ class Group(msgspec.Struct, kw_only=True):
     reproduction: list[str] = []
     rate: ReproductionRate | None = None
     merged: dict[str, str] = {}
+    error: str = ""
+    bug: str = ""
 
     @property
     def what(self) -> str:
@@ -83,6 +89,13 @@ class Group(msgspec.Struct, kw_only=True):
         wording = self.kind if self.by_kind else type.many
         parts = [self.claim, "" if type.id == self.claim else wording, self.cause]
         return ": ".join(filter(None, parts))
+
+
+class _Example(NamedTuple):
+    """The failure that represents a group. A failure with a higher `clarity` replaces it."""
+
+    clarity: tuple[bool, ...]
+    clues: Clues
 
 
 class FailureGroups:
@@ -95,6 +108,7 @@ class FailureGroups:
         # By the group's folder: the numbers of its runs, and its minimized counterexample.
         self._runs: dict[str, set[int]] = {}
         self._fingerprints: dict[str, str] = {}
+        self._examples: dict[str, _Example] = {}
 
     def __iter__(self) -> Iterator[Group]:
         """Yield the groups, in the order in which they were found."""
@@ -107,18 +121,44 @@ class FailureGroups:
         return len(self._groups)
 
     def distinct(self) -> list[Group]:
-        """Return the groups, with those that have the same counterexample merged into the first."""
-        equal: dict[str, list[Group]] = {}
-        for group in self:
-            equal.setdefault(self._fingerprints.get(group.folder) or group.folder, []).append(group)
+        """Return one group for each apparent bug, with its duplicates merged into it."""
         return [
             msgspec.structs.replace(
                 first,
                 times=len({n for each in (first, *others) for n in self._runs[each.folder]}),
                 merged={each.folder: each.what for each in others},
+                error=next((each.error for each in (first, *others) if each.error), ""),
+                bug=next((each.bug for each in (first, *others) if each.bug), ""),
             )
-            for first, *others in equal.values()
+            for first, *others in self.by_bug()
         ]
+
+    def by_bug(self) -> list[list[Group]]:
+        """Partition the groups by shared clues. Each part begins with its clearest group."""
+        parts: list[set[str]] = []
+        for group in self:
+            links = self._links(group)
+            at = next((i for i, part in enumerate(parts) if part & links), len(parts))
+            joined = links.union(*(part for part in parts if part & links))
+            parts = [part for part in parts if not part & links]
+            parts.insert(at, joined)
+        clearest = sorted(
+            self, key=lambda g: (bool(g.shrunk), self._examples[g.folder].clarity), reverse=True
+        )
+        clearest.sort(key=lambda group: not group.reproduction)
+        return [[group for group in clearest if group.folder in part] for part in parts]
+
+    def _links(self, group: Group) -> set[str]:
+        """Return the group's folder, and the texts that it may share with its duplicates."""
+        clues = self._examples[group.folder].clues
+        links = [clues.error, clues.bug, self._fingerprints.get(group.folder, ""), *clues.links]
+        if clues.symptom and not (clues.trigger or clues.error or clues.bug):
+            for folder, other in self._examples.items():
+                if other.clues.trigger and other.clues.symptom == clues.symptom:
+                    # Only one link, because a symptom must not join two minimized bugs.
+                    return {group.folder, folder}
+            links += [] if group.reproduction else [clues.symptom]
+        return {group.folder, *filter(None, links)}
 
     def add(self, number: int, outcome: Outcome, spent_s: float, files: bytes) -> list[Group]:
         """Add a run to the group of each of its independent failures. Return the new groups.
@@ -128,14 +168,14 @@ class FailureGroups:
         """
         new, stored = [], None
         for failure in outcome.failures or [RunFailure(outcome.signature, outcome.headline)]:
-            group = self._find(failure.signature) or self._create(failure, number, outcome, spent_s)
+            origin = failure.clues.bug or failure.clues.error
+            signature = msgspec.structs.replace(failure.signature, origin=origin)
+            group = self._find(signature) or self._create(signature, number, outcome, spent_s)
             if number in self._runs[group.folder]:
                 continue
             self._runs[group.folder].add(number)
             group.times += 1
-            if failure.reproduction and not group.reproduction:
-                group.reproduction = failure.reproduction
-                self._fingerprints[group.folder] = failure.fingerprint
+            self._offer_example(group, failure, outcome)
             path = self._folder / group.folder / COMMANDS
             path.parent.mkdir(parents=True, exist_ok=True)
             with path.open("w" if group.times == 1 else "a") as file:
@@ -155,6 +195,19 @@ class FailureGroups:
                     self._update_from_run(group, SHRUNK, pipeline.load_checked_run(shrunk))
         return new
 
+    def _offer_example(self, group: Group, failure: RunFailure, outcome: Outcome) -> None:
+        """Describe a group by its clearest failure, so that it blames no unnecessary fault."""
+        clues, best = failure.clues, self._examples.get(group.folder)
+        clarity = bool(clues.trigger), bool(failure.reproduction), outcome.faults == []
+        if best is not None and clarity <= best.clarity:
+            return
+        self._examples[group.folder] = _Example(clarity, clues)
+        group.error, group.bug, group.reproduction = clues.error, clues.bug, failure.reproduction
+        if failure.reproduction:
+            self._fingerprints[group.folder] = failure.fingerprint
+        if not group.shrunk:
+            group.headline, group.command = failure.headline, outcome.spec.command()
+
     def _find(self, signature: Signature) -> Group | None:
         # Release 0.3 grouped failures by the text `kind`, and two kinds may map to the same
         # violation id. Each such group keeps the runs of its own kind.
@@ -162,19 +215,19 @@ class FailureGroups:
             each
             for each in self._groups
             if each.includes(signature) and (signature.id or each == signature)
+            if each.origin == signature.origin
         ]
         best = min(matching, key=lambda each: each.kind != signature.kind, default=None)
         return None if best is None else self._groups[best]
 
-    def _create(self, failure: RunFailure, number: int, outcome: Outcome, spent_s: float) -> Group:
-        signature = failure.signature
+    def _create(self, signature: Signature, number: int, outcome: Outcome, spent_s: float) -> Group:
         group = self._groups[signature] = Group(
             claim=signature.claim,
             id=signature.type.id,
             kind=signature.kind,
             cause=signature.cause,
             folder=self._folder_name(signature),
-            headline=failure.headline,
+            headline=outcome.headline,
             command=outcome.spec.command(),
             number=number,
             spent_s=round(spent_s, 1),

@@ -95,7 +95,7 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         for group, (times, what, again) in zip([None, *state.groups], rows, strict=True):
             echo(f"{times.rjust(widths[0])}  {what.ljust(widths[1])}  {again}")
             if group is not None:
-                _print_evidence(group)
+                _print_evidence(group, state)
     echo()
     echo(_format_hunt_totals(state))
     if state.crashed:
@@ -115,7 +115,9 @@ def _print_rows(label: str, rows: Sequence[str], *, copyable: bool = False) -> N
         label = ""
 
 
-def _print_evidence(group: Group) -> None:
+def _print_evidence(group: Group, state: HuntState) -> None:
+    _print_rows("", [f"matches {state.describe_bug(group.bug)}"] if group.bug else [])
+    _print_rows("", [] if group.error in group.cause else [f"the server logged {group.error}"])
     _print_rows("", group.reproduction, copyable=True)
     _print_rows("", [f"also seen as {what}" for what in group.merged.values()])
     _print_rows("", [str(group.rate)] if group.rate else [])
@@ -133,9 +135,11 @@ def _print_cost_and_gaps(state: HuntState) -> None:
         for kind, names in state.unexercised.by_kind().items()
     ]
     _print_rows("untried", unused)
-    if known := state.known_bugs:
-        bugs = format_count(len(known), "known bug")
-        _print_rows("known", [f"excused or avoided {bugs}: {join_with_and(known, MAX_LISTED)}"])
+    _print_rows("refused", list(state.refused.values()))
+    for status, bugs in state.known_bugs_by_status().items():
+        _print_rows("known", [f"{status}:", *(f"- {bug}" for bug in bugs)])
+    avoided = [f"{trigger} in {format_count(n, 'run')}" for trigger, n in state.avoided.items()]
+    _print_rows("avoided", [f"triggers of failures: {', '.join(avoided)}"] if avoided else [])
     reasons = [f"{format_count(n, 'run')}: {why}" for why, n in state.unknown_reasons.items()]
     if more := reasons[MAX_LISTED:]:
         reasons[MAX_LISTED:] = [f"and {format_count(len(more), 'more reason')}"]
@@ -168,7 +172,7 @@ def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interru
         text = f"{format_count(group.times, 'run')}: {group.headline}"
         failure = paragraph(Styled("failed", "red"), heading, text)
         screen.show([()], failure, copyable_line("again", group.command))
-        _print_evidence(group)
+        _print_evidence(group, state)
     echo()
     if state.crashed:
         screen.show(paragraph("crashed", crashes, display_path(folder / CRASHED)))

@@ -15,6 +15,7 @@ from harness.redis.differential.reloading import RELOADS, WAIT
 from harness.redis.differential.rounds import EVENT_NAMES, IN_MULTI, REWRITE, Source
 from harness.redis.differential.shrinking import Shrinker, concerning
 from harness.redis.differential.trials import Trials
+from harness.redis.resp import Command
 
 CONFIRMATIONS: Final = 4  # replays before a mismatch counts as not reproducible
 TRIALS: Final = 10  # replays that measure how often a shrunk script reproduces
@@ -143,12 +144,7 @@ class Triage:
         name = name_of(command) if command else ""
         event = trigger = next((text for each, text in EVENT_NAMES.items() if each in suspects), "")
         if not event and command and (mismatch.depends_on_command or mismatch.failure):
-            # An option that survived shrinking is needed, so the command is safe without it.
-            arguments = [a for a in command[len(name.split()) :] if a not in REQUIRED_TOKENS]
-            options = [a.decode() for a in arguments if len(a) > 1 and a.isalpha() and a.isupper()]
-            if any({(b"MULTI",), command} <= {*each.commands} for each in actions):
-                options.append(IN_MULTI)
-            trigger = " ".join([name, *options[-1:]])
+            trigger = self._trigger(command, actions)
         self._source.avoid(trigger)
         self._store(
             MismatchFound(
@@ -156,6 +152,18 @@ class Triage:
                 reproduced=reproduced, event=event, trigger=trigger,
             )
         )  # fmt: skip
+
+    def _trigger(self, command: Command, actions: Sequence[Action]) -> str:
+        """Return the narrowest form of a shrunk script's last command that is worth avoiding."""
+        name = name_of(command)
+        # An option that survived shrinking is needed, so the command may be safe without it.
+        arguments = [a for a in command[len(name.split()) :] if a not in REQUIRED_TOKENS]
+        options = [a.decode() for a in arguments if len(a) > 1 and a.isalpha() and a.isupper()]
+        if any({(b"MULTI",), command} <= {*each.commands} for each in actions):
+            options.append(IN_MULTI)
+        form = " ".join([name, *options[-1:]])
+        has_other_form = any(each.startswith(f"{name} ") for each in self._source.avoided - {form})
+        return name if has_other_form else form
 
     def _store_unshrunk(self, observed: Observation, trials: int) -> None:
         mismatch, actions, at, nodes = observed

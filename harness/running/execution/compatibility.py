@@ -8,7 +8,7 @@ from typing import Protocol
 
 import msgspec
 
-from harness.errors import UsageError
+from harness.errors import ChoiceRefused, UsageError
 from harness.history.record import TargetInfo
 from harness.history.sentences import join_with_and
 from harness.running.context import RunContext
@@ -62,13 +62,19 @@ async def fit_to_servers(run: RunContext) -> None:
     await servers.probe([run.workload], plan.kinds, run.parts.prefix, spec.answers_as or "")
     if commands := servers.missing_for(run.workload):
         why = describe_need(commands, spec.without)
-        raise UsageError(f"--workload {spec.workload} {why}; choose another workload")
+        raise ChoiceRefused(
+            f"--workload {spec.workload} {why}; choose another workload",
+            f"workload={spec.workload}",
+        )
     impossible = [kind for kind in plan.kinds if servers.missing_for(kind)]
     if not impossible:
         return
     if spec.nemesis != ALL or impossible == plan.kinds:
         why = describe_need(servers.missing_for(impossible[0]), spec.without)
-        raise UsageError(f"the fault {impossible[0]} {why}; choose other faults with --nemesis")
+        raise ChoiceRefused(
+            f"the fault {impossible[0]} {why}; choose other faults with --nemesis",
+            f"fault={impossible[0]}",
+        )
     possible = tuple(each for each in plan.faults if each.fault not in impossible)
     run.faults = [each for each in run.faults if each.name not in impossible]
     run.parts = replace(

@@ -16,7 +16,7 @@ from harness.environments.protocol import (
     Preloads,
 )
 from harness.environments.shielded import shielded
-from harness.errors import EnvironmentFailed, HistoryError, Unreachable, UsageError
+from harness.errors import ChoiceRefused, EnvironmentFailed, HistoryError, Unreachable, UsageError
 from harness.history.events import encode_invocation as invocation_of
 from harness.history.operations import NEMESIS, Op
 from harness.history.sentences import format_count
@@ -124,7 +124,10 @@ async def prepare(run: RunContext) -> None:
     workload = run.workload
     shard = run.target.topology().shards[0]  # the nodes of all shards run the same version
     if isinstance(workload, PreparesOnServer):
-        await run.probes.ask_primary(shard, workload.prepare, PREPARE_TIMEOUT_S)
+        try:
+            await run.probes.ask_primary(shard, workload.prepare, PREPARE_TIMEOUT_S)
+        except UsageError as e:
+            raise ChoiceRefused(str(e), f"workload={run.spec.workload}") from e
     if run.concern is not None:
         await run.probes.ask_primary(shard, run.concern.require_server_support, PREPARE_TIMEOUT_S)
     await preserve_deployment(run, run.faults)

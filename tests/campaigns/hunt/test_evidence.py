@@ -164,7 +164,7 @@ def test_output_labels_known_bugs_and_the_elapsed_time(hunt, tmp_path, capsys) -
     HuntProgress(lines.append, tmp_path).on_progress(state, 0)
     assert lines[-1] == "1 run: 1 valid; waiting for the next result"
     print_hunt(state, tmp_path)
-    assert "excused or avoided 1 known bug: a (redis 1)" in capsys.readouterr().out
+    assert "excused or avoided:\n            - a (redis 1)" in capsys.readouterr().out
 
 
 def test_command_statistics_survive_restarts_and_outages() -> None:

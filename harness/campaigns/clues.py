@@ -1,0 +1,104 @@
+"""Extracts the facts by which a hunt recognizes one bug behind different violations."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, Protocol
+
+import msgspec
+
+from harness.db import TARGETS
+from harness.history.differential_events import MismatchFound
+from harness.history.events import FaultBegan
+from harness.history.logged_errors import logged_errors
+from harness.judging.violations import Violation
+from harness.pipeline import CheckedRun
+from harness.registry import load
+
+# Unrelated crashes share these causes.
+_VAGUE_CRASH: Final = re.compile(r"SIG\w+|signal [\w ]+|exit code -?\d+|data rejected")
+# Replicas and the AOF receive the same commands, so one bug shows in both.
+_COPIES: Final = dict.fromkeys(("replica", "aof"), "copy")
+
+
+class BugCatalogue(Protocol):
+    """The documented bugs of a target's servers; the class attribute `bug_catalogue`."""
+
+    def identify(self, server: str, description: str) -> str:
+        """Return the label of the bug that matches a failure, or an empty string.
+
+        `description` has lines that begin with `check`, `rank`, `error`, `trigger`, `faults`,
+        `run` and `sentence`, followed by the minimized commands.
+        """
+
+    def summaries(self) -> dict[str, str]:
+        """Return a sentence about each bug, by label."""
+
+
+def catalogue_of(target: str) -> BugCatalogue | None:
+    return getattr(load(TARGETS, target), "bug_catalogue", None)
+
+
+class Clues(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The evidence of the bug behind a failure. Each field may be empty.
+
+    Attributes:
+        error: The assertion or error that the server logged.
+        bug: The label of the documented bug that the failure matches.
+        trigger: The command or event that the minimized counterexample needs.
+        links: Further texts that only failures of the same bug are likely to share.
+        symptom: The part of the data that differs. It is used only if there is no better clue.
+    """
+
+    error: str = ""
+    bug: str = ""
+    trigger: str = ""
+    links: tuple[str, ...] = ()
+    symptom: str = ""
+
+
+def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
+    record, events = checked.record, checked.recorded.events
+    faults = [each for each in events.of(FaultBegan) if each.happened]
+    clues, error = Clues(), ""
+    found = next(
+        (e.what for e in events.of(MismatchFound) if e.what.at == violation.start_ns), None
+    )
+    if found is not None:
+        earlier = [each.what.fault for each in faults if each.time < found.at]
+        clues = _mismatch_clues(found, earlier)
+    if violation.rank == "crash":
+        error = "" if _VAGUE_CRASH.fullmatch(violation.cause) else violation.cause
+    elif found is not None:
+        error = found.mismatch.logged
+    elif violation.rank == "lost" or (violation.rank == "wrong" and not violation.cause):
+        logs = sorted(checked.run.path.glob("logs/*/*.log"))
+        error = next((e for log in logs for e in logged_errors(log.read_text("latin-1"))), "")
+    lines = [
+        f"check {violation.claim}",
+        f"rank {violation.rank}",
+        f"error {error or violation.cause}",
+        f"trigger {clues.trigger}",
+        f"faults {' '.join(each.what.fault for each in faults)}",
+        f"run {record.command}",
+        f"sentence {violation.sentence}",
+        *violation.reproduction,
+    ]
+    catalogue = catalogue_of(record.spec.target)
+    bug = catalogue.identify(record.target.version, "\n".join(lines)) if catalogue else ""
+    return msgspec.structs.replace(clues, error=error, bug=bug)
+
+
+def _mismatch_clues(found: MismatchFound, earlier_faults: list[str]) -> Clues:
+    mismatch, links = found.mismatch, []
+    path = _COPIES.get(mismatch.comparison, mismatch.comparison)
+    if mismatch.failure:  # one command may cause several crashes
+        return Clues(trigger=found.trigger)
+    if found.trigger:
+        links.append(f"{path} after {found.event or found.last_write}")
+    elif found.nodes and found.trials and earlier_faults and not mismatch.logged:
+        # A fault may corrupt whichever key is being written, so the symptoms vary.
+        links.append(f"{mismatch.comparison} after the fault {earlier_faults[-1]}")
+    is_generic = mismatch.aspect in ("existence", "expiry", "type")
+    symptom = f"{path} {mismatch.aspect if is_generic or not mismatch.type else mismatch.type}"
+    return Clues(trigger=found.trigger, links=tuple(links), symptom=symptom)

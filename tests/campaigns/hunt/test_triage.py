@@ -1,0 +1,191 @@
+"""A hunt reports each bug once, and learns from refusals and minimized failures."""
+
+from __future__ import annotations
+
+import pickle
+import random
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from harness.campaigns.clues import Clues, catalogue_of
+from harness.campaigns.engine import IN_PROCESS
+from harness.campaigns.hunt import campaign, page
+from harness.campaigns.hunt.avoidance import avoided_in
+from harness.campaigns.hunt.campaign import LOG, STATE, Minimized, RunEntry
+from harness.campaigns.hunt.gaps import unknown_reason
+from harness.campaigns.hunt.groups import FailureGroups
+from harness.campaigns.journal import read_entries
+from harness.campaigns.outcome import Outcome, RunFailure, Signature
+from harness.cli.output.hunts import print_hunt
+from harness.errors import ChoiceRefused, UsageError
+from harness.history.logged_errors import logged_errors
+from harness.redis.track_record import SYMPTOMS
+from harness.spec import Spec
+from tests.campaigns.hunt.test_campaign import run_hunt
+from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator, read_page_text
+
+
+def failure(cause: str, id: str = "replica-mismatch", **clues) -> RunFailure:
+    script = [clues["trigger"]] if "trigger" in clues else []
+    return RunFailure(
+        Signature(claim=id, id=id, kind=id, cause=cause), cause, script, "", Clues(**clues)
+    )
+
+
+def invalid(spec: Spec, *failures: RunFailure, **fields) -> Outcome:
+    return Outcome(
+        spec=spec, verdict=False, violations=[("c", "c")], failures=[*failures], **fields
+    )
+
+
+def resume(folder: Path, answer, runs: int):
+    state = STATE.read(folder)
+    state.asked = replace(state.asked, runs=runs)
+    return run_hunt(folder, answer=answer, found=state)
+
+
+def specs_in(folder: Path) -> list[Spec]:
+    return sorted(
+        (e.outcome.spec for e in read_entries(folder / LOG, RunEntry)), key=lambda s: s.seed
+    )
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_each_bug_has_one_group_in_any_order(tmp_path: Path, seed: int) -> None:
+    failures = [
+        failure("a.c:1", "assertion-failed", error="a.c:1"),
+        failure("a.c:1", "command-crashed-server", error="a.c:1", trigger="ZADD"),
+        failure("a.c:2", "assertion-failed", error="a.c:2"),
+        failure("replica", trigger="XTRIM", links=("XTRIM",), symptom="stream"),
+        failure("aof", trigger="XTRIM", links=("XTRIM",), symptom="stream"),
+        failure("other", trigger="XDEL", links=("XDEL",), symptom="stream"),
+        failure("unminimized", symptom="stream"),
+        failure("", "lost-write", bug="known"),
+        failure("", "stale-read", bug="known"),
+        failure("", "lost-write"),
+    ]
+    random.Random(seed).shuffle(failures)
+    groups = FailureGroups(tmp_path)
+    for number, each in enumerate(failures):
+        groups.add(number, invalid(Spec(), each), 0, b"")
+    names = ["".join(g.reproduction) or g.bug or g.error for g in groups.distinct()]
+    assert sorted(names) == ["", "XDEL", "XTRIM", "ZADD", "a.c:2", "known"]
+    assert sum(g.times for g in groups.distinct()) == len(failures)
+
+
+def test_a_fault_free_failure_describes_its_group(tmp_path: Path) -> None:
+    groups = FailureGroups(tmp_path)
+    for number, faults in enumerate((["kill"], [], ["pause"])):
+        found = replace(failure("a"), headline=f"after {faults}")
+        groups.add(number, invalid(Spec(), found, faults=faults), 0, b"")
+    assert [group.headline for group in groups] == ["after []"]
+
+
+def test_data_loss_is_minimized_first_and_duplicates_never(tmp_path: Path, monkeypatch) -> None:
+    failures = [
+        failure("a", error="1"), failure("b", error="1", trigger="SET"),
+        failure("c", error="2"), failure("d", error="2"), failure("e", "lost-write"),
+    ]  # fmt: skip
+    minimized = []
+
+    def isolated(job, *args):
+        if job is campaign.run_job:
+            return invalid(args[0], *failures), b""
+        minimized.append(args[1].cause)
+        return Minimized()
+
+    monkeypatch.setattr(campaign, "isolated", isolated)
+    monkeypatch.setattr(campaign, "pack", lambda _: b"")
+    asked = campaign.HuntOptions(spec=Spec(), fixed=[], simulated=True, runs=2)
+    state = campaign.HuntState(asked=asked)
+    for _ in ("new", "resumed"):
+        hunt = campaign.Hunt(state, tmp_path, SeedOnlyGenerator(), RecordingListener())
+        state = hunt.run(IN_PROCESS)
+        assert minimized == ["e", "c"]
+
+
+def test_later_runs_avoid_triggers_also_after_a_resume(tmp_path: Path) -> None:
+    found = failure("a", "command-crashed-server", trigger="ZADD NX"), failure("b", trigger="SET")
+    run_hunt(tmp_path, answer=lambda spec: invalid(spec, *found), runs=1)
+    state = resume(tmp_path, lambda spec: Outcome(spec=spec, verdict=True), 41)
+    first, *later = specs_in(tmp_path)
+    assert not avoided_in(first)
+    assert all("ZADD NX" in spec.command() for spec in later)
+    assert 20 < state.avoided["SET"] < state.avoided["ZADD NX"] == 40
+
+
+@pytest.mark.parametrize("jobs", [1, 4])
+def test_a_refused_choice_is_dropped(tmp_path: Path, monkeypatch, jobs: int) -> None:
+    refused = []
+
+    def answer(spec: Spec) -> Outcome:
+        if spec.seed % 2000:
+            refused.append(spec)
+            raise pickle.loads(pickle.dumps(ChoiceRefused("needs X; choose", "workload=1000")))
+        return Outcome(spec=spec, verdict=True)
+
+    monkeypatch.setattr(SeedOnlyGenerator, "choices_in", lambda _, s: [f"workload={s.seed % 2000}"])
+    run_hunt(tmp_path, jobs, answer, runs=10)
+    state = resume(tmp_path, answer, 15)
+    assert state.refused == {"workload=1000": "needs X"}
+    assert len(refused) <= jobs
+    assert [spec.seed for spec in specs_in(tmp_path)] == [2000 * n for n in range(1, 16)]
+    monkeypatch.setattr(SeedOnlyGenerator, "choices_in", lambda *_: ["workload=1000"])
+    with pytest.raises(UsageError, match="needs X"):
+        run_hunt(tmp_path / "nothing-left", jobs, answer)
+
+
+def test_occurred_and_avoided_bugs_are_separate(tmp_path: Path, capsys) -> None:
+    ttl, noack = "relative-ttl (redis 8433)", "noack-consumer (redis 7140)"
+    found = failure("a", bug="default-user-off (valkey 3983)", error="'NOPERM' for EXEC")
+
+    def answer(spec: Spec) -> Outcome:
+        return invalid(
+            spec, found, known_bugs=[ttl, noack], occurred_bugs=[ttl] * (spec.seed == 2000)
+        )
+
+    state = run_hunt(tmp_path, answer=answer, runs=3)
+    assert (state.occurred_bugs, state.avoided_bugs, state.exit_code) == ([ttl], [noack], 1)
+    assert state.known_bugs == [noack, ttl]
+    page.write_page(state, tmp_path)
+    print_hunt(state, tmp_path)
+    for text in capsys.readouterr().out, read_page_text(tmp_path / page.PAGE):
+        for part in "8433): TTLs are", "7140): a consumer", "3983): with the default", "NOPERM":
+            assert part in text
+
+
+@pytest.mark.parametrize(
+    ("server", "lines", "reference"),
+    [
+        ("Redis 7.4.0", ["rank lost", "faults power", "run --write-concern waitaof=1,1"], "13793"),
+        ("Valkey 9.1.0", ["error 'NOPERM' for EXEC", "run --option 'user=default off'"], "3983"),
+        ("Redis 8.8.0", ["rank crash", "XDEL s 2", "XTRIM s MINID 2"], "15808"),
+    ],
+)
+def test_a_match_needs_the_version_and_every_symptom(server, lines, reference) -> None:
+    identify = catalogue_of("redis").identify
+    assert reference in identify(server, "\n".join(lines))
+    assert not identify("Redis 99.0.0", "\n".join(lines))
+    for omitted in lines:
+        assert not identify(server, "\n".join(line for line in lines if line != omitted))
+
+
+def test_recognized_bugs_are_in_the_track_record() -> None:
+    text = (Path(__file__).parents[3] / "docs/findings/track-record.md").read_text()
+    assert [b.id for b in SYMPTOMS if b.reference.removeprefix("docs/findings/") not in text] == []
+
+
+def test_a_logged_error_is_quoted_with_its_command() -> None:
+    log = (
+        "1:S 31 Dec 2026 08:20:53.322 # == CRITICAL == This replica is sending an error to its "
+        "master: 'EXEC without MULTI' after processing the command 'exec'\nReady"
+    )
+    assert logged_errors(log) == ["'EXEC without MULTI' for EXEC"]
+
+
+def test_an_unknown_reason_continues_after_its_context() -> None:
+    headline = "Inconclusive: on the scratch servers: no reply within 10 s; more"
+    outcome = Outcome(spec=Spec(), verdict="unknown", headline=headline)
+    assert unknown_reason(outcome) == "on the scratch servers: no reply within N s"
