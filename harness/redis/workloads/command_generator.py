@@ -9,6 +9,8 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final, NamedTuple
 
+from msgspec.structs import replace
+
 from harness.history.columns import freeze
 from harness.redis.command_table import WHOLE_KEY_READS
 from harness.redis.generation.arguments import Arguments
@@ -91,7 +93,9 @@ DRAINING_STAGES: Final = (
     (("LTRIM", "ZREMRANGEBYSCORE", "XTRIM"), range(1, sys.maxsize)),
 )
 # For a command that needs a rare state, the commands that create this state, from last to first.
-PREREQUISITES: Final = dict.fromkeys(("XACK", "XGROUP DELCONSUMER"), ("XREADGROUP", "XADD"))
+PREREQUISITES: Final = dict.fromkeys(
+    ("XACK", "XGROUP DELCONSUMER"), ("XREADGROUP", "XGROUP CREATE", "XADD")
+)
 # Commands whose effects the server chooses, or that differ between servers.
 NONDETERMINISTIC_PREFIXES: Final = ("X", "PF", "SPOP")
 
@@ -153,7 +157,8 @@ class CommandGenerator:
         }
         by_name = {name_of(c): c for c in commands}
         self._adding = [by_name[name] for name in ADDING_COMMANDS if name in by_name] or commands
-        self._by_name = by_name
+        # Options such as NOACK and MAXLEN would undo the state that these calls are to prepare.
+        self._plain = {name: _without_options(c) for name, c in by_name.items()}
 
     def generate(
         self, rng: random.Random, known: Any, names: Sequence[str], *,
@@ -178,7 +183,7 @@ class CommandGenerator:
                 if self._is_understood(args, context):
                     return GeneratedCommand(args, None if reads else self._model.keys_of(args)[0])
         candidate = self._find_effective_call(command, rng, context)
-        for prerequisite in map(self._by_name.get, PREREQUISITES.get(name_of(command), ())):
+        for prerequisite in map(self._plain.get, PREREQUISITES.get(name_of(command), ())):
             if prerequisite and candidate and not (candidate.effect or is_invalid):
                 command = prerequisite
                 candidate = self._find_effective_call(command, rng, context)
@@ -356,7 +361,7 @@ class CommandGenerator:
         keys = KeyPool(names, lambda name: self._model.contents(known, name, time_ms))
         command_names, lengths = DRAINING_STAGES[stage]
         candidates = []
-        for command in filter(None, map(self._by_name.get, command_names)):
+        for command in filter(None, map(self._plain.get, command_names)):
             key = keys.of(command.group)[0]
             if (contents.length if (contents := keys.contents_of(key)) else 0) in lengths:
                 candidates.append((command, key))
@@ -378,6 +383,11 @@ class CommandGenerator:
 @lru_cache(20_000)  # The cache is shared by all runs of a fuzzing campaign.
 def _is_supported_by_model(version: Hashable, args: Sequence[Word]) -> bool:
     return bool(load("harness.models", "redis")(version).can_check(args, (KEY_PLACEHOLDER,)))
+
+
+def _without_options(command: CommandDoc) -> CommandDoc:
+    required = (each for each in command.arguments if "optional" not in each.flags)
+    return replace(command, arguments=tuple(required))
 
 
 def name_of(command: CommandDoc) -> str:

@@ -109,8 +109,9 @@ class Round:
         share = self._rng.choice((0.2, 0.4, 0.7, 1.0))
         count = min(len(commands), max(2, round(share * len(commands))))
         chosen = self._rng.sample(commands, count)
+        write_weight = 1 if self._scope.dense else _WRITE_WEIGHT
         weights = [
-            (_WRITE_WEIGHT if each.writes else 1) * (4 + _count_options(each.arguments))
+            (write_weight if each.writes else 1) * (4 + _count_options(each.arguments))
             for each in chosen
         ]
         scale, cumulative = total_weight / max(1, sum(weights)), self._cumulative_weights

@@ -19,6 +19,7 @@ class Scope(msgspec.Struct, frozen=True):
         databases: The number of databases to use, if the server is owned and not a cluster.
         excluded: Commands, such as `XGROUP SETID`, and options, such as `BITFIELD FAIL`.
         short_ttls: Whether keys and fields may expire during the round.
+        dense: Whether to favor small values, boundary arguments and reads, to compare replies.
     """
 
     prefix: bytes
@@ -27,3 +28,4 @@ class Scope(msgspec.Struct, frozen=True):
     cluster: bool = False
     excluded: frozenset[str] = frozenset()
     short_ttls: bool = True
+    dense: bool = False

@@ -39,7 +39,7 @@ class RoundValues(Values):
         self.short_ttls = scope.short_ttls and rng.random() < 0.4
         # With many keys, fewer later writes overwrite a wrong result before the next comparison.
         is_wide = len(kinds) == 1 and rng.random() < 0.6
-        self.sizes = _SIZES[:5] if is_wide else _SIZES
+        self.sizes = _SIZES[:5] if is_wide else _SIZES[:10] if scope.dense else _SIZES
         counts = {kind: 12 if is_wide else rng.choice((1, 2, 2, 3, 3, 4)) for kind in kinds}
         counts |= {RESERVED_KINDS[kind]: 2 for kind in kinds if kind in RESERVED_KINDS}
         self.keys = {
@@ -50,7 +50,7 @@ class RoundValues(Values):
         if rng.random() < 0.08:
             size = rng.choice(_LARGE_SIZES)
             self.strings.append(rng.choice((b"y" * size, rng.randbytes(size // 2).hex().encode())))
-        self.boundary_share = rng.choice((0.0, 0.03, 0.1, 0.3))
+        self.boundary_share = rng.choice((0.1, 0.3, 0.5) if scope.dense else (0.0, 0.03, 0.1, 0.3))
         self.recent_ids = rng.choice(((1, 1, 1, 2, 0), (1, 3, 6, 12, 0)))
         self._other_kind_share = rng.choice((0.0, 0.0, 0.03, 0.2))
         self._top_ids: dict[bytes, StreamId] = {}
