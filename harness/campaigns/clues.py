@@ -57,18 +57,22 @@ class Clues(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     symptom: str = ""
 
 
+def crash_error(cause: str) -> str:
+    """Return the cause of a crash if it identifies a bug, otherwise an empty string."""
+    return "" if _VAGUE_CRASH.fullmatch(cause) else cause
+
+
 def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
     record, events = checked.record, checked.recorded.events
     faults = [each for each in events.of(FaultBegan) if each.happened]
     clues, error = Clues(), ""
-    found = next(
-        (e.what for e in events.of(MismatchFound) if e.what.at == violation.start_ns), None
-    )
+    at_once = (e.what for e in events.of(MismatchFound) if e.what.at == violation.start_ns)
+    found = next((each for each in at_once if violation.reproduction in ([], each.script)), None)
     if found is not None:
         earlier = [each.what.fault for each in faults if each.time < found.at]
         clues = _mismatch_clues(found, earlier)
     if violation.rank == "crash":
-        error = "" if _VAGUE_CRASH.fullmatch(violation.cause) else violation.cause
+        error = crash_error(violation.cause)
     elif found is not None:
         error = found.mismatch.logged
     elif violation.rank == "lost" or (violation.rank == "wrong" and not violation.cause):
@@ -95,7 +99,8 @@ def _mismatch_clues(found: MismatchFound, earlier_faults: list[str]) -> Clues:
     if mismatch.failure:  # one command may cause several crashes
         return Clues(trigger=found.trigger)
     if found.trigger:
-        links.append(f"{path} after {found.event or found.last_write}")
+        is_pop = path == "blocked" and found.last_write.startswith("B")  # all are woken alike
+        links.append(f"{path} after {found.event or ('a pop' if is_pop else found.last_write)}")
     elif found.nodes and found.trials and earlier_faults and not mismatch.logged:
         # A fault may corrupt whichever key is being written, so the symptoms vary.
         links.append(f"{mismatch.comparison} after the fault {earlier_faults[-1]}")

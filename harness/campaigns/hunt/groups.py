@@ -18,7 +18,7 @@ from typing import NamedTuple
 import msgspec
 
 from harness import pipeline
-from harness.campaigns.clues import Clues
+from harness.campaigns.clues import Clues, crash_error
 from harness.campaigns.independent import fingerprint
 from harness.campaigns.outcome import Outcome, RunFailure, Signature, outcome_of
 from harness.campaigns.shrinking.real_trials import ReproductionRate
@@ -126,6 +126,8 @@ class FailureGroups:
             msgspec.structs.replace(
                 first,
                 times=len({n for each in (first, *others) for n in self._runs[each.folder]}),
+                number=min(each.number for each in (first, *others)),
+                spent_s=min(each.spent_s for each in (first, *others)),
                 merged={each.folder: each.what for each in others},
                 error=next((each.error for each in (first, *others) if each.error), ""),
                 bug=next((each.bug for each in (first, *others) if each.bug), ""),
@@ -152,6 +154,8 @@ class FailureGroups:
         """Return the group's folder, and the texts that it may share with its duplicates."""
         clues = self._examples[group.folder].clues
         links = [clues.error, clues.bug, self._fingerprints.get(group.folder, ""), *clues.links]
+        if type_of(group.kind, group.id).rank == "crash":  # earlier releases stored no clues
+            links.append(crash_error(group.cause))
         if clues.symptom and not (clues.trigger or clues.error or clues.bug):
             for folder, other in self._examples.items():
                 if other.clues.trigger and other.clues.symptom == clues.symptom:

@@ -23,6 +23,7 @@ from harness.results import Run
 from harness.violations.titles import title
 
 MAX_LISTED = 4  # names or reasons of each kind; the page lists all
+MAX_SCRIPT_LINES = 30
 
 
 class HuntProgress:
@@ -118,7 +119,9 @@ def _print_rows(label: str, rows: Sequence[str], *, copyable: bool = False) -> N
 def _print_evidence(group: Group, state: HuntState) -> None:
     _print_rows("", [f"matches {state.describe_bug(group.bug)}"] if group.bug else [])
     _print_rows("", [] if group.error in group.cause else [f"the server logged {group.error}"])
-    _print_rows("", group.reproduction, copyable=True)
+    if len(script := group.reproduction) > MAX_SCRIPT_LINES:
+        script = [f"# the report has a script of {len(script)} lines"]
+    _print_rows("", script, copyable=True)
     _print_rows("", [f"also seen as {what}" for what in group.merged.values()])
     _print_rows("", [str(group.rate)] if group.rate else [])
 

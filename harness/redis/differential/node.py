@@ -17,7 +17,7 @@ from harness.redis.resp import Command
 Observer = Callable[[Command, Any], None]
 # Ends the name of a key that changes with every batch, and that is left out of comparisons.
 MARKER: Final = ":batch"
-LOG_LINES: Final = 200
+LOG_LINES: Final = 10_000  # a disconnected replica logs every attempt to reconnect
 _FIELD: Final = re.compile(r"^(\w+):(.*?)\r?$", re.MULTILINE)
 
 

@@ -145,6 +145,8 @@ class Triage:
         event = trigger = next((text for each, text in EVENT_NAMES.items() if each in suspects), "")
         if not event and command and (mismatch.depends_on_command or mismatch.failure):
             trigger = self._trigger(command, actions)
+        if mismatch.comparison in ("model", "peer"):
+            trigger = ""  # a round continues after a wrong reply, and may find further bugs
         self._source.avoid(trigger)
         self._store(
             MismatchFound(
