@@ -19,6 +19,10 @@ _Strings = tuple[str, ...]  # a command, or the path to a part of a key
 
 _PROPAGATION: Final[tuple[Comparison, ...]] = ("replica", "aof")
 _UNFIXED: Final = {"redis": "..8.9", "valkey": "..9.2"}
+_ALL_VERSIONS: Final = {"redis": "..", "valkey": ".."}
+_WATCH_PAGE: Final = "docs/findings/wait-and-watch.md"
+_DELIVERIES: Final = ("consumers", "pending", "delivery-count", "delivery-time",
+                      "last-delivered-id", "entries-read", "lag")  # fmt: skip
 _KVROCKS: Final = {"kvrocks": "..2.15"}  # later versions are untested, so they get no excuse
 _KVROCKS_PAGE: Final = "docs/findings/kvrocks.md"
 _GEO_SEARCHES: Final = ("GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER", "GEORADIUSBYMEMBER_RO",
@@ -60,6 +64,10 @@ class KnownBug:
             version.is_at_least(first) and not (fixed and version.is_at_least(fixed))
             for first, fixed in ranges
         )
+
+    def excuses(self, version: Version) -> bool:
+        """Like `affects`, but any product may imitate what every version of Redis does."""
+        return self.versions is _ALL_VERSIONS or self.affects(version)
 
 
 # --- triggers
@@ -296,7 +304,7 @@ FIELD_EXPIRY_COMMANDS: Final = KnownBug(
 WAIT_IGNORES_BLOCKED_WRITE: Final = KnownBug(
     id="wait-after-blocking",
     summary="WAIT does not cover the write of a client that was blocked",
-    reference="docs/findings/wait-and-watch.md",
+    reference=_WATCH_PAGE,
     versions=_UNFIXED,
 )
 WAKEUP_RESTARTS_TIMEOUT: Final = KnownBug(
@@ -326,7 +334,7 @@ RESTORE_MISSES_WATCHERS: Final = KnownBug(
 RESYNC_MISSES_WATCHERS: Final = KnownBug(
     id="resync-misses-watchers",
     summary="a key that a full resynchronization creates aborts no WATCH on the replica",
-    reference="docs/findings/wait-and-watch.md",
+    reference=_WATCH_PAGE,
     versions=_UNFIXED,
 )
 CHANNEL_ROUTED_AS_KEY: Final = KnownBug(
@@ -347,6 +355,88 @@ OVERWRITE_WAKES_NOBODY: Final = KnownBug(
     reference="redis 15452",
     versions=_UNFIXED,
 )
+DELETED_STREAM_WAKES_NOBODY: Final = KnownBug(
+    id="deleted-stream-wakes-nobody",
+    summary="XREADGROUP stays blocked after its stream is deleted or replaced",
+    reference="redis 10306",
+    versions={"redis": "..7.0"},
+)
+REWIND_WAKES_NOBODY: Final = KnownBug(
+    id="rewind-wakes-nobody",
+    summary="XREADGROUP stays blocked although XGROUP SETID offers old entries again",
+    reference=_WATCH_PAGE,
+    versions=_ALL_VERSIONS,
+)
+REPEATED_STREAM: Final = KnownBug(
+    id="repeated-stream",
+    summary="a blocked read that names a stream twice waits for only one of its ids",
+    reference=_WATCH_PAGE,
+    versions=_ALL_VERSIONS,
+)
+STALE_KEY_ABORTS_WATCH: Final = KnownBug(
+    id="stale-key-aborts-watch",
+    summary="EXEC aborts because of a key that had already expired when it was watched",
+    reference="redis 10256",
+    versions={"redis": "..7.0"},
+)
+SWAP_MISSES_TRACKING: Final = KnownBug(
+    id="swap-misses-tracking",
+    summary="SWAPDB sends no invalidation to tracking clients",
+    reference=_WATCH_PAGE,
+    versions=_ALL_VERSIONS,
+)
+XGROUP_MISSES_WATCHERS: Final = KnownBug(
+    id="xgroup-misses-watchers",
+    summary="a change of a consumer group by XGROUP aborts no WATCH",
+    reference=_WATCH_PAGE,
+    versions=_ALL_VERSIONS,
+    comparisons=(),
+    aspects=("groups", *_DELIVERIES),
+    commands=("XGROUP",),
+)
+DELIVERY_MISSES_WATCHERS: Final = KnownBug(
+    id="delivery-misses-watchers",
+    summary="delivering, claiming or acknowledging the entries of a stream aborts no WATCH",
+    reference=_WATCH_PAGE,
+    versions=_ALL_VERSIONS,
+    comparisons=(),
+    aspects=_DELIVERIES,
+)
+XSETID_MISSES_WATCHERS: Final = KnownBug(
+    id="xsetid-misses-watchers",
+    summary="XSETID aborts no WATCH",
+    reference=_WATCH_PAGE,
+    versions=_ALL_VERSIONS,
+    comparisons=(),
+    aspects=("last-generated-id", "entries-added", "max-deleted-entry-id", "entries-read", "lag"),
+    commands=("XSETID",),
+)
+XCFGSET_MISSES_WATCHERS: Final = KnownBug(
+    id="xcfgset-misses-watchers",
+    summary="XCFGSET aborts no WATCH",
+    reference=_WATCH_PAGE,
+    versions={"redis": "8.6.."},
+    comparisons=(),
+    aspects=("idmp-duration", "idmp-maxsize"),
+    commands=("XCFGSET",),
+)
+SILENT_VECTOR_SET: Final = KnownBug(
+    id="silent-vector-set",
+    summary="a write to a vector set sends no keyspace notification",
+    reference="docs/findings/redis-vector-sets.md",
+    versions={"redis": "8.0.."},
+    comparisons=(),
+    aspects=("existence", "value"),
+    commands=("VADD", "VREM", "VSETATTR"),
+)
+EXPIRED_FIELD_MISSES_WATCHERS: Final = KnownBug(
+    id="expired-field-misses-watchers",
+    summary="a hash field that has expired aborts no WATCH until it is deleted",
+    reference=_WATCH_PAGE,
+    versions={"redis": "7.4..", "valkey": "9.0.."},
+    comparisons=(),
+    aspects=("expired field",),
+)
 
 KNOWN_BUGS: Final = tuple(row for row in globals().values() if isinstance(row, KnownBug))
 
@@ -360,7 +450,7 @@ class Excuses:
 
     def apply(self, bug: KnownBug | None) -> bool:
         """Return whether the server has a bug, and if so count one excused violation."""
-        if bug is None or not bug.affects(self._server):
+        if bug is None or not bug.excuses(self._server):
             return False
         self.counts[bug.label] += 1
         return True

@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 import random
+from itertools import chain, cycle
 from typing import Final
 
 from harness.history.differential_events import Mismatch
+from harness.redis.differential.actions import QUIET, Action, commands_of
 from harness.redis.differential.comparisons import Outcome
+from harness.redis.differential.generation import Round, Scope
+from harness.redis.differential.generation.round import kinds_of
 from harness.redis.differential.rounds import RoundPlan, Source
+from harness.redis.differential.signals import SUPPRESSED
 from harness.redis.differential.trials import Trials
+from harness.redis.probes.known_differences import to_avoid
 
 SIGNALS: Final = ("signals",)
 # The final comparisons of successive rounds. The AOF is replayed before another reload changes it.
@@ -20,6 +26,15 @@ SCHEDULE: Final = (
     ("aof", "aof-rewrite"),
     ("restore",),
 )
+# The first sweeps cover all kinds of data. Later sweeps take one kind, to leave time for the rest.
+FIRST_SWEEPS: Final = 3
+# The kinds of key that a client can wait for, by the kind of data whose writes can create them.
+AWAITED_KINDS: Final = {
+    "list": ("list",),
+    "set": ("list", "stream"),
+    "sorted-set": ("sorted-set",),
+    "geo": ("sorted-set",),
+}
 
 
 class ScratchRounds:
@@ -28,6 +43,10 @@ class ScratchRounds:
     def __init__(self, trials: Trials, source: Source, rng: random.Random, prefix: bytes) -> None:
         self._trials, self._source, self._rng, self._prefix = trials, source, rng, prefix
         self.started = 0
+        kinds = kinds_of(source.grammar.keyed + source.grammar.privileged)
+        rng.shuffle(kinds)
+        first = [kinds[at::FIRST_SWEEPS] for at in range(FIRST_SWEEPS)]
+        self._sweeps = chain(first, cycle([kind] for kind in kinds))
 
     async def run_next(self) -> list[Mismatch]:
         """Run a round up to its first mismatch. Raises as the methods of `Trials` do."""
@@ -38,10 +57,8 @@ class ScratchRounds:
         await trials.reset()
         if final == SIGNALS:
             now_ms = await trials.primary.time_ms()
-            actions = [each for _ in range(plan.left) for each in plan.batch(now_ms)]
-            found, changes = await trials.execute_watched(actions)
-            self._source.compared["signals"] += changes
-            return found
+            actions = [each for _ in range(plan.left) for each in (*plan.batch(now_ms), QUIET)]
+            return await self._run_watched(actions) or await self._sweep_signals()
         if "aof" in final:
             await trials.truncate_aof()
         if found := await self._run_batches(plan):
@@ -51,14 +68,47 @@ class ScratchRounds:
                 break
         return found
 
+    async def _sweep_signals(self) -> list[Mismatch]:
+        """Try every write on the next kinds of data, which random rounds would take long to do."""
+        trials, source = self._trials, self._source
+        excluded = source.missing.union(source.avoided)
+        scope = Scope(self._prefix, owned=True, databases=source.databases, excluded=excluded)
+        for kind in next(self._sweeps):
+            await trials.reset()
+            now_ms, actions = await trials.primary.time_ms(), []
+            # Clients block on a second kind of key, which the writes may create or replace.
+            awaited = self._rng.choice(AWAITED_KINDS.get(kind, ("stream",)))
+            round_ = Round(source.grammar, self._rng, scope, list(dict.fromkeys((kind, awaited))))
+            for case in round_.signal_cases(now_ms):
+                actions += [Action(case.setup, time_ms=now_ms)] * bool(case.setup)
+                if blocks := case.blocked and "blocked" not in trials.omitted:
+                    actions.append(Action((case.blocked,), "blocked"))
+                actions += [Action(case.write, time_ms=now_ms), *[QUIET] * bool(blocks)]
+            actions = list(filter(self._is_safe, actions))
+            source.commands += sum(len(each.commands) for each in actions)
+            if found := await self._run_watched(actions):
+                return found
+        return []
+
+    def _is_safe(self, action: Action) -> bool:
+        bugs = (to_avoid(c, self._source.versions[0]) for c in commands_of([action]))
+        return all(bug is None or bug in SUPPRESSED for bug in bugs)
+
+    async def _run_watched(self, actions: list[Action]) -> list[Mismatch]:
+        outcome, changes = await self._trials.execute_watched(actions)
+        self._counted("blocked", Outcome(), self._blocked_clients(actions))
+        return self._counted("signals", outcome, changes)
+
+    def _blocked_clients(self, actions: list[Action]) -> int:
+        return sum(a.where == "blocked" for a in actions) * ("blocked" not in self._trials.omitted)
+
     async def _run_batches(self, plan: RoundPlan) -> list[Mismatch]:
         trials, outcome = self._trials, Outcome()
         while plan.left:
             now_ms = await trials.primary.time_ms()
             batch = plan.deletions(outcome) + plan.batch(now_ms)
-            if "blocked" not in trials.omitted:
-                self._source.compared["blocked"] += sum(a.where == "blocked" for a in batch)
-            if found := (await trials.execute(batch, plan.observe)).mismatches:
+            served = await trials.execute(batch, plan.observe)
+            if found := self._counted("blocked", served, self._blocked_clients(batch)):
                 return found
             compared = await trials.compare_replica()
             if found := self._counted("replica", compared):
@@ -68,8 +118,9 @@ class ScratchRounds:
             return []
         return self._counted("reads", await trials.compare_reads(plan.reads(now_ms)))
 
-    def _counted(self, comparison: str, outcome: Outcome | None) -> list[Mismatch]:
+    def _counted(self, comparison: str, outcome: Outcome | None, count: int = 1) -> list[Mismatch]:
         if outcome is None:
             return []
         self._source.count(comparison, outcome)
+        self._source.compared[comparison] += count - 1
         return outcome.mismatches

@@ -1,6 +1,6 @@
 """Checks that other clients learn of each change to a key, without predicting the change.
 
-A digest of the key before and after a command shows whether the command changed it. If it did, a
+The state of the key before and after a command shows whether the command changed it. If it did, a
 WATCH on the key must abort, a tracking client must receive an invalidation, and a subscriber must
 receive a keyspace notification. A blocked client must be served once its command would succeed.
 """
@@ -9,79 +9,229 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Iterator, Sequence
-from typing import Any, Final
+from itertools import groupby, takewhile
+from typing import Any, Final, NamedTuple
 
 from harness.history.differential_events import Mismatch
+from harness.redis import known_bugs
 from harness.redis.command_table import DATABASE_WRITES
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of
+from harness.redis.differential.comparisons import Outcome
 from harness.redis.differential.connection import Pipeline, Rejected
+from harness.redis.differential.generation import inner_commands
 from harness.redis.differential.node import Node
+from harness.redis.known_bugs import KnownBug
+from harness.redis.probes.state import FIELD_EXPIRY, StateDifference
+from harness.redis.probes.state_reader import as_text
+from harness.redis.probes.streams import pairs_to_dict, parse_stream_info
 from harness.redis.resp import Command
+from harness.redis.version import Version
 
 SEPARATOR: Final = b"harness:separator"  # a channel that delimits the messages of one command
 INVALIDATIONS: Final = b"__redis__:invalidate"
 _DATABASE_WIDE: Final = frozenset(map(str.encode, DATABASE_WRITES))
-# PFCOUNT changes only a cache within the value, and PFDEBUG only its encoding. XGROUP never counts
-# as a modification, not even when MKSTREAM creates an empty stream.
-_EXEMPT: Final = CONTROL | {b"PFCOUNT", b"PFDEBUG", b"XGROUP"}
+# PFCOUNT changes only a cache within the value, and PFDEBUG only its encoding.
+_EXEMPT: Final = CONTROL | {b"PFCOUNT", b"PFDEBUG"}
+_SIGNALS: Final = ("WATCH abort", "invalidation", "keyspace notification")
+# The signals that each known bug suppresses.
+SUPPRESSED: Final = {
+    known_bugs.XGROUP_MISSES_WATCHERS: _SIGNALS[:2],
+    known_bugs.XSETID_MISSES_WATCHERS: _SIGNALS[:2],
+    known_bugs.DELIVERY_MISSES_WATCHERS: _SIGNALS,
+    known_bugs.XCFGSET_MISSES_WATCHERS: _SIGNALS,
+    known_bugs.SILENT_VECTOR_SET: _SIGNALS[2:],
+    known_bugs.EXPIRED_FIELD_MISSES_WATCHERS: _SIGNALS,
+    known_bugs.BITFIELD_OVERFLOW_FAIL: _SIGNALS,
+}
+# Returns a `_Metadata`. Unlike `StateReader`, a script needs no round trip to learn the key's type.
+_READ_METADATA: Final = """
+local key, details = KEYS[1], {}
+local kind = redis.call('TYPE', key).ok
+if kind == 'stream' then details = redis.call('XINFO', 'STREAM', key, 'FULL', 'COUNT', 0) end
+for _, field in ipairs(kind == 'hash' and redis.call('HKEYS', key) or {}) do
+  local ms = redis.pcall('HPEXPIRETIME', key, 'FIELDS', 1, field)[1]
+  if not ms then break end
+  if ms ~= -1 then table.insert(details, field) table.insert(details, ms) end
+end
+local ttl, now = redis.call('PTTL', key), redis.call('TIME')
+return {kind, details, ttl, now[1] * 1000 + now[2] / 1000}"""
+_TTL_TOLERANCE_MS: Final = 60_000  # far longer than a server may take for a reply
+
+
+class _Metadata(NamedTuple):
+    """The state that a key's digest omits. `details` has a stream's state or the field TTLs."""
+
+    type: bytes
+    details: list[Any]
+    ttl_ms: int
+    now_ms: int
+
+
+class _Probe(NamedTuple):
+    """A command, the key that is watched meanwhile, and the databases of both."""
+
+    command: Command
+    command_db: int
+    key: bytes
+    db: int
+
+    def pipeline(self) -> list[Sequence[Any]]:
+        key, separator = self.key, ("PUBLISH", SEPARATOR, "")
+        there, back = ("SELECT", self.db), ("SELECT", self.command_db)
+        reads = (
+            ("EVAL", _READ_METADATA, 1, key),
+            ("PEXPIRETIME", key),
+            ("DEBUG", "DIGEST-VALUE", key),
+        )
+        # EXISTS deletes an expired key, and makes the server track the key.
+        return [
+            separator, there, ("WATCH", key), ("EXISTS", key), *reads, back, self.command,
+            there, *reversed(reads), back, ("MULTI",), ("EXEC",), separator,
+        ]  # fmt: skip
+
+    @staticmethod
+    def parse(replies: Sequence[Any]) -> tuple[set[str], bool]:
+        """Return the aspects of the key that changed, and whether EXEC aborted."""
+        return _changes(replies[4:7], replies[12:9:-1]), replies[-2] is None
+
+
+def _changes(before: Sequence[Any], after: Sequence[Any]) -> set[str]:
+    """Return the aspects that differ between two readings of metadata, expiry time and digest."""
+    for reply in before[0], after[0]:
+        if not isinstance(reply, list):
+            raise Rejected(f"the state of a watched key could not be read: {reply}")
+    old, new = _Metadata(*before[0]), _Metadata(*after[0])
+    if old.type == b"hash" and any(ms <= new.now_ms for ms in old.details[1::2]):
+        return {"expired field"} if old.details != new.details else set()
+    if old.type != new.type:
+        return {"existence"}
+    differs = {
+        "value": before[2] != after[2],
+        # Redis 6 lacks PEXPIRETIME.
+        "expiry": str(before[1]) != str(after[1])
+        or abs(old.ttl_ms - new.ttl_ms) > _TTL_TOLERANCE_MS,
+        FIELD_EXPIRY: old.type == b"hash"
+        and pairs_to_dict(old.details) != pairs_to_dict(new.details),
+    }
+    if old.type == b"stream" and old.details != new.details and not differs["value"]:
+        one, other = (parse_stream_info(_decoded(each.details)).metadata for each in (old, new))
+        differs |= {aspect: one.get(aspect) != other.get(aspect) for aspect in one | other}
+    return {aspect for aspect, has_changed in differs.items() if has_changed}
+
+
+def _decoded(reply: Any) -> Any:
+    return list(map(_decoded, reply)) if isinstance(reply, list) else as_text(reply)
 
 
 async def missed_signals(
-    node: Node, actions: Sequence[Action], prefix: bytes
-) -> tuple[list[Mismatch], int]:
-    """Execute actions; return the missing signals and the number of changes that were checked."""
-    commands: list[Sequence[Any]] = []
-    probes = []
-    for each, key in _with_watched_keys(actions, prefix):
-        if key is None:
-            commands += each.commands
-            continue
-        # EXISTS deletes an expired key, and makes the server track the key.
-        digest = ("EXISTS", key), ("PEXPIRETIME", key), ("DEBUG", "DIGEST-VALUE", key)
-        commands += [("PUBLISH", SEPARATOR, ""), ("WATCH", key), *digest]
-        probes.append((len(commands), each.commands[0], key))
-        commands += [*each.commands, *digest, ("MULTI",), ("EXEC",), ("PUBLISH", SEPARATOR, "")]
+    node: Node, actions: Sequence[Action], prefix: bytes, version: str
+) -> tuple[Outcome, int]:
+    """Execute actions; return the missing signals and wake-ups, and the number of changes."""
+    outcome, changes, done = Outcome(), 0, 0
     writer, subscriber = node.writer.another(), node.writer.another()
     try:
         await _subscribe(writer, subscriber)
-        replies = await writer.calls(*commands)
-        found, changes = [], 0
-        for at, command, key in probes:
-            await _messages(subscriber)
-            invalidated, notified = await _messages(subscriber)
-            if repr(replies[at - 3 : at]) == repr(replies[at + 1 : at + 4]):
-                continue
-            changes += 1
-            received = {
-                "WATCH abort": replies[at + 5] is None,
-                "invalidation": key in invalidated or key not in command,
-                "keyspace notification": key in notified or key not in command,
-            }
-            found += [
-                Mismatch(comparison="signals", key=key.decode("latin-1"), aspect=signal)
-                for signal, arrived in received.items()
-                if not arrived
-            ][:1]
-        return found, changes
+        for where, group in groupby(_with_probes(actions, prefix), lambda pair: pair[0].where):
+            steps = list(group)
+            done += len(steps)
+            if where == "blocked":
+                await node.execute([each for each, _ in steps], None)
+            elif where == "quiet":
+                await check_blocked(node, actions[:done], version, outcome)
+            elif where == "primary":
+                for probe, replies in await _execute(writer, steps):
+                    await _messages(subscriber)
+                    recipients = await _messages(subscriber)
+                    aspects, aborted = probe.parse(replies)
+                    # A flush or a swap sends no message for each key.
+                    told = [probe.key in keys or _is_wide(probe.command) for keys in recipients]
+                    if aspects:
+                        changes += 1
+                        _check_signals(probe, aspects, [aborted, *told], version, outcome)
+        await node.unblock()
+        return outcome, changes
     finally:
         writer.close()
         subscriber.close()
 
 
-def _with_watched_keys(
+async def _execute(
+    writer: Pipeline, steps: Sequence[tuple[Action, _Probe | None]]
+) -> list[tuple[_Probe, list[Any]]]:
+    """Send actions in one pipeline, and return the replies of each probe."""
+    commands: list[Sequence[Any]] = []
+    spans = []
+    for each, probe in steps:
+        commands += [c for c in each.commands[: -1 if probe else None] if c[0] != b"HELLO"]
+        if probe:
+            start = len(commands)
+            commands += probe.pipeline()
+            spans.append((probe, slice(start, len(commands))))
+    replies = await writer.counted_calls(*commands)
+    return [(probe, replies[span]) for probe, span in spans]
+
+
+def _check_signals(
+    probe: _Probe, aspects: set[str], arrived: Sequence[bool], version: str, outcome: Outcome
+) -> None:
+    """Report the first missing signal, unless known bugs explain each aspect of the change."""
+    key, excuses = probe.key.decode("latin-1"), {}
+    for signal in (s for s, has_arrived in zip(_SIGNALS, arrived, strict=True) if not has_arrived):
+        sent = [tuple(map(as_text, c)) for c in inner_commands(probe.command)]
+        bugs = [
+            bug
+            for bug, signals in SUPPRESSED.items()
+            if signal in signals and _may_have(version, bug)
+            if not bug.commands or any(c[0] in bug.commands and bug.trigger(c, ()) for c in sent)
+        ]
+        for aspect in sorted(aspects):
+            bug = next((b for b in bugs if aspect in b.aspects or not b.aspects), None)
+            if bug is None:
+                outcome.mismatches.append(
+                    Mismatch(
+                        comparison="signals", db=probe.db, key=key, aspect=signal, actual=aspect
+                    )
+                )
+                return
+            excuses[bug.label] = StateDifference(probe.db, key, "", aspect, None, None)
+    outcome.excused += excuses.items()
+
+
+def _may_have(version: str, bug: KnownBug) -> bool:
+    """A server without a version may have any bug. `Source.count` then makes the check unknown."""
+    return not version or bug.excuses(Version.parse(version))
+
+
+def _is_wide(command: Command) -> bool:
+    return any(each[0] in _DATABASE_WIDE for each in inner_commands(command))
+
+
+def _with_probes(
     actions: Sequence[Action], prefix: bytes
-) -> Iterator[tuple[Action, bytes | None]]:
-    """Choose a key for each single command, in a way that a replay repeats."""
-    key = None
+) -> Iterator[tuple[Action, _Probe | None]]:
+    """Choose a key to watch during the last command of each action, as a replay would again."""
+    db, keys, destinations = 0, list[bytes](), list[bytes]()
     for each in actions:
-        if each.where != "primary" or each.commands[0][0] == b"HELLO":
+        for command in each.commands:
+            db = int(command[1]) if command[0] == b"SELECT" else db
+            keys = [argument for argument in command if argument.startswith(prefix)] or keys
+        if each.where != "primary":
+            is_move = each.commands and each.commands[0][0] in (b"BLMOVE", b"BRPOPLPUSH")
+            destinations = keys[1:] if is_move else []  # which a served client writes
+            yield each, None
             continue
-        command, names = each.commands[0], {inner[0] for inner in commands_of([each])}
-        if keys := [argument for argument in command if argument.startswith(prefix)]:
-            key = keys[zlib.crc32(b"".join(keys)) % len(keys)]
-        is_checked = len(each.commands) == 1 and names.isdisjoint(_EXEMPT)
-        is_wide = not names.isdisjoint(_DATABASE_WIDE)
-        yield each, key if is_checked and bool(keys) != is_wide else None
+        command = each.commands[-1]
+        names = {inner[0] for inner in inner_commands(command)}
+        databases = [db]
+        if names & {b"MOVE", b"COPY", b"SWAPDB"}:
+            databases += [int(a) for a in command if len(a) == 1 and a.isdigit()]
+        written = keys[:1] * 2 + keys[-1:] + destinations  # sources come between these keys
+        places = [(key, number) for key in written for number in databases]
+        # Keys and fields expire during a pause.
+        if places and (names.isdisjoint(_EXEMPT) or command[1:2] == (b"SLEEP",)):
+            yield each, _Probe(command, db, *places[zlib.crc32(b"".join(keys)) % len(places)])
+        else:
+            yield each, None
 
 
 async def _subscribe(writer: Pipeline, subscriber: Pipeline) -> None:
@@ -99,6 +249,7 @@ async def _subscribe(writer: Pipeline, subscriber: Pipeline) -> None:
         ("PUBLISH", "absent", ""),
         ("EXISTS", "absent"),
         ("WATCH", "absent"),
+        ("EVAL", _READ_METADATA, 1, "absent"),
         ("MULTI",),
         ("EXEC",),
     )
@@ -118,27 +269,45 @@ async def _messages(subscriber: Pipeline) -> tuple[set[bytes], set[bytes]]:
     return invalidated, notified
 
 
-async def unserved(node: Node, actions: Sequence[Action]) -> list[Mismatch]:
-    """Unblock all clients, and report those whose command succeeds when it is sent again."""
-    found = []
+async def check_blocked(
+    node: Node, actions: Sequence[Action], version: str, outcome: Outcome
+) -> None:
+    """Unblock all clients, and report the first whose command returns when it is sent again.
+
+    Args:
+        actions: The actions so far, which end with the quiet point of the current batch.
+    """
+    batch = list(takewhile(lambda each: each.where != "quiet", reversed(actions[:-1])))
+    if any(each.where == "blocked" and each.commands[0][0] == b"XREADGROUP" for each in batch):
+        await node.increase("expired_keys")
     for command in await node.unblock():
-        if command[0] == b"XREADGROUP" and any(map(_rewinds_group, commands_of(actions))):
-            continue
-        if _repeats_stream(command):
-            continue
         *_, replies = await node.admin.calls(("MULTI",), command, ("EXEC",))
-        if isinstance(replies, list) and isinstance(replies[0], str | list):
-            reply = f"{replies[0]!r:.200}"
-            found.append(Mismatch(comparison="blocked", aspect="not served", actual=reply))
-    return found
+        reply = replies[0] if isinstance(replies, list) else None
+        fails = isinstance(reply, Exception)
+        if reply is None or (fails and command[0] != b"XREADGROUP"):
+            continue  # the other commands keep waiting on a key of the wrong type
+        if fails and await node.increase("expired_keys"):
+            return  # the stream may have expired after the client was unblocked
+        bugs = _wakeup_bugs(command, commands_of(batch), fails=fails)
+        if bug := next((each for each in bugs if _may_have(version, each)), None):
+            outcome.excused.append((bug.label, StateDifference(0, "", "", "blocked", None, None)))
+        else:
+            actual = f"{reply!r:.200}"
+            outcome.mismatches.append(
+                Mismatch(comparison="blocked", aspect="not served", actual=actual)
+            )
+        return  # the command may have written a key of the other clients
 
 
-def _repeats_stream(command: Command) -> bool:
-    """Return whether a read names a stream twice. It may then wait for only one of the ids."""
-    rest = command[command.index(b"STREAMS") + 1 :] if b"STREAMS" in command else ()
-    return len(set(rest[: len(rest) // 2])) < len(rest) // 2
-
-
-def _rewinds_group(command: Command) -> bool:
-    """Return whether a command offers old entries again. Only new entries wake a consumer."""
-    return name_of(command) == "XGROUP SETID"
+def _wakeup_bugs(blocked: Command, batch: Sequence[Command], *, fails: bool) -> Iterator[KnownBug]:
+    """Yield the known bugs that can leave a client blocked during a batch."""
+    if fails:
+        yield known_bugs.DELETED_STREAM_WAKES_NOBODY
+    elif b"STREAMS" in blocked:
+        rest = blocked[blocked.index(b"STREAMS") + 1 :]
+        keys = rest[: len(rest) // 2]
+        if len(set(keys)) < len(keys):
+            yield known_bugs.REPEATED_STREAM
+        rewinds = (c for c in batch if name_of(c) == "XGROUP SETID" and c[-1] != b"$")
+        if blocked[0] == b"XREADGROUP" and any(key in c for c in rewinds for key in keys):
+            yield known_bugs.REWIND_WAKES_NOBODY

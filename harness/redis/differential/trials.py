@@ -15,7 +15,7 @@ from harness.redis.differential.node import Node, Observer
 from harness.redis.differential.reloading import RELOADS, LoadFailed, await_children, reload
 from harness.redis.differential.rounds import DISCONNECT, FULL_RESYNC, RESET
 from harness.redis.differential.scratch_servers import TIMEOUT_S, ScratchServers
-from harness.redis.differential.signals import missed_signals, unserved
+from harness.redis.differential.signals import check_blocked, missed_signals
 from harness.redis.probes.state import ServerState
 
 CATCH_UP_SLICE_S: Final = 0.05
@@ -51,7 +51,7 @@ class Trials:
         for comparison in (*RELOADS, "signals"):
             try:
                 if comparison == "signals":
-                    await missed_signals(self.primary, (), self.prefix)
+                    await missed_signals(self.primary, (), self.prefix, self._version)
                 elif comparison.startswith("aof") and not has_aof:
                     self.omitted[comparison] = "the server has no AOF"
                 else:
@@ -140,7 +140,8 @@ class Trials:
         """Execute a batch, and check that its blocked clients were served."""
         await self._send(batch, observe)
         self.actions.append(QUIET)
-        return Outcome(await unserved(self.primary, self.actions))
+        await check_blocked(self.primary, self.actions, self._version, outcome := Outcome())
+        return outcome
 
     async def _send(self, actions: Sequence[Action], observe: Observer | None = None) -> None:
         self.actions += actions
@@ -169,10 +170,10 @@ class Trials:
                 return
             await asyncio.sleep(EXPIRY_POLL_S)
 
-    async def execute_watched(self, actions: Sequence[Action]) -> tuple[list[Mismatch], int]:
+    async def execute_watched(self, actions: Sequence[Action]) -> tuple[Outcome, int]:
         """Execute actions as `missed_signals` does."""
         self.actions += actions
-        return await missed_signals(self.primary, actions, self.prefix)
+        return await missed_signals(self.primary, actions, self.prefix, self._version)
 
     async def compare_replica(self) -> Outcome | None:
         if self.servers.replica is None:
@@ -225,7 +226,7 @@ class Trials:
         if comparison == "aof":
             await self.truncate_aof()
         if comparison == "signals":
-            return (await self.execute_watched(await self._moved_to_now(actions)))[0]
+            return (await self.execute_watched(await self._moved_to_now(actions)))[0].mismatches
         found = []
         for is_quiet, group in groupby(actions, lambda each: each == QUIET):
             if is_quiet:

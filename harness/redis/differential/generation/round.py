@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from harness.redis.differential.generation.calls import BLOCKING_PREFIXES, Calls
 from harness.redis.differential.generation.grammar import ALLOW_LIST, DATA_GROUPS, Grammar
@@ -48,6 +48,14 @@ _MAX_MISSES: Final = 3  # then a key is presumably absent or of another type
 _STREAM_ID: Final = re.compile(rb"(\d+)-(\d+)")
 
 
+class SignalCase(NamedTuple):
+    """A write, and the command of a client that blocks before it; `blocked` may be empty."""
+
+    setup: Step
+    blocked: Command
+    write: Step
+
+
 class Round:
     """Generates the commands of one round, for one connection that starts in database 0.
 
@@ -61,7 +69,9 @@ class Round:
         database: The connection's database after the steps generated so far.
     """
 
-    def __init__(self, grammar: Grammar, rng: random.Random, scope: Scope) -> None:
+    def __init__(
+        self, grammar: Grammar, rng: random.Random, scope: Scope, kinds: Sequence[str] = ()
+    ) -> None:
         self._rng = rng
         self._scope = scope
         self._dumps = grammar.dumps
@@ -71,7 +81,7 @@ class Round:
             name, *options = entry.encode().split()
             self._excluded.setdefault(name, []).append(set(options))
         commands = grammar.keyed + grammar.privileged if scope.owned else grammar.keyed
-        self._values = values = RoundValues(rng, scope, _choose_kinds(rng, commands))
+        self._values = values = RoundValues(rng, scope, kinds or _choose_kinds(rng, commands))
         self._calls = Calls(values, grammar.dumps)
         self._kind_of = {key: kind for kind, keys in values.keys.items() for key in keys}
         self.keys = tuple(self._kind_of)
@@ -79,8 +89,12 @@ class Round:
         self.protocol = rng.choice((2, 2, 3))
         self.database = 0
         self._misses = dict.fromkeys(self.keys, 0)  # consecutive replies that are errors or empty
-        kinds = set(values.kinds)
-        self._typed = [each for each in commands if not kinds.isdisjoint(kinds_for(each))]
+        self._typed = [each for each in commands if {*values.kinds} & {*kinds_for(each)}]
+        self._untyped_writes = [
+            each
+            for each in commands
+            if each.group in ("databases", "flushes") or (each.group == "generic" and each.writes)
+        ]
         self._commands: list[CommandDoc] = []
         self._cumulative_weights: list[float] = []
         removals = [each for each in self._typed if _REMOVAL.search(each.words[0])]
@@ -173,6 +187,51 @@ class Round:
         values.boundary_share = usual_share
         return steps
 
+    def signal_cases(self, now_ms: int) -> list[SignalCase]:
+        """Call every write that suits the first kind of data, more often if it has options."""
+        rng, values = self._rng, self._values
+        values.now_ms, values.databases = now_ms, min(2, self._scope.databases)
+        values.sizes, self._ttl_share = values.sizes[:5], 0.5
+        typed = [each for each in self._typed if each.writes and values.kinds[0] in kinds_for(each)]
+        typed = [each for each in typed for _ in range(5 + _count_options(each.arguments))]
+        # The other writes come last, because they destroy the state that the typed writes build.
+        commands = rng.sample(typed, len(typed)) + self._untyped_writes * 2
+        seeds = [SignalCase((), (), tuple(step)) for key in self.keys if (step := self._seed(key))]
+        cases = (self._signal_case(each, now_ms) for each in commands)
+        return seeds + [each for each in cases if each is not None]
+
+    def _signal_case(self, command: CommandDoc, now_ms: int) -> SignalCase | None:
+        rng, call = self._rng, self._calls.generate(command)
+        if b"BLOCK" in call or not self._allows(call):
+            return None
+        keys = [each for each in call if each in self._kind_of] or [pick(rng, self.keys)]
+        is_awaited = not _may_block(call) and rng.random() < 0.2
+        blocked = (self.blocked(now_ms) if is_awaited else None) or ()
+        awaited = [each for each in blocked if each in self._kind_of]
+        if awaited:
+            renamed = {pick(rng, keys): awaited[0]}
+            call, keys = tuple(renamed.get(a, a) for a in call), [renamed.get(k, k) for k in keys]
+        setup: list[Command] = [(b"SELECT", b"0")]
+        for key in keys:
+            # New data can outdate an argument of the call, such as a stream id.
+            if _may_block(call) or rng.random() < (0.4 if command in self._typed else 0.8):
+                setup += self._seed(key)
+            elif rng.random() < 0.15:
+                setup.append((b"DEL", key))
+        for key in awaited:
+            if b"GROUP" in blocked:
+                setup += (b"DEL", key), *self._seed(key), (b"XGROUP", b"SETID", key, b"g", b"$")
+            else:
+                setup.append((b"DEL", key))
+        write = [call]
+        if not _may_block(call) and rng.random() < 0.15:
+            write = [(b"EVAL", scripts.SCRIPTS[0], *scripts.script_arguments(write, self.keys))]
+        if (command.group == "databases" or b"DB" in call) and rng.random() < 0.5:
+            write[:0] = (b"SELECT", b"%d" % (self._values.databases - 1)), *self._seed(keys[0])
+        if not all(map(self._allows, write)):
+            write = [call]
+        return SignalCase(tuple(filter(self._allows, setup)), blocked, tuple(write))
+
     def reads(self, count: int, now_ms: int) -> list[Command]:
         """Return up to `count` reads to which nodes with equal data must reply equally."""
         self._values.now_ms = now_ms
@@ -227,6 +286,9 @@ class Round:
             commands = [self._calls.generate(each) for each in writes * min(size, 3)]
         if self._rng.random() < self._ttl_share:
             commands.append((b"EXPIRE", key, b"100000"))
+        if kind == "hash" and self._rng.random() < self._ttl_share:
+            fields = self._values.members[:2]
+            commands.append((b"HEXPIRE", key, b"100000", b"FIELDS", b"2", *fields))
         return list(filter(self._allows, commands))
 
     def _reseed(self, key: bytes) -> Step:
@@ -319,9 +381,14 @@ class Round:
         return ((b"FUNCTION", b"DUMP"),)
 
 
-def _choose_kinds(rng: random.Random, commands: Sequence[CommandDoc]) -> list[str]:
+def kinds_of(commands: Sequence[CommandDoc]) -> list[str]:
+    """Return the kinds of data that commands operate on."""
     groups = {each.group for each in commands} - (ALLOW_LIST.keys() - DATA_GROUPS) - {"generic"}
-    kinds = sorted(groups | {"number"})
+    return sorted(groups | {"number"})
+
+
+def _choose_kinds(rng: random.Random, commands: Sequence[CommandDoc]) -> list[str]:
+    kinds = kinds_of(commands)
     weights = [_KIND_WEIGHTS.get(kind, 2) for kind in kinds]
     return sorted(set(rng.choices(kinds, weights, k=rng.choice((1, 1, 1, 2, 2, 3, 4)))))
 
