@@ -385,6 +385,12 @@ SWAP_MISSES_TRACKING: Final = KnownBug(
     reference=_WATCH_PAGE,
     versions=_ALL_VERSIONS,
 )
+STALLED_PIPELINE: Final = KnownBug(
+    id="stalled-pipeline",
+    summary="a pipeline stalls at a command that had partly arrived when its client blocked",
+    reference="valkey 4531",
+    versions={"valkey": "9.0..9.2"},
+)
 XGROUP_MISSES_WATCHERS: Final = KnownBug(
     id="xgroup-misses-watchers",
     summary="a change of a consumer group by XGROUP aborts no WATCH",

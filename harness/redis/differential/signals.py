@@ -7,6 +7,7 @@ receive a keyspace notification. A blocked client must be served once its comman
 
 from __future__ import annotations
 
+import re
 import zlib
 from collections.abc import Iterator, Sequence
 from itertools import groupby, takewhile
@@ -14,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.history.differential_events import Mismatch
 from harness.redis import known_bugs
-from harness.redis.command_table import DATABASE_WRITES
+from harness.redis.command_table import BLOCKING_POPS, DATABASE_WRITES
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of
 from harness.redis.differential.comparisons import Outcome
 from harness.redis.differential.connection import Pipeline, Rejected
@@ -30,6 +31,8 @@ from harness.redis.version import Version
 SEPARATOR: Final = b"harness:separator"  # a channel that delimits the messages of one command
 INVALIDATIONS: Final = b"__redis__:invalidate"
 _DATABASE_WIDE: Final = frozenset(map(str.encode, DATABASE_WRITES))
+_MAY_BLOCK: Final = frozenset(map(str.encode, (*BLOCKING_POPS, "WAIT", "WAITAOF")))
+_STORE: Final = re.compile(rb"(Z[A-Z]+|GEOSEARCH)?STORE(DIST)?")
 # PFCOUNT changes only a cache within the value, and PFDEBUG only its encoding.
 _EXEMPT: Final = CONTROL | {b"PFCOUNT", b"PFDEBUG"}
 _SIGNALS: Final = ("WATCH abort", "invalidation", "keyspace notification")
@@ -137,7 +140,7 @@ async def missed_signals(
             if where == "blocked":
                 await node.execute([each for each, _ in steps], None)
             elif where == "quiet":
-                await check_blocked(node, actions[:done], version, outcome)
+                await check_blocked(node, actions[: done - len(steps) + 1], version, outcome)
             elif where == "primary":
                 for probe, replies in await _execute(writer, steps):
                     await _messages(subscriber)
@@ -158,7 +161,7 @@ async def missed_signals(
 async def _execute(
     writer: Pipeline, steps: Sequence[tuple[Action, _Probe | None]]
 ) -> list[tuple[_Probe, list[Any]]]:
-    """Send actions in one pipeline, and return the replies of each probe."""
+    """Send actions in few pipelines, and return the replies of each probe."""
     commands: list[Sequence[Any]] = []
     spans = []
     for each, probe in steps:
@@ -167,7 +170,11 @@ async def _execute(
             start = len(commands)
             commands += probe.pipeline()
             spans.append((probe, slice(start, len(commands))))
-    replies = await writer.counted_calls(*commands)
+    replies: list[Any] = []
+    for end, command in enumerate(commands, 1):
+        if command[0] in _MAY_BLOCK:  # it ends its pipeline because of `STALLED_PIPELINE`
+            replies += await writer.calls(*commands[len(replies) : end])
+    replies += await writer.counted_calls(*commands[len(replies) :])
     return [(probe, replies[span]) for probe, span in spans]
 
 
@@ -288,7 +295,8 @@ async def check_blocked(
             continue  # the other commands keep waiting on a key of the wrong type
         if fails and await node.increase("expired_keys"):
             return  # the stream may have expired after the client was unblocked
-        bugs = _wakeup_bugs(command, commands_of(batch), fails=fails)
+        arrival = max((at for at, each in enumerate(batch) if command in each.commands), default=0)
+        bugs = _wakeup_bugs(command, commands_of(reversed(batch[:arrival])), fails=fails)
         if bug := next((each for each in bugs if _may_have(version, each)), None):
             outcome.excused.append((bug.label, StateDifference(0, "", "", "blocked", None, None)))
         else:
@@ -299,8 +307,8 @@ async def check_blocked(
         return  # the command may have written a key of the other clients
 
 
-def _wakeup_bugs(blocked: Command, batch: Sequence[Command], *, fails: bool) -> Iterator[KnownBug]:
-    """Yield the known bugs that can leave a client blocked during a batch."""
+def _wakeup_bugs(blocked: Command, later: Sequence[Command], *, fails: bool) -> Iterator[KnownBug]:
+    """Yield the known bugs that can leave a client blocked after the `later` commands."""
     if fails:
         yield known_bugs.DELETED_STREAM_WAKES_NOBODY
     elif b"STREAMS" in blocked:
@@ -308,6 +316,12 @@ def _wakeup_bugs(blocked: Command, batch: Sequence[Command], *, fails: bool) -> 
         keys = rest[: len(rest) // 2]
         if len(set(keys)) < len(keys):
             yield known_bugs.REPEATED_STREAM
-        rewinds = (c for c in batch if name_of(c) == "XGROUP SETID" and c[-1] != b"$")
+        rewinds = (c for c in later if name_of(c) == "XGROUP SETID" and c[-1] != b"$")
         if blocked[0] == b"XREADGROUP" and any(key in c for c in rewinds for key in keys):
             yield known_bugs.REWIND_WAKES_NOBODY
+    else:
+        for key in (each for each in blocked if each != each.upper()):  # not options or numbers
+            # The first command may create a value of another type.
+            overwrites = [c for c in later if key in c or _is_wide(c)][1:]
+            if any(_STORE.fullmatch(argument) for c in overwrites for argument in c):
+                yield known_bugs.OVERWRITE_WAKES_NOBODY
