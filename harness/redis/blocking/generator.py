@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import itertools
 import random
+from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.redis.blocking.records import (
     GROUP,
     KEYS,
+    LONG_COMMAND,
     Acknowledgement,
     Linger,
     Migration,
@@ -17,6 +19,7 @@ from harness.redis.blocking.records import (
     Wakeup,
 )
 from harness.redis.generation.values import chance, pick
+from harness.redis.requirements import missing_among
 
 TYPES: Final = ("list", "zset", "stream")
 TIMEOUT_MS: Final = 140
@@ -52,16 +55,24 @@ TYPED_CHANGES: Final = {
     "list": (
         "LMOVE {other} {key} {side} LEFT", "SORT {other} ALPHA STORE {key}", "LPOP {key} {count}",
         "LTRIM {key} 1 0", "LPUSHX {key} e{new}", "LSET {key} 0 e{new}", "LMPOP 1 {key} {side}",
+        "RPOPLPUSH {other} {key}", "RPOP {key}", "RPUSHX {key} e{new}", "LREM {key} 0 e{count}",
+        "LINSERT {key} BEFORE e{count} e{new}", "SORT {other} BY nosort STORE {key}",
     ),
     "zset": (
         "ZUNIONSTORE {key} 1 {other}", "ZINTERSTORE {key} 1 {other}", "ZDIFFSTORE {key} 1 {other}",
         "ZRANGESTORE {key} {other} 0 -1", "ZINCRBY {key} 1 e{new}", "ZPOPMIN {key} {count}",
-        "ZREMRANGEBYRANK {key} 0 -1", "GEOADD {key} 1 1 e{new}",
+        "ZREMRANGEBYRANK {key} 0 -1", "GEOADD {key} 1 1 e{new}", "ZREM {key} e{count}",
+        "ZADD {key} XX 1 e{new}", "ZADD {key} INCR 1 e{new}", "ZMPOP 1 {key} MAX",
+        "ZREMRANGEBYSCORE {key} 0 inf", "GEORADIUS {other} 1 1 30000 km STORE {key}",
+        "GEOSEARCHSTORE {key} {other} FROMLONLAT 1 1 BYRADIUS 30000 km",
     ),
     "stream": (
         "XGROUP DESTROY {key} {group}", "XGROUP CREATE {key} {group} $ MKSTREAM",
         "XTRIM {key} MAXLEN 0", "XADD {key} MAXLEN 0 {new}-0 f v",
-        "XGROUP DELCONSUMER {key} {group} c{count}",
+        "XGROUP DELCONSUMER {key} {group} c{count}", "XGROUP SETID {key} {group} 0",
+        "XGROUP SETID {key} {group} $", "XDEL {key} {count}-0", "XSETID {key} {new}-0",
+        "XADD {key} NOMKSTREAM {new}-0 f v", "XTRIM {key} MINID {new}",
+        "XREADGROUP GROUP {group} c{count} COUNT 1 STREAMS {key} >",
     ),
 }  # fmt: skip
 GENERIC_CHANGES: Final = (
@@ -70,6 +81,9 @@ GENERIC_CHANGES: Final = (
     "PEXPIRE {key} 0", "EXPIRE {key} 100000", "RESTORE {key} 0 dump{other} REPLACE",
     "RESTORE {key} 0 dump{other}", "RESTORE {key} 1 dump{other} REPLACE ABSTTL", "TOUCH {key}",
     "SUNIONSTORE {key} {other}", "SETNX {key} {new}", "FLUSHDB {sync}", "FLUSHALL {sync}",
+    "MSET {key} {new} {other} {new}", "SETEX {key} 100000 {new}",
+    "BITOP OR {key} {other}", "SINTERSTORE {key} {other}", "ZUNIONSTORE {key} 1 {other}",
+    "SORT {other} ALPHA STORE {key}", "GETDEL {key}", "GETEX {key} PXAT 1", "RENAME {key} {key}",
 )  # fmt: skip
 DATABASE_CHANGES: Final = (
     "SWAPDB 0 1", "SWAPDB 1 0", "MOVE {key} {other_db}", "COPY {other} {key} DB {other_db} REPLACE",
@@ -81,6 +95,11 @@ PROBE_COMMANDS: Final = (
     "EXISTS {keys}", "MGET {keys}", "TOUCH {keys}", "LMPOP {n} {keys} LEFT", "SETRANGE {key} -1 x",
     "EVAL return {n} {keys}", "SPUBLISH {key} m",
 )  # fmt: skip
+_TEMPLATES: Final = itertools.chain(
+    *BLOCKING.values(), *TYPED_CHANGES.values(), GENERIC_CHANGES, PROBE_COMMANDS, ["SSUBSCRIBE"]
+)
+TEMPLATE_COMMANDS: Final = " ".join(sorted({each.split()[0] for each in _TEMPLATES}))
+PAUSING: Final = "CLIENT|PAUSE SCAN EVAL_RO"  # a pause would postpone EVAL
 
 
 class Features(NamedTuple):
@@ -89,12 +108,14 @@ class Features(NamedTuple):
     Attributes:
         flushes_alone: Whether flushes must stay out of transactions and scripts.
         moves_slots: Whether scenarios may migrate their slots.
+        missing: The commands that the servers lack or that the user has excluded.
     """
 
     is_cluster: bool = False
     has_waitaof: bool = False
     flushes_alone: bool = False
     moves_slots: bool = False
+    missing: frozenset[str] = frozenset()
 
     @property
     def databases(self) -> int:
@@ -122,6 +143,8 @@ class ScenarioGenerator:
         pause: Any = "primary" if chance(rng, 30 if stale or expiring else 4) else ""
         if not (pause or stale or expiring) and chance(rng, 3):
             pause = "replicas"
+        if missing_among(PAUSING if pause == "primary" else "CLIENT|PAUSE", features.missing):
+            pause = ""
         db = rng.randrange(features.databases)
         waiters = [
             self._waiter(db if chance(rng, 75) else 0, is_timed, waits=pause == "replicas")
@@ -166,7 +189,7 @@ class ScenarioGenerator:
             self._blocking_command(type, ["@b" if type == "group" else "@a"], 0)
             for type in (["stream"] if on_replica else BLOCKING)
         ]
-        if self._features.is_cluster:
+        if self._features.is_cluster and "SSUBSCRIBE" not in self._features.missing:
             commands.append("SSUBSCRIBE @a")
         moves_slot = self._features.moves_slots and chance(self._rng, 50)
         return Linger(commands, "GET @c" if on_replica else "DEL @c", on_replica, moves_slot)
@@ -178,11 +201,17 @@ class ScenarioGenerator:
             keys = [pick(rng, KEYS) for _ in range(rng.randint(1, 3))]
             node: Any = pick(rng, ("source", "target"))
             asking: Any = pick(rng, ("no", "yes", "yes", "spent"))
-            command = self._fill(pick(rng, PROBE_COMMANDS), keys)
+            command = self._fill(self._template(PROBE_COMMANDS), keys)
             probes.append(Probe(node, command, asking, chance(rng, 30)))
         existing, migrated, queued = (rng.sample(KEYS, rng.randint(1, n)) for n in (3, 2, 2))
         stale = [key for key in existing if chance(rng, 30)]
         return Migration(existing, migrated, queued, pick(rng, KEYS), probes, stale)
+
+    def _template(self, templates: Sequence[str]) -> str:
+        """Choose a template, if possible without a missing command."""
+        missing = self._features.missing
+        usable = [each for each in templates if missing.isdisjoint(each.split())]
+        return pick(self._rng, usable or templates)
 
     def _fill(self, template: str, keys: list[str], **fields: Any) -> str:
         rng = self._rng
@@ -223,6 +252,8 @@ class ScenarioGenerator:
             keys = list(dict.fromkeys(keys))
         timeout_ms = TIMEOUT_MS if is_timed and chance(rng, 80) else 0
         then = "PING" if chance(rng, 25) else ""
+        if then and chance(rng, 4):  # rare, because a missing reply takes seconds to prove
+            then = LONG_COMMAND
         if waits and type != "stream":
             then = self._wait_command(1)
         elif type == "list" and not is_timed and chance(rng, 20):
@@ -231,7 +262,7 @@ class ScenarioGenerator:
 
     def _blocking_command(self, type: str, keys: list[str], ms: int) -> str:
         id = ">" if type == "group" else pick(self._rng, ("$", "$", "99-0"))
-        template = pick(self._rng, BLOCKING[type])
+        template = self._template(BLOCKING[type])
         return self._fill(template, keys, ids=" ".join([id] * len(keys)), ms=ms, s=f"{ms / 1000:g}")
 
     def _changes(self, db: int, keys: list[str], *, in_vain: bool) -> list[str]:
@@ -239,13 +270,16 @@ class ScenarioGenerator:
         rng = self._rng
         if in_vain:
             key, type = pick(rng, keys), self._main_type
-            removal = f"XTRIM {key} MAXLEN 0" if type == "stream" else f"DEL {key}"
-            return [self._fill(pick(rng, ADDITIONS[type]), [key]), removal]
+            addition = self._fill(pick(rng, ADDITIONS[type]), [key])
+            removals = [f"DEL {key}", f"SET {key} 0"]
+            if type == "stream":
+                removals += [f"XTRIM {key} MAXLEN 0", f"XDEL {key} {addition.split()[2]}"] * 3
+            return [addition, pick(rng, removals)]
         commands = []
         for _ in range(pick(rng, (1, 1, 1, 2, 3))):
             type = self._type()
-            kinds = [ADDITIONS[type], GENERIC_CHANGES] * 2 + [TYPED_CHANGES[type]]
+            kinds = [ADDITIONS[type], GENERIC_CHANGES] * 2 + [TYPED_CHANGES[type]] * 2
             kinds += [DATABASE_CHANGES] * (self._features.databases - 1)
-            template = pick(rng, pick(rng, kinds))
+            template = self._template(pick(rng, kinds))
             commands.append(self._fill(template, [pick(rng, keys)], other_db=1 - db))
         return commands

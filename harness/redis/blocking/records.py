@@ -20,6 +20,7 @@ TTL_MS: Final = 60
 # A timeout is overdue after this delay and a further iteration of the server's event loop.
 TIMEOUT_SLACK_MS: Final = 10
 # A client is stuck after this many consecutive polls. Servers inspect each client once a second.
+LONG_COMMAND: Final = "ECHO padding"  # is too long for the server to receive in one read
 STUCK_POLLS, POLL_S = 25, 0.1
 S = TypeVar("S")
 R = TypeVar("R")

@@ -11,9 +11,10 @@ from harness.redis.blocking.records import KEYS
 from harness.redis.client import ConnectionProvider, RedisConnection, WrongReply, error_code
 from harness.redis.client.errors import ROUTING_CODES, STATE_CODES
 
-INFO: Final = "INFO replication stats"
+INFO: Final = "INFO"  # Redis 6 cannot select both of the sections `replication` and `stats`
 PAUSE_MS: Final = 1000  # ends a pause if its scenario is interrupted
 PAUSE: Final = f"CLIENT PAUSE {PAUSE_MS} WRITE"
+PADDING: Final = "x" * 30_000
 SHADOW_KEYS: Final = tuple(key.upper() for key in KEYS)
 REFUSALS: Final = frozenset(
     f"-{code}" for code in (*ROUTING_CODES, *STATE_CODES, "BUSY", "NOPERM", "EXECABORT")
@@ -36,6 +37,7 @@ class Session:
         """Create a session whose keys begin with `prefix`. Raises `Disturbed`."""
         self.pool = pool
         self._placeholders = {prefix + key[1:]: key for key in (*KEYS, *SHADOW_KEYS)}
+        self._placeholders[PADDING] = "padding"
         self.arguments: dict[str, Any] = {key: name for name, key in self._placeholders.items()}
         self._borrowed: list[tuple[str, RedisConnection, bool]] = []
         shard = pool.topology().of_keys([prefix])

@@ -19,6 +19,7 @@ from typing import Any, Final
 
 import redis.exceptions as rx
 
+from harness.redis.blocking.generator import Features
 from harness.redis.blocking.records import (
     KEYS,
     NO_REPLY,
@@ -107,10 +108,10 @@ class _Client:
 class WakeupExecutor:
     """Executes one scenario. No other client may flush, swap or pause meanwhile."""
 
-    def __init__(self, session: Session, scenario: Wakeup, databases: int) -> None:
+    def __init__(self, session: Session, scenario: Wakeup, features: Features) -> None:
         self._session = session
         self._scenario = scenario
-        self._databases = databases
+        self._features = features
         self._result = WakeupResult(session.primary)
         self._clients: list[_Client] = []
         self._start_ms = self._now = 0  # `_now` is the server's latest time, since the start
@@ -170,7 +171,8 @@ class WakeupExecutor:
             await self._run()
 
     def _snapshot_command(self, keys: Sequence[str] = KEYS) -> str:
-        return f"EVAL_RO snapshot-script {len(keys)} {' '.join(keys)} {self._databases}"
+        name = "EVAL" if "EVAL_RO" in self._features.missing else "EVAL_RO"
+        return f"{name} snapshot-script {len(keys)} {' '.join(keys)} {self._features.databases}"
 
     # --- before the change
 
@@ -219,7 +221,7 @@ class WakeupExecutor:
         earliest = self._now
         await self._session.send(client.connection, *client.waiter.pipeline)
         # `cmd` is the last command that the server has read from the client.
-        while "cmd=client|id" in (await self._run(list_clients([client.id])))[0]:  # noqa: ASYNC110
+        while "cmd=client" in (await self._run(list_clients([client.id])))[0]:  # noqa: ASYNC110
             await asyncio.sleep(0.001)
         client.result.arrived = earliest, self._now
 

@@ -20,6 +20,8 @@ from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.redis.blocking.records import (
+    GROUP,
+    LONG_COMMAND,
     NO_REPLY,
     TIMEOUT_SLACK_MS,
     TTL_MS,
@@ -38,11 +40,19 @@ from harness.redis.blocking.records import (
 from harness.redis.blocking.serving import Blocked, BlockedCommand, final_states
 from harness.redis.command_table import DATABASE_WRITES
 from harness.redis.known_bugs import (
+    DELETED_STREAM_WAKES_NOBODY,
+    DELIVERY_MISSES_WATCHERS,
+    FLUSH_MISSES_WATCHERS,
     OVERWRITE_WAKES_NOBODY,
     RESTORE_MISSES_WATCHERS,
+    REWIND_WAKES_NOBODY,
+    STALE_KEY_ABORTS_WATCH,
+    STALLED_PIPELINE,
+    SWAP_MISSES_TRACKING,
     WAIT_IGNORES_BLOCKED_WRITE,
     WAKEUP_RESTARTS_TIMEOUT,
     WOKEN_BY_DELETED_ENTRY,
+    XGROUP_MISSES_WATCHERS,
     Excuses,
     KnownBug,
 )
@@ -51,7 +61,16 @@ from harness.violations import TYPES
 # These faults change the server's clock, end pauses, or move keys away and back.
 INTERFERING_FAULTS: Final[tuple[Tag, ...]] = ("clock", "holds-writes", "hands-over")
 # These bugs affect a single reply or its time, so the rest of the scenario can still be checked.
-ISOLATED_BUGS: Final = WAIT_IGNORES_BLOCKED_WRITE, WAKEUP_RESTARTS_TIMEOUT, RESTORE_MISSES_WATCHERS
+ISOLATED_BUGS: Final = (
+    WAIT_IGNORES_BLOCKED_WRITE,
+    WAKEUP_RESTARTS_TIMEOUT,
+    RESTORE_MISSES_WATCHERS,
+    STALE_KEY_ABORTS_WATCH,
+    XGROUP_MISSES_WATCHERS,
+    DELIVERY_MISSES_WATCHERS,
+    SWAP_MISSES_TRACKING,
+)
+FIXED_REPLIES: Final = {"PING": "PONG", LONG_COMMAND: "padding"}
 
 
 class Violation(NamedTuple):
@@ -90,6 +109,11 @@ class Wakeups:
                 clients + count,
             )
         evidence = {"scenarios": checked, "skipped": skipped, "known_bugs": dict(excuses.counts)}
+        flushes = Excuses(self._server)
+        for _ in filter(_flushes_cluster, recorded.pairs):
+            flushes.apply(FLUSH_MISSES_WATCHERS)  # the generator kept it out of transactions
+        if flushes.counts:
+            evidence["avoided_bugs"] = dict(flushes.counts)
         if findings:
             return findings.verdict(evidence)
         if not checked:
@@ -104,6 +128,14 @@ class Wakeups:
         if incomplete:
             why += f"; {format_count(incomplete, 'scenario')} did not complete"
         return Verdict(valid=True, why=why, evidence=evidence)
+
+
+def _flushes_cluster(pair: Pair) -> bool:
+    if pair.invoke.f != "wakeup" or pair.type != "ok" or "FLUSH" not in str(pair.invoke.value):
+        return False
+    return (
+        "SELECT 1" not in decode(pair, Wakeup, WakeupResult)[0].setup
+    )  # a cluster has one database
 
 
 def faults_during(recorded: Recorded, pair: Pair) -> list[str]:
@@ -234,9 +266,12 @@ class WakeupRules:
         result, reply, timeout_ms = self._result, seen.replies[0], waiter.timeout_ms
         earliest, latest = (time + timeout_ms for time in seen.arrived)
         waited_for_change = seen.released or (reply is None and result.changed[1] < earliest)
-        if waited_for_change and any(BlockedCommand(waiter, self._initial).outcomes(result.after)):
+        due = next(BlockedCommand(waiter, self._initial).outcomes(result.after), None)
+        if waited_for_change and due:
             detail = f"remained blocked {self._after}"
-            yield Violation("client-left-blocked", waiter.command, detail, self._overwrite_bug())
+            yield Violation(
+                "client-left-blocked", waiter.command, detail, self._wakeup_bug(waiter, due[0])
+            )
         if timeout_ms and seen.ended[0] >= latest + TIMEOUT_SLACK_MS:
             detail = f"was still blocked {seen.ended[0] - latest} ms past its timeout {self._after}"
             yield Violation(
@@ -253,16 +288,28 @@ class WakeupRules:
             detail = f"returned nil before its timeout {self._after}"
             yield Violation("wrong-blocking-timeout", waiter.command, detail)
 
-    def _overwrite_bug(self) -> KnownBug | None:
-        """Return the known bug if STORE may have replaced a value that the change itself wrote."""
+    def _wakeup_bug(self, waiter: Waiter, due_reply: Any) -> KnownBug | None:
+        """Return the known bug that may have withheld a reply from a blocked client."""
+        if waiter.name == "XREADGROUP":
+            if due_reply == "-NOGROUP":
+                return (
+                    None
+                    if self._names == {"XGROUP"} and not self._scenario.expiring
+                    else DELETED_STREAM_WAKES_NOBODY
+                )
+            rewinds = {f"XGROUP SETID {key} {GROUP} 0" for key, _ in due_reply}
+            return REWIND_WAKES_NOBODY if rewinds & {*self._scenario.change} else None
+        # STORE may have replaced a value that the change itself wrote.
         overwrites = any(re.search(r"(?<!^RE)STORE", each) for each in self._scenario.change[1:])
         return OVERWRITE_WAKES_NOBODY if overwrites else None
 
     def _check_pipelined(self, waiter: Waiter, seen: WaiterResult) -> Iterator[Violation]:
         reply, max_acks = seen.replies[-1], self._result.max_acks
-        if reply == NO_REPLY or (waiter.then == "PING" and reply != "PONG"):
+        if reply == NO_REPLY or reply != FIXED_REPLIES.get(waiter.then, reply):
             detail = f"was unblocked {self._after}, and its pipeline got {seen.replies}"
-            yield Violation("wakeup-wrong-result", waiter.command, detail)
+            stalled = waiter.then == LONG_COMMAND and seen.replies[1:] == [NO_REPLY]
+            bug = STALLED_PIPELINE if stalled else None
+            yield Violation("wakeup-wrong-result", waiter.command, detail, bug)
         elif waiter.then.startswith("WAIT") and max_acks is not None and _has_data(seen):
             acks = reply[-1] if isinstance(reply, list) else reply
             if isinstance(acks, int) and acks > max_acks:
@@ -344,7 +391,17 @@ class WakeupRules:
             yield Violation("change-not-noticed", waiter.command, detail, self._restore_bug(waiter))
         elif seen.replies == [None] and not (must_abort or may_abort):
             detail = f"aborted EXEC {context}, although no watched key had changed"
-            yield Violation("wakeup-wrong-result", waiter.command, detail)
+            bug = STALE_KEY_ABORTS_WATCH if {*waiter.keys} & {*self._scenario.stale} else None
+            yield Violation("wakeup-wrong-result", waiter.command, detail, bug)
+        elif seen.replies != [None] and any(
+            self._initial.get(key) != self._result.after.get(key) for key in lasting
+        ):
+            detail = f"did not abort EXEC {context}, although a consumer group had changed"
+            bug = XGROUP_MISSES_WATCHERS if "XGROUP" in self._names else None
+            served = {w.name for w, result in self._clients if w.blocks and _has_data(result)}
+            if bug is None and "XREADGROUP" in self._names | served:
+                bug = DELIVERY_MISSES_WATCHERS
+            yield Violation("change-not-noticed", waiter.command, detail, bug)
 
     def _restore_bug(self, waiter: Waiter) -> KnownBug | None:
         """Return the known bug if RESTORE replaced a watched key that may have been expired."""
@@ -354,12 +411,11 @@ class WakeupRules:
         return RESTORE_MISSES_WATCHERS if replaced & expired & {*waiter.command.split()} else None
 
     def _check_tracking(self, waiter: Waiter, seen: WaiterResult) -> Iterator[Violation]:
-        if "SWAPDB" in self._names:  # tracking has a single namespace for all databases
-            return
+        bug = SWAP_MISSES_TRACKING if "SWAPDB" in self._names else None
         for key in waiter.keys:
             if self._has_changed(key) and key[1:] not in seen.replies:
                 detail = f"sent no invalidation of {key} {self._after}"
-                yield Violation("change-not-noticed", "CLIENT TRACKING", detail)
+                yield Violation("change-not-noticed", "CLIENT TRACKING", detail, bug)
 
 
 def _has_data(seen: WaiterResult) -> bool:

@@ -22,7 +22,7 @@ from harness.errors import UsageError, error_reason
 from harness.generators import AnyOf, Context, Generator, On, Step, invocation
 from harness.history.operations import Op, Pair
 from harness.redis.blocking.acknowledgement import execute_acknowledgement
-from harness.redis.blocking.generator import Features, ScenarioGenerator
+from harness.redis.blocking.generator import PAUSING, TEMPLATE_COMMANDS, Features, ScenarioGenerator
 from harness.redis.blocking.linger import IDLE_POLLS, LingerExecutor
 from harness.redis.blocking.migration import SlotMigration
 from harness.redis.blocking.records import (
@@ -96,9 +96,11 @@ class Blocking(UsesCommands):
     }
     minimum: Mapping[str, int] = {"wakeup": 10}
     least_timeout_s = (IDLE_POLLS + STUCK_POLLS) * POLL_S + 1.3
-    required_commands = (
-        f"{WATCHING} INFO TIME EVAL SCAN DUMP WAIT FLUSHALL FLUSHDB CLIENT|LIST CLIENT|PAUSE"
-    )
+    required_commands = f"{WATCHING} INFO TIME EVAL DUMP CLIENT|LIST CLIENT|UNBLOCK"
+    optional_commands = {
+        "waiting clients during a pause": PAUSING,
+        "acknowledgements": "WAIT CLIENT|PAUSE",
+    }
 
     def __init__(self, options: WorkloadOptions) -> None:
         if options.timeout_s is not None and options.timeout_s < self.least_timeout_s:
@@ -125,15 +127,15 @@ class Blocking(UsesCommands):
             )
 
     async def prepare(self, connection: RedisConnection) -> None:
-        """Refuse a server without the commands of Redis 7.0, and detect its features."""
-        script, unblocked, cluster, waitaof = await connection.calls(
-            ("EVAL_RO", "return 0", 0), ("CLIENT", "UNBLOCK", 0), ("INFO", "cluster"),
+        """Refuse a server whose blocked clients cannot be observed, and detect its features."""
+        listed, unblocked, cluster, waitaof = await connection.calls(
+            ("CLIENT", "LIST", "ID", 1), ("CLIENT", "UNBLOCK", 0), ("INFO", "cluster"),
             ("COMMAND", "INFO", "WAITAOF"),
         )  # fmt: skip
-        if (script, unblocked) != (0, 0):
+        if isinstance(listed, Exception) or unblocked != 0:
             raise UsageError(
-                "--workload blocking requires EVAL_RO and CLIENT UNBLOCK, as in Redis 7.0 or "
-                "later; use --workload dialogues"
+                "--workload blocking requires CLIENT LIST ID and CLIENT UNBLOCK, as in Redis 6.2 "
+                "or later; use --workload dialogues"
             )
         has_waitaof = isinstance(waitaof, list) and any(waitaof) and self.has("WAITAOF")
         is_cluster, version = "cluster_enabled:1" in str(cluster), await query_version(connection)
@@ -143,7 +145,11 @@ class Blocking(UsesCommands):
             flushes_alone=is_cluster and FLUSH_MISSES_WATCHERS.affects(Version.parse(version)),
             # A fault could interrupt the migration, or migrate the same slot.
             moves_slots=is_cluster and self.options.fault_free,
+            missing=frozenset(self.options.target.missing),
         )
+
+    def other_commands(self) -> str:
+        return TEMPLATE_COMMANDS
 
     def generator(self) -> Generator:
         workers = min(self.options.concurrency, 1 + MAX_LINGERING_WORKERS)
@@ -159,7 +165,8 @@ class Blocking(UsesCommands):
         generator = ScenarioGenerator(rng, self._features)
         if self._features.moves_slots and chance(rng, MIGRATION_PERCENT):
             return generator.migration()
-        return generator.acknowledgement() if chance(rng, WAIT_PERCENT) else generator.wakeup()
+        waits = chance(rng, WAIT_PERCENT) and self.has("WAIT CLIENT|PAUSE")
+        return generator.acknowledgement() if waits else generator.wakeup()
 
     def claims(self) -> dict[str, Checker]:
         server = self.options.server
@@ -201,7 +208,7 @@ class Blocking(UsesCommands):
         if op.f == "acknowledgement":
             return await execute_acknowledgement(session, msgspec.convert(value, Acknowledgement))
         wakeup = msgspec.convert(value, Wakeup)
-        return await WakeupExecutor(session, wakeup, self._features.databases).execute()
+        return await WakeupExecutor(session, wakeup, self._features).execute()
 
 
 def _as_json(record: object) -> Any:

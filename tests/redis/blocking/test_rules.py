@@ -103,6 +103,41 @@ def test_a_paused_primary_hides_expired_keys_but_changes_nothing() -> None:
     assert violation(paused={}, expired_in_pause=1) == "write-during-pause"
 
 
+GROUP_READ = Waiter("XREADGROUP GROUP g c COUNT 1 BLOCK 0 STREAMS @a >")
+READ, REWOUND = ({"0@a": Value("stream", ("1-0",), id)} for id in ("1-0", "0-0"))
+STALLED = Waiter("BLPOP @b 0", then="ECHO padding"), WaiterResult([None, NO_REPLY], released=True)
+
+
+@pytest.mark.parametrize(
+    ("client", "change", "after", "bug"),
+    [
+        ((GROUP_READ, BLOCKED), "DEL @a", {}, "deleted-stream-wakes-nobody"),
+        ((GROUP_READ, BLOCKED), "XGROUP DESTROY @a g", {"0@a": Value("stream")}, None),
+        ((GROUP_READ, BLOCKED), "XGROUP SETID @a g 0", REWOUND, "rewind-wakes-nobody"),
+        ((GROUP_READ, BLOCKED), "RENAME @b @a", REWOUND, None),
+        ((WATCH, EXECUTED), "XGROUP SETID @a g 0", REWOUND, "xgroup-misses-watchers"),
+        ((WATCH, EXECUTED), "RENAME @b @a", REWOUND, None),
+        ((Waiter("EXISTS @a"), WaiterResult()), "SWAPDB 0 1", {}, "swap-misses-tracking"),
+        (STALLED, "DEL @a", {}, "stalled-pipeline"),
+    ],
+)
+def test_a_known_bug_explains_only_its_own_trigger(client, change, after, bug) -> None:
+    result = WakeupResult(
+        "n1", waiters=[client[1]], replies=[(1, 1)], before=READ, shadow=after, after=after
+    )
+    (found,) = WakeupRules(Wakeup([], [client[0]], [change]), result).violations()
+    assert (found.known_as and found.known_as.id) == bug
+
+
+def test_only_the_scenarios_with_a_missing_command_are_left_out() -> None:
+    missing = frozenset({"EVAL_RO", "BLMPOP", "BZMPOP", "LMPOP", "ZMPOP"})
+    features = Features(missing=missing)
+    scenarios = [ScenarioGenerator(random.Random(seed), features).wakeup() for seed in range(300)]
+    assert {each.pause for each in scenarios} == {"", "replicas"}
+    assert "MPOP" not in str(scenarios)
+    assert "XREADGROUP" in str(scenarios)
+
+
 def test_acknowledgement_counts() -> None:
     assert wait_problem("WAIT 2 30", WaitResult(1, 2, 30, 2)) is None
     assert wait_problem("WAITAOF 1 0 30", WaitResult("-ERR", [0, 0], 0, 2)) is None
