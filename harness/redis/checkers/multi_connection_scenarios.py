@@ -10,8 +10,10 @@ must not consume an element.
 
 from __future__ import annotations
 
+import contextlib
 import math
 from bisect import bisect_left
+from collections import Counter
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.datatypes.expiry import ClockErrors
@@ -93,6 +95,7 @@ class LinearizableScenarios:
         )  # fmt: skip
         self.unexplained, self.unchecked = Findings(recorded), 0
         checked = undecided = replies = wrote = 0
+        known = Counter[str]()
         for pair in recorded.pairs:
             if pair.type != "ok" or pair.value[1].get("demoted"):
                 continue
@@ -106,8 +109,15 @@ class LinearizableScenarios:
                 self.unchecked += 1
                 continue
             checked += 1
+            known.update(scenario.known_bugs)
             replies += len(scenario.answered)
-        evidence = {"dialogues": checked, "replies": replies, "undecided": undecided}
+        evidence: dict[str, Any] = {
+            "dialogues": checked,
+            "replies": replies,
+            "undecided": undecided,
+        }
+        if known:
+            evidence["known_bugs"] = dict(known)
         if findings:
             return findings.verdict(evidence)
         unchecked = describe_unchecked_count(self.unchecked, "scenario")
@@ -128,6 +138,7 @@ class LinearizableScenarios:
             f"all {replies:,} replies in {format_count(checked, 'multi-connection scenario')} are "
             "consistent with a single server that executes one command at a time"
         )
+        why += f", apart from known bugs: {', '.join(known)}" if known else ""
         why += (
             (f"; {format_count(undecided, 'other scenario')} had too many interleavings to check")
             if undecided
@@ -224,6 +235,7 @@ class _CompletedScenario:
         answered: The indices of the steps that got a reply, in order of reply.
         is_excused: The scenario passes only if keys are not checked after a write to them whose
             reply the model never returns.
+        known_bugs: The labels of the known bugs without which no order explains the replies.
     """
 
     def __init__(self, model: Any, pair: Pair, run: _SharedRunContext) -> None:
@@ -237,6 +249,7 @@ class _CompletedScenario:
         self._closes = run.closes
         self._tainting_writes: list[tuple[int, Any]] = []
         self.is_excused = False
+        self.known_bugs: list[str] = []
         self._lag_us = None
         if run.syncs is not None and pair.done.time < run.prompt_until:
             self._lag_us = (
@@ -280,6 +293,12 @@ class _CompletedScenario:
             unexplained_steps = unexplained_steps | search.unexplained
         if not is_linearizable:
             self._report_first_contradiction(findings)
+        elif not self._model.is_engine:
+            for bug in search.tolerated:
+                strict = self._build_search(len(self.answered))
+                strict.denied = bug
+                with contextlib.suppress(SearchTooLarge):  # the occurrence is then not proven
+                    self.known_bugs += [] if strict.finds_linearization() else [bug.label]
         for step_index in unexplained_steps:
             self._report(unexplained, UNEXPLAINED, step_index)
         return search.wrote

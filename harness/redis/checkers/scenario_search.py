@@ -24,9 +24,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
 from harness.models.base import INCONSISTENT
+from harness.redis import known_bugs
 from harness.redis.checkers.commands import error_in
 from harness.redis.checkers.scenario_actions import FLUSHES, UNKNOWN, Action
 from harness.redis.command_table import BLOCKING_POPS, STREAM_METADATA_WRITES, timeout_position
+from harness.redis.known_bugs import KnownBug
 
 MAX_STATES: Final = 20_000
 FOREVER: Final = 1 << 60
@@ -36,6 +38,10 @@ MIN_TIMEOUT_FRACTION: Final = 0.7
 # The time within which a responsive server notices that a client has disconnected.
 DISCONNECT_NOTICE_US: Final = 25_000
 UNMODIFIED, MAYBE_MODIFIED, MODIFIED = range(3)  # whether a watched key was changed
+_UNWATCHED_WRITES: Final = {
+    "XGROUP": known_bugs.XGROUP_MISSES_WATCHERS,
+    "XSETID": known_bugs.XSETID_MISSES_WATCHERS,
+}
 
 
 class ScenarioConditions(NamedTuple):
@@ -95,6 +101,8 @@ class LinearizationSearch:
             server.
         unexplained_writes: (step, command) for the accepted writes among those steps.
         wrote: Whether a write was acknowledged.
+        tolerated: The known bugs that the search allowed for. They need not have occurred.
+        denied: A known bug that the search must not allow for.
     """
 
     def __init__(
@@ -116,6 +124,8 @@ class LinearizationSearch:
         self.expected: dict[int, dict[Any, None]] = {}
         self.unexplained: dict[int, None] = {}
         self.wrote = False
+        self.tolerated: dict[KnownBug, None] = {}
+        self.denied: KnownBug | None = None
         self._model = model
         self._possible_reply_cache: dict[tuple[Any, Any], bool] = {}
         self._own_connection_count = len(lines)
@@ -185,10 +195,9 @@ class LinearizationSearch:
             watch_state = before.guards[connection]
             if action.kind == "watch":
                 keys = watch_state.keys | {key.encode() for key in action.commands}
-                # Before Redis 7.0, the deletion of an already expired key counts as a modification
-                # (redis 10256).
-                is_old = not self._model.version.since((7, 0), (0, 0))
-                has_expired_key = is_old and before.data != state.data
+                has_expired_key = before.data != state.data and self._tolerates(
+                    known_bugs.STALE_KEY_ABORTS_WATCH
+                )
                 may_be_modified = has_expired_key or not before.tainted.isdisjoint(keys)
                 yield (
                     _with_watch_state(
@@ -218,6 +227,12 @@ class LinearizationSearch:
                 )
             else:
                 self._record_expected_reply(action, "nil, because a watched key was modified")
+
+    def _tolerates(self, bug: KnownBug) -> bool:
+        if bug is self.denied or not bug.excuses(self._model.version):
+            return False
+        self.tolerated[bug] = None
+        return True
 
     def _record_expected_reply(self, action: Action, reply: Any) -> None:
         self.expected.setdefault(action.step, {})[reply] = None
@@ -308,7 +323,7 @@ class LinearizationSearch:
                 for after in self._execute_command(each, action, args, reply)
             ]
             timeout_us = _timeout_us(args) if action.kind == "do" and reply is None else None
-            if timeout_us is not None:
+            if timeout_us is not None and not self._may_miss_overwrite(state, action, args):
                 moment = max(moment, action.sent + self._min_blocked_us(action, timeout_us))
         if self._is_abandoned(action, moment):
             return
@@ -316,6 +331,26 @@ class LinearizationSearch:
             wrote = after.data != state.data
             self.wrote |= wrote and action.answered is not None and not action.flushes
             yield after, max(moment, self._conditions.durable(action.sent)) if wrote else moment
+
+    def _may_miss_overwrite(self, state: SearchState, action: Action, args: Any) -> bool:
+        """Return whether a pop waits on a key of another type, which a STORE may yet replace."""
+        if self._model.is_engine or args[0] not in BLOCKING_POPS:
+            return False
+        keys, time_ms = (
+            set(self._model.keys_of(args)),
+            self._conditions.began_ms + action.sent // 1000,
+        )
+        is_stored = any(
+            any(str(each).endswith("STORE") for each in other) and not keys.isdisjoint(other)
+            for actions, done in zip(self._actions_by_connection, state.done, strict=True)
+            for later in actions[done:]
+            for other in later.commands
+        )
+        return (
+            is_stored
+            and error_in(self._model.expected_reply(state.data, args, (time_ms,))) == "WRONGTYPE"
+            and self._tolerates(known_bugs.OVERWRITE_WAKES_NOBODY)
+        )
 
     def _min_blocked_us(self, action: Action, timeout_us: float) -> int:
         """Return the minimum time for which a blocking command that timed out found no element."""
@@ -344,6 +379,10 @@ class LinearizationSearch:
             and (after_taint := self._state_after_unknown_effect(state, action, args)) is not None
         ):
             yield after_taint
+            return
+        # The model decides whether this bug explains the reply.
+        empty_wakeup = known_bugs.WOKEN_BY_DELETED_ENTRY
+        if _is_empty_wakeup(args, reply) and not self._tolerates(empty_wakeup) and self.denied:
             return
         # A replica keeps a key until the primary deletes it, regardless of the time.
         called = began_ms - model.slack_ms if action.is_late else began_ms + action.sent // 1000
@@ -406,7 +445,10 @@ class LinearizationSearch:
         if not self._model.reads("read", (args,)):
             named = {key.encode() for key in self._model.keys_of(args)}
             state = _with_data(state, data, named | changed, MAYBE_MODIFIED)
-        return _with_data(state, data, set() if args[0] in STREAM_METADATA_WRITES else changed)
+        if args[0] in STREAM_METADATA_WRITES and any(each.keys & changed for each in state.guards):
+            bug = _UNWATCHED_WRITES.get(args[0], known_bugs.DELIVERY_MISSES_WATCHERS)
+            changed = set() if self._tolerates(bug) else changed
+        return _with_data(state, data, changed)
 
 
 def _with_watch_state(state: SearchState, connection: int, watch_state: WatchState) -> SearchState:
@@ -429,6 +471,14 @@ def _with_data(
         for watch_state in state.guards
     )
     return SearchState(state.done, data, guards, state.tainted)
+
+
+def _is_empty_wakeup(args: Any, reply: Any) -> bool:
+    """Return whether a read that waited for new entries lists a stream without any."""
+    match reply:
+        case [[_, []]]:
+            return "BLOCK" in args and (args[0] == "XREAD" or args[-1] == ">")
+    return False
 
 
 def _timeout_us(args: Any) -> float | None:

@@ -325,3 +325,34 @@ def test_the_first_wrong_reply_is_reported_with_the_preceding_steps() -> None:
         "replies; expected 1"
     )
     assert [row["what"] for row in finding["rows"]] == ["dialogue 0", "SET k 1", "GET k"]
+
+
+@pytest.mark.parametrize(
+    ("server", "text", "faulty", "correct", "bug"),
+    [
+        (
+            "Redis 6.2.6",
+            """a 0-1 SET k 1 PX 1 => OK\nb 100-101 WATCH k => OK\nb 102-103 MULTI => OK
+            b 102-103 GET l => QUEUED\nb 102-103 EXEC => {}""",
+            "nil", "<nil>", "stale-key-aborts-watch",
+        ),
+        (
+            "Redis 7.0.15",
+            """a 0-1 XGROUP CREATE k g 0 MKSTREAM => OK\nb 2-3 WATCH k => OK
+            a 4-5 XGROUP DESTROY k g => :1\nb 6-7 MULTI => OK\nb 6-7 GET l => QUEUED
+            b 6-7 EXEC => {}""",
+            "<nil>", "nil", "xgroup-misses-watchers",
+        ),
+        (
+            "Redis 7.0.15",
+            """a 0-1 RPUSH l 1 => :1\nb 2-102 BLPOP k 0.1 => {}\na 10-11 SET k 1 => OK
+            a 12-13 SORT l STORE k => :1""",
+            "nil", "[k,1]", "overwrite-wakes-nobody",
+        ),
+    ],
+)  # fmt: skip
+def test_a_known_bug_is_reported_only_if_it_occurred(server, text, faulty, correct, bug) -> None:
+    for reply, expected in (faulty, [bug]), (correct, []):
+        verdict = check_scenarios(text.format(reply), server=server, logged=False)
+        assert verdict.valid is True, verdict.why
+        assert [label.split()[0] for label in verdict.evidence.get("known_bugs", ())] == expected
