@@ -142,15 +142,18 @@ class CommandGenerator:
     """Generates random calls of the commands that the server has and the model supports."""
 
     def __init__(
-        self, model: Any, commands: Sequence[CommandDoc], *, of_fields: bool = False
-    ) -> None:
+        self, model: Any, commands: Sequence[CommandDoc], *,
+        of_fields: bool = False, boundaries: bool = False,
+    ) -> None:  # fmt: skip
         """Create a generator for `commands`.
 
         Args:
             of_fields: Whether hash fields may get short TTLs too.
+            boundaries: Whether some calls get boundary values, even if they then have no effect.
         """
         self._model = model
         self._expire_fields = of_fields
+        self._boundaries = boundaries
         commands = [each for each in commands if model.supports_name(each.words)]
         self._commands = {
             writes: [c for c in commands if c.writes is writes] for writes in (False, True)
@@ -177,8 +180,7 @@ class CommandGenerator:
         command = sample[0] if is_invalid else min(sample, key=lambda c: counts.get(name_of(c), 0))
         if not reads and chance(rng, ADDING_PERCENT):
             command = pick(rng, self._adding)
-        elif not is_invalid and chance(rng, BOUNDARY_PERCENT):
-            # Such a call is sent even without an effect, as `LPOP key 0` has none.
+        elif self._boundaries and not is_invalid and chance(rng, BOUNDARY_PERCENT):
             for args, _ in self._calls(command, rng, context, boundary_share=BOUNDARY_SHARE):
                 if self._is_understood(args, context):
                     return GeneratedCommand(args, None if reads else self._model.keys_of(args)[0])

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -246,13 +247,12 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
         if clustered and "fenced" not in self.options.promises:
             self._scripts_percent = 0
         self._allows_multi_slot_groups = not clustered
-        self._generator = CommandGenerator(self._model, commands)
-        self._expiring_generator = CommandGenerator(
-            self._model, [c for c in commands if c.words[0] not in TTL_COPYING_COMMANDS]
+        create = partial(CommandGenerator, self._model, boundaries=True)
+        self._generator = create(commands)
+        self._expiring_generator = create(
+            [c for c in commands if c.words[0] not in TTL_COPYING_COMMANDS]
         )
-        self._field_generator = CommandGenerator(
-            self._model, [c for c in commands if c.group == "hash"], of_fields=True
-        )
+        self._field_generator = create([c for c in commands if c.group == "hash"], of_fields=True)
 
     def other_commands(self) -> str:
         return expected_commands(self.options.target.answers_as)

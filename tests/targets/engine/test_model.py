@@ -79,7 +79,7 @@ def test_the_model_agrees_with_the_engine(seed: int) -> None:
     """The model accepts the engine's reply to each command and no other."""
     model, rng = CommandModel(), random.Random(seed)
     state, current = State(sharded=True), model.init()
-    generator, errors = CommandGenerator(model, COMMANDS), 0
+    generator, errors = CommandGenerator(model, COMMANDS, boundaries=True), 0
     for _ in range(1500):
         arguments = freeze(generate_command(generator, rng, current))
         command = tuple(map(model.bytes_of, arguments))
