@@ -47,6 +47,7 @@ from harness.redis.probes.replica_monitor import ReplicaMonitor
 from harness.redis.probes.slot_owners import wait_for_slot_agreement
 from harness.redis.probes.stale_primary import StalePrimaryProbe
 from harness.redis.requirements import COMPARISON, FAULT_COMMANDS, missing_among
+from harness.redis.track_record import RedisBugs
 from harness.topology import Shard, slot_of
 
 QUERY_TIMEOUT_S: Final = 5.0
@@ -85,6 +86,7 @@ class RedisDatabase(Database):
         fault_commands: The commands that each fault sends.
     """
 
+    bug_catalogue = RedisBugs()
     protocol = "redis"
     features = _FeaturesFromAttributes()
     ping_request = b"*1\r\n$4\r\nPING\r\n"

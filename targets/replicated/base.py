@@ -20,7 +20,6 @@ from harness.history.sentences import format_count
 from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
-from harness.redis.track_record import RedisBugs
 from harness.redis.version import version_in_info
 from harness.topology import Shard, Topology
 from targets.control import MAX_POLL_S, POLL_BACKOFF, POLL_S, ControlPath, parse_info_fields
@@ -41,7 +40,6 @@ class ReplicatedDatabase(RedisDatabase):
     """Starts and observes shards of one primary and its replicas, or attaches to running ones."""
 
     version = "unknown version"
-    bug_catalogue = RedisBugs()
     promises: frozenset[str] = frozenset()
     depends_on: frozenset[Disturbance] = frozenset({"links", "processes", "disks", "roles"})
     alarms: Sequence[str] = ()
