@@ -8,6 +8,7 @@ import msgspec
 
 # The workload option that lists the triggers to avoid from the start, separated by commas.
 AVOID_OPTION: Final = "avoid"
+REPLIES: Final = "replies"  # the comparison with the model or with a second binary
 
 
 class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -18,7 +19,8 @@ class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         aspect: The part of the state that differs, or the cause of a failure.
         failure: The server crashed or could not load its data, and `actual` quotes the error.
         type: The type of the key; empty if the mismatch concerns no single key.
-        expected: The state of the primary.
+        expected: The state of the primary, or the reply of `reference`.
+        reference: The model or the second server that a reply was compared with.
         logged: The latest error that the replica logged, if it failed to apply a command.
     """
 
@@ -30,6 +32,7 @@ class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     type: str = ""
     expected: str = ""
     actual: str = ""
+    reference: str = ""
     logged: str = ""
 
     @property
@@ -76,7 +79,10 @@ class RoundsCompared(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         compared: The number of conclusive comparisons of each kind.
         replicas: The number of conclusive comparisons of each replica among the run's nodes.
-        known: How often each known difference was excused or avoided.
+        known: How often each known bug occurred or was avoided. Older runs have only this sum.
+        occurred: How often each known bug occurred, by comparison.
+        avoided_bugs: How often the trigger of each known bug was not sent.
+        not_compared: The commands with calls that the model lacks or that the server refused.
         avoided: The commands that were no longer generated after they had caused a mismatch.
         repeated: The number of mismatches that resembled a reported mismatch, by comparison.
         discarded: The number of mismatches of replicas that may have accepted a client's writes.
@@ -91,6 +97,9 @@ class RoundsCompared(msgspec.Struct, frozen=True, kw_only=True):
     compared: dict[str, int] = {}
     replicas: dict[str, int] = {}
     known: dict[str, int] = {}
+    occurred: dict[str, dict[str, int]] | None = None
+    avoided_bugs: dict[str, int] = {}
+    not_compared: list[str] = []
     avoided: list[str] = []
     repeated: dict[str, int] = {}
     discarded: int = 0

@@ -32,10 +32,10 @@ def find_server(kind: str, option: str | None = None) -> Path:
     """
     product, _, minimum = kind.partition("-")
     if option is not None:
-        return _resolve_executable(option, "--binary")
+        return resolve_executable(option, "--binary")
     from_environment = os.environ.get(VARIABLE[product])
     if from_environment:
-        return _resolve_executable(from_environment, VARIABLE[product])
+        return resolve_executable(from_environment, VARIABLE[product])
     rejected = ""
     for candidate in installed_servers(product):
         try:
@@ -80,7 +80,7 @@ def _install_commands(product: str) -> str:
     return f"apt install {product}-server, or brew install {product}"
 
 
-def _resolve_executable(name: str, source: str) -> Path:
+def resolve_executable(name: str, source: str) -> Path:
     """Find an executable by path, on PATH or in a wheel. `source` names the setting, for errors."""
     found = shutil.which(name)
     if found is not None:

@@ -9,12 +9,14 @@ import re
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Final, Literal
 
 from harness.redis.version import Version
 
 # `aof` is a replayed log of commands, and `aof-rewrite` a file rewritten without an RDB preamble.
-Comparison = Literal["replica", "rdb", "aof", "aof-rewrite"]
+# `model` compares replies with those of a correct server.
+Comparison = Literal["replica", "rdb", "aof", "aof-rewrite", "model"]
 _Strings = tuple[str, ...]  # a command, or the path to a part of a key
 
 _PROPAGATION: Final[tuple[Comparison, ...]] = ("replica", "aof")
@@ -25,6 +27,7 @@ _DELIVERIES: Final = ("consumers", "pending", "delivery-count", "delivery-time",
                       "last-delivered-id", "entries-read", "lag")  # fmt: skip
 _KVROCKS: Final = {"kvrocks": "..2.15"}  # later versions are untested, so they get no excuse
 _KVROCKS_PAGE: Final = "docs/findings/kvrocks.md"
+_REPLIES_PAGE: Final = "docs/findings/wrong-replies.md"
 _GEO_SEARCHES: Final = ("GEORADIUS", "GEORADIUS_RO", "GEORADIUSBYMEMBER", "GEORADIUSBYMEMBER_RO",
                         "GEOSEARCH", "GEOSEARCHSTORE")  # fmt: skip
 _SUBNORMAL: Final = re.compile(r"[-(\d.]+E-3[12]\d")
@@ -71,6 +74,10 @@ class KnownBug:
 
 
 # --- triggers
+
+
+def _reaches(magnitude: int, arguments: _Strings) -> bool:
+    return any(re.fullmatch(r"-?[0-9]{1,20}", a) and abs(int(a)) >= magnitude for a in arguments)
 
 
 def _reads_as(command: _Strings, reader: _Strings) -> bool:
@@ -269,6 +276,136 @@ GEO_SEARCH_HANG: Final = KnownBug(
     reference=_KVROCKS_PAGE,
     versions=_KVROCKS,
     commands=_GEO_SEARCHES,
+)
+
+# --- wrong replies. If a row has no commands, the model recognizes its trigger (`Call.has_bug`).
+
+_reply_bug: Final = partial(KnownBug, comparisons=("model",))
+LAG_AFTER_TRIM: Final = _reply_bug(
+    id="lag-after-trim",
+    summary="the lag of a consumer group counts entries that were trimmed",
+    reference="redis 13473",
+    versions={"redis": "7.0..8.2", "valkey": "..9.2"},
+    aspects=("lag",),
+)
+LAG_AFTER_DELETE: Final = _reply_bug(
+    id="lag-after-delete",
+    summary="the lag of a consumer group counts entries that XDEL has deleted",
+    reference="redis 13338",
+    versions={"redis": "7.0..8.2", "valkey": "..9.2"},
+    aspects=("lag",),
+)
+LAST_ENTRY_AFTER_DELETE: Final = _reply_bug(
+    id="last-entry-after-delete",
+    summary="XREAD with the id + misses the last entry if a later entry was deleted",
+    reference="redis 13632",
+    versions={"redis": "7.4..8.2", "valkey": "8.0..9.2"},
+)
+LAST_ENTRY_OF_NEW_STREAM: Final = _reply_bug(
+    id="last-entry-of-new-stream",
+    summary="XREAD with the id + returns an error for a stream that never had an entry",
+    reference=_REPLIES_PAGE,
+    versions={"redis": "7.4..8.2"},
+)
+LARGEST_ID_READS_NEW_ENTRIES: Final = _reply_bug(
+    id="largest-id-reads-new-entries",
+    summary="XREADGROUP treats the largest id as >, and delivers new entries",
+    reference=_REPLIES_PAGE,
+    versions=_UNFIXED,
+    commands=("XREADGROUP",),
+    trigger=lambda command, _: f"{2**64 - 1}-{2**64 - 1}" in command,
+)
+CLAIM_OF_DELETED_ENTRY: Final = _reply_bug(
+    id="claim-of-deleted-entry",
+    summary="XCLAIM and XAUTOCLAIM return nil for a deleted entry, which stays pending",
+    reference="redis 10227",
+    versions={"redis": "..7.0"},
+)
+POP_OF_ZERO_ELEMENTS: Final = _reply_bug(
+    id="pop-of-zero-elements",
+    summary="LPOP and RPOP with a count of 0 return nil instead of an empty array",
+    reference="redis 9692",
+    versions={"redis": "..7.0"},
+    commands=("LPOP", "RPOP"),
+    trigger=lambda command, _: command[2:] == ("0",),
+)
+POP_OF_ABSENT_LIST: Final = _reply_bug(
+    id="pop-of-absent-list",
+    summary="LPOP and RPOP with a count return nil instead of a nil array for an absent key",
+    reference="redis 10095",
+    versions={"redis": "..6.2.7"},
+)
+POP_OF_NO_MEMBERS: Final = _reply_bug(
+    id="pop-of-no-members",
+    summary="ZPOPMIN and ZPOPMAX accept a negative count, and with 0 a key of any type",
+    reference="redis 9711",
+    versions={"redis": "..7.0"},
+)
+LSET_INDEX_OVERFLOW: Final = _reply_bug(
+    id="lset-index-overflow",
+    summary="LSET truncates its index to 32 bits in a small list, and overwrites an element",
+    reference=_REPLIES_PAGE,
+    versions={"redis": "7.2..8.9", "valkey": "..9.2"},
+    commands=("LSET",),
+    trigger=lambda command, _: _reaches(2**31, command[2:3]),
+)
+LPOS_RANK_OVERFLOW: Final = _reply_bug(
+    id="lpos-rank-overflow",
+    summary="LPOS treats the smallest 64-bit RANK as -1",
+    reference="redis 12167",
+    versions={"redis": "..7.2"},
+    commands=("LPOS",),
+    trigger=lambda command, _: _reaches(2**63, command[3:]),
+)
+DECREMENT_OVERFLOW: Final = _reply_bug(
+    id="decrement-overflow",
+    summary="DECRBY adds the smallest 64-bit integer instead of subtracting it",
+    reference="redis 9577",
+    versions={"redis": "..7.0"},
+    commands=("DECRBY",),
+    trigger=lambda command, _: _reaches(2**63, command[2:]),
+)
+EXPIRY_OVERFLOW: Final = _reply_bug(
+    id="expiry-overflow",
+    summary="a number of seconds that overflows in milliseconds is accepted as an expiry time",
+    reference="redis 9839",
+    versions={"redis": "..7.0"},
+    commands=("EXPIRE", "EXPIREAT", "SET", "SETEX", "GETEX"),
+    trigger=lambda command, _: _reaches(2**53, command[3 if command[0] == "SET" else 2 :]),
+)
+INFINITE_INCREMENT: Final = _reply_bug(
+    id="infinite-increment",
+    summary="HINCRBYFLOAT leaves an empty hash when it rejects an infinite increment",
+    reference="redis 11149",
+    versions={"redis": "..6.2.12 7.0..7.0.11"},
+    commands=("HINCRBYFLOAT",),
+    trigger=lambda command, _: command[-1].endswith("INF"),
+)
+UNCHECKED_BIT_RANGE: Final = _reply_bug(
+    id="unchecked-bit-range",
+    summary="BITCOUNT and BITPOS accept invalid arguments if the key is absent",
+    reference="redis 11734",
+    versions={"redis": "..7.4", "valkey": "..8.0"},
+)
+RANGE_BEFORE_STRING: Final = _reply_bug(
+    id="range-before-string",
+    summary="GETRANGE returns the first byte for a range that ends before the string",
+    reference="redis 12272",
+    versions=_UNFIXED,
+)
+EXPIRED_FIELD_COUNTED: Final = _reply_bug(
+    id="expired-field-counted",
+    summary="HSET and HDEL count a field that has expired but is not deleted yet",
+    reference=_REPLIES_PAGE,
+    versions={"redis": "7.4..8.9"},
+)
+DATE_LINE: Final = KnownBug(
+    id="date-line",
+    summary="a geospatial search misses members if it or a member has a longitude of 180",
+    reference=_REPLIES_PAGE,
+    versions=_UNFIXED,
+    commands=("GEOADD", *_GEO_SEARCHES),
+    trigger=lambda command, _: "180" in command,
 )
 
 # --- commands that the model excludes

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
+from harness.redis.known_bugs import KnownBug
 from harness.redis.resp import Command, Error, Simple
 from targets.engine.introspection.documentation import help_lines
 from targets.engine.protocol import NO_MESSAGES, Context, Message, Outcome
@@ -139,6 +140,14 @@ class Call(Outcome):
         return reply
 
     # --- for command implementations
+
+    def has_bug(self, bug: KnownBug) -> bool:
+        """Return whether to imitate a known bug; see `ImitatedBugs.applies`."""
+        return self.state.bugs.applies(bug, self.version)
+
+    def note_bug(self, bug: KnownBug) -> None:
+        """Record the trigger of a known bug that the engine never imitates."""
+        self.has_bug(bug)
 
     def peek(self, key: bytes) -> Value | None:
         """Return a key's value of any type, or None. An expired key is deleted first."""

@@ -10,12 +10,34 @@ from zlib import crc32
 
 from sortedcontainers import SortedKeyList
 
+from harness.redis.known_bugs import KnownBug
 from harness.redis.version import Version
 from targets.engine.encodings import DEFAULT, Encodings
 from targets.engine.values import Library, Value
-from targets.engine.version import REFERENCE
+from targets.engine.version import REFERENCE, last_tested
 
 MAX_STALE_HEAP_ENTRIES = 1000
+
+
+@dataclass
+class ImitatedBugs:
+    """Decides which known bugs of real servers an engine imitates, and records their triggers.
+
+    Attributes:
+        fixed: The bugs that the engine omits although its version has them.
+        met: The version's bugs that changed a result, or would have done so unless `fixed`.
+    """
+
+    fixed: frozenset[KnownBug] = frozenset()
+    met: list[KnownBug] = field(default_factory=list)
+
+    def applies(self, bug: KnownBug, version: Version) -> bool:
+        """Return whether to imitate a bug. Call this only where the bug changes the result."""
+        if not bug.affects(last_tested(version)):
+            return False
+        if bug not in self.met:
+            self.met.append(bug)
+        return bug not in self.fixed
 
 
 @dataclass
@@ -43,6 +65,7 @@ class State:
     libraries: dict[bytes, Library] = field(default_factory=dict)
     interpreters: list[Any] = field(default_factory=list)
     encodings: Encodings = DEFAULT
+    bugs: ImitatedBugs = field(default_factory=ImitatedBugs)
     # the index for SCAN, built on first use
     _scan_index: SortedKeyList[bytes] | None = None
     # A heap of (expiry time, key). An entry is stale if `expires` no longer agrees with it.

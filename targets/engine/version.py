@@ -27,6 +27,11 @@ def parse_version(text: str) -> Version:
     return Version(kind.lower(), (int(major), int(minor)))
 
 
+def last_tested(version: Version) -> Version:
+    """Return the version whose bugs to imitate: a later server presumably still has them."""
+    return min(version, Version(version.kind, (8, 8) if version.kind == "redis" else (9, 1)))
+
+
 def names_server_version(text: str) -> bool:
     """Return whether a text names a version of Redis or Valkey."""
     return _VERSION_PATTERN.search(text) is not None

@@ -18,6 +18,7 @@ from harness.history.sentences import format_count
 from harness.models.base import Model
 from harness.redis.checkers.reply_causes import with_causes
 from harness.redis.checkers.tainted_keys import without_tainted
+from harness.redis.known_bugs import KnownBug
 from harness.violations import TYPES
 
 SILENT_COMMAND = "LTRIM"  # replies OK whether or not it changed anything
@@ -36,6 +37,15 @@ class ServerModel(Model, Protocol):
 
     slack_ms: int
     is_engine: bool
+
+    @property
+    def avoided_bugs(self) -> Sequence[KnownBug]:
+        """The known bugs whose triggers are never generated."""
+        ...
+
+    def assume_fixed(self, *bugs: KnownBug) -> Sequence[KnownBug]:
+        """Imitate all known bugs except `bugs`; return the list of those met from now on."""
+        ...
 
     def time_to_live_ms(self, args: Sequence[str]) -> int | None:
         """Return the TTL that a command may set on its keys, or None."""
@@ -93,7 +103,27 @@ class LinearizableCommands:
         self.unchecked = 0
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        return with_causes(self._search(recorded), recorded)
+        if self._model.is_engine:  # the server imitates known bugs on purpose
+            return with_causes(self._search(recorded), recorded)
+        met = self._model.assume_fixed()
+        verdict = with_causes(self._search(recorded), recorded)
+        # The search also tries orders that did not happen, so meeting a trigger proves nothing.
+        occurred = [bug for bug in met if verdict.valid is True and self._needs(bug, recorded)]
+        if occurred:
+            verdict.evidence["known_bugs"] = {bug.label: 1 for bug in occurred}
+            verdict.why += f", apart from known bugs: {', '.join(bug.label for bug in occurred)}"
+        verdict.evidence["avoided_bugs"] = [bug.label for bug in self._model.avoided_bugs]
+        return verdict
+
+    def _needs(self, bug: KnownBug, recorded: Recorded) -> bool:
+        """Return whether a valid history is impossible for a server without a bug."""
+        if "lag" in bug.aspects:
+            return False  # histories omit the lag, which differs after a failover
+        other = LinearizableCommands(self._model, self._left_out)
+        self._model.assume_fixed(bug)
+        is_invalid = other._search(recorded).valid is False
+        self._model.assume_fixed()
+        return is_invalid or len(other.unexplained) > len(self.unexplained)
 
     def _search(self, recorded: Recorded) -> Verdict:
         model = self._model

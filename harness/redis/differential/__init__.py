@@ -1,1 +1,1 @@
-"""Differential fuzzing: compares a primary with its replicas and its files, without a model."""
+"""Differential fuzzing: compares a primary with its replicas, its files and a reference."""

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.differential_events import MismatchFound, RoundsCompared
+from harness.history.differential_events import REPLIES, MismatchFound, RoundsCompared
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 from harness.violations import TYPES
@@ -18,6 +19,7 @@ CHECKS: Final[Mapping[str, Sequence[str]]] = {
     "replication": ("replica", "reads"),
     "persistence": ("rdb", "aof", "aof-rewrite", "aof-preamble", "restore", NODE_FILES),
     "execution": ("signals", "blocked", "empty", "crash", "protocol"),
+    "replies": (REPLIES,),
 }
 # The comparisons that are counted, each with the name of what it examines.
 SUBJECTS: Final = {
@@ -30,6 +32,7 @@ SUBJECTS: Final = {
     "restore": "restored DUMP",
     "signals": "signals of a changed key",
     "blocked": "blocked client",
+    REPLIES: "results of commands",
     NODE_FILES: "files of the run's nodes",
 }
 SCRATCH_COMPARISONS: Final = tuple(each for each in SUBJECTS if each not in ("replica", NODE_FILES))
@@ -46,6 +49,7 @@ _TYPE_IDS: Final = {
     "empty": "empty-collection",
     "crash": "command-crashed-server",
     "protocol": "extra-reply",
+    REPLIES: "reply-mismatch",
 }
 
 
@@ -69,6 +73,8 @@ class NoMismatches:
             return findings.verdict(evidence)
         if totals is None:
             return Verdict(valid=UNKNOWN, why="the run ended before its last comparison")
+        if totals.occurred is None and REPLIES in self._comparisons:
+            return Verdict(valid=UNKNOWN, judged=False, why="the run predates this check")
         compared, omitted = evidence["comparisons"], self._own(totals.omitted)
         problems = list(self._own(totals.problems).values()) or [
             f"no comparison of the {SUBJECTS[each]} was conclusive"
@@ -91,8 +97,13 @@ class NoMismatches:
         why = f"no mismatch in {format_count(totals.commands, 'command')}; comparisons: {counts}"
         if known := evidence.get("known_bugs"):
             ids = join_with_and(sorted(label.partition(" ")[0] for label in known), MAX_NAMES)
-            count = format_count(len(known), "known difference")
-            notes.append(f"excused or avoided {count}: {ids} (see known_bugs in results.json)")
+            count = format_count(len(known), "known bug")
+            verb = "excused or avoided" if totals.occurred is None else "excused"
+            notes.append(f"{verb} {count}: {ids} (see known_bugs in results.json)")
+        if "commands_not_compared" in evidence:
+            notes.append(
+                f"some calls not compared: {join_with_and(totals.not_compared, MAX_NAMES)}"
+            )
         if discarded := evidence.get("discarded_comparisons"):
             count = format_count(discarded, "comparison")
             notes.append(f"discarded {count} {AFTER_INTERRUPTION}")
@@ -106,10 +117,16 @@ class NoMismatches:
         return {each: by_comparison[each] for each in self._comparisons if each in by_comparison}
 
     def _evidence(self, totals: RoundsCompared) -> dict[str, Any]:
+        known = sum(map(Counter, self._own(totals.occurred or {}).values()), Counter[str]())
+        if totals.occurred is None and {"replica", "rdb"}.intersection(self._comparisons):
+            known.update(totals.known)
         optional = {
             "comparisons_by_node": totals.replicas if "replica" in self._comparisons else None,
             "discarded_comparisons": totals.discarded if "replica" in self._comparisons else None,
-            "known_bugs": None if "signals" in self._comparisons else totals.known,
+            "known_bugs": dict(known),
+            "avoided_bugs": totals.avoided_bugs,
+            "commands_not_compared": "; ".join(totals.not_compared)
+            * (REPLIES in self._comparisons),
             "not_checked": self._own(totals.omitted),
             "commands_not_generated": "; ".join(totals.not_generated),
             "similar_mismatches": self._own(totals.repeated),
@@ -132,8 +149,9 @@ def _report(findings: Findings, found: MismatchFound) -> None:
     if mismatch.logged:
         replays = f"the replica logged {mismatch.logged}; {replays}"
     trigger = found.event or (found.last_write if mismatch.comparison != "reads" else "")
+    is_crash = mismatch.failure and mismatch.comparison == REPLIES
     findings.report(
-        TYPES[_TYPE_IDS.get(mismatch.comparison, of_file)],
+        TYPES[_TYPE_IDS.get("crash" if is_crash else mismatch.comparison, of_file)],
         key=mismatch.key or None,
         nodes=found.nodes,
         time=found.at,
@@ -158,6 +176,8 @@ def _cause(found: MismatchFound) -> str:
         return f"{mismatch.aspect} after {found.last_write}" if is_vague else mismatch.aspect
     if mismatch.logged and (found.reproduced or not mismatch.key):
         return f"the replica logged {mismatch.logged}"
+    if mismatch.reference:
+        return mismatch.aspect
     if found.event:
         return f"{mismatch.comparison}: data after {found.event}"
     is_named = found.last_write and mismatch.depends_on_command and mismatch.comparison != "reads"

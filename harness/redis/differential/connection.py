@@ -16,6 +16,7 @@ from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.redis.client.parsers import parse_error
 from harness.redis.client.support import NotSent, is_missing
+from harness.redis.resp import parse_tree
 
 READ_BYTES: Final = 1 << 18
 _LONG_INTEGER: Final = re.compile(rb":(\d{19,20})\r\n")
@@ -40,12 +41,33 @@ class ExtraReply(Interrupted):
     """A server sent more replies than it had received commands."""
 
 
+class _TreeParser:
+    """A replacement for hiredis's parser that retains the RESP type of each value."""
+
+    def __init__(self) -> None:
+        self._data = b""
+
+    def feed(self, data: bytes) -> None:
+        self._data += data
+
+    def gets(self) -> object:
+        try:
+            reply, end = parse_tree(self._data, 0)
+        except ValueError:
+            return _INCOMPLETE
+        if end > len(self._data):
+            return _INCOMPLETE
+        self._data = self._data[end:]
+        return reply
+
+
 class Pipeline:
     """Connects on first use, and again after `close`. All methods raise `Interrupted`.
 
     Args:
         missing: The commands that `calls` never sends; `NotSent` replaces their replies.
         text: Decode replies as Latin-1, and allow reads on a cluster's replica.
+        typed: Return every reply, including an error, as a `Tree`.
     """
 
     def __init__(
@@ -56,22 +78,25 @@ class Pipeline:
         missing: frozenset[str] = frozenset(),
         *,
         text: bool = False,
+        typed: bool = False,
     ) -> None:
         self.address = address
         self._credentials, self._timeout_s = credentials, timeout_s
-        self._missing, self._text = missing, text
+        self._missing, self._text, self._typed = missing, text, typed
         self._streams: tuple[asyncio.StreamReader, asyncio.StreamWriter] | None = None
         self._parser: Any = None
 
-    def another(self, *, text: bool = False) -> Pipeline:
+    def another(self, *, text: bool = False, typed: bool = False) -> Pipeline:
         """Return a second connection to the same server."""
-        return Pipeline(self.address, self._credentials, self._timeout_s, self._missing, text=text)
+        return Pipeline(
+            self.address, self._credentials, self._timeout_s, self._missing, text=text, typed=typed
+        )
 
     async def calls(self, *commands: Sequence[Any]) -> list[Any]:
         """Send commands in one write; return their replies, with errors as exceptions."""
         if self._missing and any(map(self._is_missing, commands)):
             replies = iter(await self.calls(*(c for c in commands if not self._is_missing(c))))
-            return [NotSent(_name(c)) if self._is_missing(c) else next(replies) for c in commands]
+            return [self._unsent(c) if self._is_missing(c) else next(replies) for c in commands]
         await self.send(*commands)
         return await self.receive(len(commands))
 
@@ -138,6 +163,9 @@ class Pipeline:
             self._streams[1].transport.abort()
             self._streams = None
 
+    def _unsent(self, command: Sequence[Any]) -> object:
+        return (ord("-"), b"ERR unknown command") if self._typed else NotSent(_name(command))
+
     def _is_missing(self, command: Sequence[Any]) -> bool:
         return is_missing(_name(command), self._missing)
 
@@ -160,6 +188,8 @@ class Pipeline:
                 raise Interrupted(f"AUTH failed: {reply}")
         if self._text:
             await self.call("READONLY")
+        if self._typed:
+            self._parser = _TreeParser()
 
 
 def _in_range(integer: re.Match[bytes]) -> bytes:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
@@ -18,14 +18,16 @@ from harness.redis.differential.actions import (
     name_of,
 )
 from harness.redis.differential.comparisons import Outcome
-from harness.redis.differential.generation import Grammar, Round, Scope, Step
+from harness.redis.differential.generation import Command, Grammar, Round, Scope, Step
 from harness.redis.differential.generation.settings import choose_settings
+from harness.redis.differential.reply_rules import UNSPECIFIED
 from harness.redis.probes.known_differences import to_avoid, why_unverified
 from harness.redis.probes.state import FUNCTIONS_DB
 
 BATCH_STEPS: Final = (10, 30, 40, 60)
 BATCHES: Final = (1, 2, 4, 6)
 READS: Final = 20
+REPLY_STEPS: Final = 200
 RESET: Final = action(
     "HELLO 2", "SELECT 0", "DEBUG SET-ACTIVE-EXPIRE 1", "FUNCTION FLUSH", "SCRIPT FLUSH", "FLUSHALL"
 ).commands
@@ -84,7 +86,9 @@ class Source:
         avoided: The commands that caused a mismatch, in the syntax of `Scope.excluded`.
         avoided_events: The events that caused a mismatch.
         commands: The number of commands generated so far.
-        known: How often each known difference was avoided or excused.
+        known: How often each known bug occurred, by comparison and label.
+        not_compared: The commands with calls whose replies could not be compared.
+        avoided_bugs: How often the trigger of each known bug was not sent.
         compared: The number of conclusive comparisons of each kind.
         unverified: Why a kind of comparison is inconclusive, if it needed an excuse although the
             server's version is unknown.
@@ -97,7 +101,9 @@ class Source:
     avoided: set[str] = field(default_factory=set)
     avoided_events: list[Action] = field(default_factory=list)
     commands: int = 0
-    known: Counter[str] = field(default_factory=Counter)
+    known: dict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
+    not_compared: set[str] = field(default_factory=set)
+    avoided_bugs: Counter[str] = field(default_factory=Counter)
     compared: Counter[str] = field(default_factory=Counter)
     unverified: dict[str, str] = field(default_factory=dict)
 
@@ -111,9 +117,55 @@ class Source:
     def count(self, comparison: str, outcome: Outcome) -> None:
         self.compared[comparison] += 1
         if all(self.versions):
-            self.known.update(outcome.known)
+            self.known[comparison].update(outcome.known)
         elif outcome.excused:
             self.unverified.setdefault(comparison, why_unverified(outcome.excused[0][0]))
+
+    def actions(self, steps: Iterable[Step], now_ms: int, where: Where = "primary") -> list[Action]:
+        """Count and return the steps that trigger none of the known bugs to avoid."""
+        actions = []
+        for step in steps:
+            each = Action(step, where, now_ms)
+            queued = commands_of([each]) if self.avoided and (b"MULTI",) in step else ()
+            if any(f"{name_of(command)} {IN_MULTI}" in self.avoided for command in queued):
+                continue
+            bugs = (to_avoid(c, v) for c in commands_of([each]) for v in self.versions)
+            if known := next(filter(None, bugs), None):
+                self.avoided_bugs[known.label] += 1
+            else:
+                self.commands += len(step)
+                actions.append(each)
+        return actions
+
+
+def reply_round(source: Source, rng: random.Random, prefix: bytes, now_ms: int) -> list[Action]:
+    """Return a round for `compare_replies`: single data commands, whose TTLs are long or 1 ms."""
+    excluded = source.missing.union(source.avoided, UNSPECIFIED)
+    scope = Scope(prefix, owned=True, excluded=excluded, short_ttls=False, dense=rng.random() < 0.8)
+    generated = Round(source.grammar, rng, scope)
+    steps = generated.setup(now_ms) + generated.steps(REPLY_STEPS, now_ms)
+    names = {each.words[0].encode() for each in source.grammar.keyed} | {b"KEYS", b"SCAN"}
+    commands = [c for c in commands_of(map(Action, steps)) if c[0] in names]
+    expiry_share = rng.choice((0, 0, 0.05))
+    actions = [
+        action(f"HELLO {2 if 'HELLO' in source.missing else generated.protocol}"),
+        action("DEBUG SET-ACTIVE-EXPIRE 0"),
+        *(
+            action(f"CONFIG SET {n} {v}")
+            for n, v in generated.settings.items()
+            if n != HLL_THRESHOLD
+        ),
+    ]
+    for command in commands:
+        keys = [each for each in command if each in generated.keys]
+        if keys and rng.random() < expiry_share:
+            expire: Command = b"PEXPIRE", rng.choice(keys), b"1"
+            if command[0].startswith(b"H") and b"HPEXPIRE" in names:
+                fields = command[2:] or (b"0", b"1")  # as in seed data
+                expire = b"HPEXPIRE", *expire[1:], b"FIELDS", b"%d" % len(fields), *fields
+            actions.append(Action((expire,)))
+        actions += source.actions([(command,)], now_ms)
+    return actions
 
 
 class RoundPlan:
@@ -143,6 +195,7 @@ class RoundPlan:
         )  # fmt: skip
         self._round = Round(source.grammar, rng, scope)
         self._large_key, self._volatile_key = prefix + b"large", prefix + b"volatile"
+        self._actions = source.actions
         self.observe = self._round.observe
         self.left = rng.choice(BATCHES)
         self._size = rng.choice(BATCH_STEPS)
@@ -241,20 +294,3 @@ class RoundPlan:
             for name, value in values.items():
                 if name != HLL_THRESHOLD:
                     yield Action(((b"CONFIG", b"SET", name.encode(), value.encode()),), where)
-
-    def _actions(
-        self, steps: Iterable[Step], now_ms: int, where: Where = "primary"
-    ) -> list[Action]:
-        actions, source = [], self._source
-        for step in steps:
-            each = Action(step, where, now_ms)
-            queued = commands_of([each]) if source.avoided and (b"MULTI",) in step else ()
-            if any(f"{name_of(command)} {IN_MULTI}" in source.avoided for command in queued):
-                continue
-            bugs = (to_avoid(c, v) for c in commands_of([each]) for v in source.versions)
-            if known := next(filter(None, bugs), None):
-                source.known[known.label] += 1
-            else:
-                source.commands += len(step)
-                actions.append(each)
-        return actions

@@ -6,12 +6,12 @@ import random
 from itertools import chain, cycle
 from typing import Final
 
-from harness.history.differential_events import Mismatch
+from harness.history.differential_events import REPLIES, Mismatch
 from harness.redis.differential.actions import QUIET, Action, commands_of
 from harness.redis.differential.comparisons import Outcome
 from harness.redis.differential.generation import Round, Scope
 from harness.redis.differential.generation.round import kinds_of
-from harness.redis.differential.rounds import RoundPlan, Source
+from harness.redis.differential.rounds import RoundPlan, Source, reply_round
 from harness.redis.differential.signals import SUPPRESSED
 from harness.redis.differential.trials import Trials
 from harness.redis.probes.known_differences import to_avoid
@@ -22,9 +22,13 @@ SCHEDULE: Final = (
     ("aof", "rdb", "aof-rewrite"),
     SIGNALS,
     ("aof", "restore", "aof-preamble"),
+    (REPLIES,),
     ("rdb",),
+    (REPLIES,),
     ("aof", "aof-rewrite"),
+    (REPLIES,),
     ("restore",),
+    (REPLIES,),
 )
 # The first sweeps cover all kinds of data. Later sweeps take one kind, to leave time for the rest.
 FIRST_SWEEPS: Final = 3
@@ -53,6 +57,9 @@ class ScratchRounds:
         trials = self._trials
         final = tuple(c for c in SCHEDULE[self.started % len(SCHEDULE)] if c not in trials.omitted)
         self.started += 1
+        # A user who names a second binary wants the time to be spent on that comparison.
+        if REPLIES in final or (trials.servers.peer and self.started > len(SCHEDULE)):
+            return await self._run_replies()
         plan = RoundPlan(self._source, self._rng, self._prefix, scratch=True)
         await trials.reset()
         if final == SIGNALS:
@@ -67,6 +74,16 @@ class ScratchRounds:
             if found := self._counted(comparison, await trials.compare_reloaded(comparison)):
                 break
         return found
+
+    async def _run_replies(self) -> list[Mismatch]:
+        trials, source = self._trials, self._source
+        await trials.reset()
+        actions = reply_round(source, self._rng, self._prefix, await trials.primary.time_ms())
+        totals = await trials.compare_replies(actions)
+        source.compared[REPLIES] += totals.compared
+        source.known[REPLIES] += totals.known
+        source.not_compared |= totals.skipped
+        return totals.mismatches
 
     async def _sweep_signals(self) -> list[Mismatch]:
         """Try every write on the next kinds of data, which random rounds would take long to do."""

@@ -19,11 +19,12 @@ from harness.environments.processes import ProcessManager, tail, was_killed
 from harness.environments.protocol import Exit, ProcessSpec
 from harness.errors import EnvironmentFailed
 from harness.history.crash_reports import find_crashes
+from harness.inputs.credentials import Credentials
 from harness.redis.differential.connection import Interrupted, Pipeline
 from harness.redis.differential.node import Node
 from harness.running.context import RunContext
 
-PRIMARY, REPLICA = "scratch-primary", "scratch-replica"
+PRIMARY, REPLICA, PEER = "scratch-primary", "scratch-replica", "scratch-peer"
 TIMEOUT_S: Final = 10.0
 POLL_S: Final = 0.01
 EXIT_WAIT_S: Final = 0.3
@@ -54,6 +55,7 @@ SETTINGS: Final = {
 SETTINGS_BY_ROLE: Final = {
     PRIMARY: {"hz": "200", "appendonly": "yes"},
     REPLICA: {"appendonly": "no"},
+    PEER: {"hz": "200"},
 }
 
 
@@ -79,13 +81,14 @@ def _arguments(program: str) -> str:
 
 
 class ScratchServers:
-    """Two local processes. Create this object before a fault can change the run's primary.
+    """Local processes. Create this object before a fault can change the run's primary.
 
     Attributes:
         replica: None if the server does not accept REPLICAOF.
+        peer: The server of a second binary, if the run compares replies with such a server.
     """
 
-    def __init__(self, run: RunContext) -> None:
+    def __init__(self, run: RunContext, peer: Path | None = None) -> None:
         assert isinstance(run.env, LocalEnvironment)
         self._run, self._env = run, run.env
         self._exits: list[Exit] = []
@@ -98,6 +101,15 @@ class ScratchServers:
         self.primary = self._nodes[0]
         self.replica: Node | None = self._nodes[1]
         self.replica.log_tail = self._replica_log_tail
+        self.peer = None if peer is None else self._add_peer(peer)
+
+    def _add_peer(self, binary: Path) -> Node:
+        """Add a server without the run's options, which another version may not accept."""
+        port, folder = self._ports.take(), self._processes.data_dir(PEER)
+        argv = [str(binary), "--bind", LOOPBACK, "--port", str(port), "--dir", folder]
+        self._specs[PEER] = ProcessSpec(name=PEER, node=PEER, argv=argv)
+        self._nodes.append(Node(PEER, Pipeline((LOOPBACK, port), Credentials(), TIMEOUT_S)))
+        return self._nodes[-1]
 
     async def _replica_log_tail(self, lines: int) -> str:
         return self._processes.tail(REPLICA, lines)
@@ -199,7 +211,8 @@ class ScratchServers:
                 # The stack trace may be incomplete, so its frames would vary between replays.
                 signal = re.search(FATAL_SIGNAL, log)
                 cause = f"signal {signal[1]}" if signal else crashes[-1].cause
-                return Crash(cause, crashes[-1].quote or cause)
+                origin = "in the second binary: " * (name == PEER)
+                return Crash(origin + cause, origin + (crashes[-1].quote or cause))
             if code and not _OUT_OF_RESOURCES.search(log):
                 # A server exits without a crash report if it rejects its own file.
                 rejected = _REJECTED_DATA.search(log)

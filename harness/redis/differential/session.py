@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from pathlib import Path
 from typing import Final
 
-from harness.history.differential_events import RoundsCompared
+from harness.errors import UsageError
+from harness.history.differential_events import REPLIES, RoundsCompared
 from harness.random_streams import stream
 from harness.redis.differential.actions import last_write, name_of, script_of
 from harness.redis.differential.checker import NODE_FILES, SCRATCH_COMPARISONS
@@ -49,15 +51,17 @@ class Session:
             self.run.undo.callback(rounds.close)
         return self._shards[shard.name]
 
-    async def start(self) -> None:
-        """Start the scratch servers and their rounds."""
+    async def start(self, peer: Path | None = None) -> None:
+        """Start the scratch servers and their rounds. `peer` is a binary to compare replies with."""
         run = self.run
         if (why := why_no_scratch_servers(run)) is not None:
+            if peer is not None:
+                raise UsageError(f"--workload-option compare-with: {why}")
             self._omitted = dict.fromkeys(SCRATCH_COMPARISONS, why)
             return
-        servers, prefix = ScratchServers(run), run.parts.prefix.encode()
+        servers, prefix = ScratchServers(run, peer), run.parts.prefix.encode()
         run.undo.push_async_callback(servers.close)
-        trials = Trials(servers, self._source.versions[0], prefix)
+        trials = Trials(servers, self._source.versions[0], prefix, run.spec.answers_as)
         try:
             await trials.probe()
         except Interrupted as e:
@@ -84,7 +88,9 @@ class Session:
                     end = min(end + now() - began, latest_end)
             elif rounds.started < len(SCHEDULE) or resume <= now() < end:
                 try:
-                    for each in (await trials.guarded(rounds.run_next()))[:1]:
+                    found = await trials.guarded(rounds.run_next())
+                    # Wrong replies are independent; other mismatches may follow from the first.
+                    for each in [m for m in found if m.comparison == REPLIES] or found[:1]:
                         self._triage.add(Observation(each, [*trials.actions], self.run.now()))
                 except NoReply as e:
                     await self._diagnose(trials, e)
@@ -151,7 +157,10 @@ class Session:
             commands=source.commands,
             compared=dict(+source.compared),
             replicas=dict(sum((each.compared for each in self._shards.values()), Counter[str]())),
-            known=dict(source.known),
+            known=dict(sum(source.known.values(), source.avoided_bugs)),
+            occurred={name: dict(bugs) for name, bugs in source.known.items() if bugs},
+            avoided_bugs=dict(source.avoided_bugs),
+            not_compared=sorted(source.not_compared),
             avoided=sorted({*source.avoided, *(EVENT_NAMES[e] for e in source.avoided_events)}),
             repeated=dict(self._triage.repeated),
             discarded=sum(each.discarded for each in self._shards.values()),

@@ -58,8 +58,9 @@ class Triage:
         mismatch = observed.mismatch
         kind = mismatch.signature, bool(observed.nodes)
         self._seen[kind] += 1
-        # A defect of a file format has one cause, whichever command wrote the data.
-        limit = MAX_PER_SIGNATURE if mismatch.depends_on_command else 1
+        # A defect of a file format has one cause, whichever command wrote the data. The
+        # signature of a wrong reply already names its command.
+        limit = MAX_PER_SIGNATURE if mismatch.depends_on_command and not mismatch.reference else 1
         if self._seen[kind] <= (1 if mismatch == SUSPECTED_CRASH else limit):
             self.pending.append(observed)
         elif mismatch != SUSPECTED_CRASH:
@@ -145,7 +146,7 @@ class Triage:
         event = trigger = next((text for each, text in EVENT_NAMES.items() if each in suspects), "")
         if not event and command and (mismatch.depends_on_command or mismatch.failure):
             trigger = self._trigger(command, actions)
-        if mismatch.comparison in ("model", "peer"):
+        if mismatch.reference:
             trigger = ""  # a round continues after a wrong reply, and may find further bugs
         self._source.avoid(trigger)
         self._store(

@@ -7,16 +7,18 @@ from collections.abc import Awaitable, Sequence
 from itertools import groupby
 from typing import Final
 
-from harness.history.differential_events import Mismatch
+from harness.history.differential_events import REPLIES, Mismatch
 from harness.redis.differential.actions import LOCAL_WRITE, QUIET, RESTART, Action, moved_to
 from harness.redis.differential.comparisons import Excuses, Outcome, QuietPoint
 from harness.redis.differential.connection import ExtraReply, Interrupted, NoReply, Rejected
 from harness.redis.differential.node import Node, Observer
 from harness.redis.differential.reloading import RELOADS, LoadFailed, await_children, reload
+from harness.redis.differential.replies import ReplyTotals, compare_replies
 from harness.redis.differential.rounds import DISCONNECT, FULL_RESYNC, RESET
 from harness.redis.differential.scratch_servers import TIMEOUT_S, ScratchServers
 from harness.redis.differential.signals import check_blocked, missed_signals
 from harness.redis.probes.state import ServerState
+from harness.redis.version import Version
 
 CATCH_UP_SLICE_S: Final = 0.05
 CRASH_POLL_S: Final = 0.25
@@ -33,14 +35,17 @@ class Trials:
         omitted: Why the server does not support a comparison, by comparison.
     """
 
-    def __init__(self, servers: ScratchServers, version: str, prefix: bytes) -> None:
+    def __init__(
+        self, servers: ScratchServers, version: str, prefix: bytes, answers_as: str | None = None
+    ) -> None:
         self.servers, self.primary = servers, servers.primary
         self.actions: list[Action] = []
         self.omitted: dict[str, str] = {}
         self._version, self.prefix = version, prefix
+        self._modelled = (answers_as or version).replace("-", " ")
         self._defaults: dict[str, str] = {}
         self._is_running = False
-        self._loading: str | None = None  # the comparison whose file is being loaded
+        self._loading: str | None = None  # the comparison that a crash would belong to
 
     async def probe(self) -> None:
         """Start the servers, and find out which comparisons they support."""
@@ -64,6 +69,8 @@ class Trials:
                 else:  # the rounds report a crash, a timeout or an unloadable file that recurs
                     self._is_running = False
                     state = await self._reset_to_one_key()
+        if self.servers.peer is None and not Version.parse(self._modelled).since((6, 2), (0, 0)):
+            self.omitted[REPLIES] = "there is no model of this server; choose one with --answers-as"
         if self.servers.replica is None:
             self.omitted["reads"] = "the server rejects REPLICAOF"
         if isinstance(await self.primary.admin.call("CLIENT", "UNBLOCK", 2**40), Exception):
@@ -83,6 +90,8 @@ class Trials:
         undo = [("CONFIG", "SET", n, self._defaults[n]) for n in names if n in self._defaults]
         self._loading = None
         await self.primary.writer.calls(*undo, *RESET)
+        if self.servers.peer is not None:
+            await self.servers.peer.writer.calls(*undo, *RESET)
         if (replica := self.servers.replica) is not None:
             await replica.writer.calls(*undo)
             await self._quiet_point()
@@ -175,6 +184,12 @@ class Trials:
         self.actions += actions
         return await missed_signals(self.primary, actions, self.prefix, self._version)
 
+    async def compare_replies(self, actions: Sequence[Action]) -> ReplyTotals:
+        self.actions += actions
+        if self.servers.peer is not None:
+            self._loading = REPLIES  # only this comparison can replay a crash of the peer
+        return await compare_replies(self.primary, self.servers.peer, self._modelled, actions)
+
     async def compare_replica(self) -> Outcome | None:
         if self.servers.replica is None:
             return None
@@ -225,6 +240,8 @@ class Trials:
         await self.reset()
         if comparison == "aof":
             await self.truncate_aof()
+        if comparison == REPLIES:
+            return (await self.compare_replies(actions)).mismatches
         if comparison == "signals":
             return (await self.execute_watched(await self._moved_to_now(actions)))[0].mismatches
         found = []

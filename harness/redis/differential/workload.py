@@ -1,4 +1,4 @@
-"""Send random writes, and compare a server's data with its replicas, RDB and AOF.
+"""Send random commands, and compare a server with its replicas, RDB, AOF and a model.
 
 This module connects the rounds of the comparison to the phases and the history of a run.
 """
@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Mapping, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 from redis.exceptions import OutOfMemoryError
@@ -18,6 +19,7 @@ from harness.errors import UsageError
 from harness.generators import Delay, Generator, On, Repeat
 from harness.history.differential_events import AVOID_OPTION
 from harness.history.operations import Op
+from harness.redis.binaries import resolve_executable
 from harness.redis.client import RedisConnection
 from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.redis.differential.connection import Interrupted
@@ -50,10 +52,12 @@ class Differential(UsesCommands):
         "replication": "Replication",
         "persistence": "Persistence",
         "execution": "Command execution",
+        "replies": "Replies",
     }
     minimum: Mapping[str, int] = {"batch": 5}
     tunables: Mapping[str, Tunable] = {
         AVOID_OPTION: Tunable(str, "commands or events, separated by commas"),
+        "compare-with": Tunable(str, "the path of a Redis-compatible server"),
     }
     least_timeout_s = 3.0
     required_commands = "GET SET DEL TYPE TIME INFO KEYS FLUSHALL"
@@ -89,6 +93,11 @@ class Differential(UsesCommands):
             )
         if self.options.concern is not None:
             raise UsageError("--workload differential does not support --write-concern; remove it")
+        self._peer()
+
+    def _peer(self) -> Path | None:
+        name = self.tuned().get("compare_with")
+        return None if name is None else resolve_executable(name, "--workload-option compare-with")
 
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version and the documentation of its commands."""
@@ -109,7 +118,7 @@ class Differential(UsesCommands):
 
     async def _start(self, run: RunContext) -> None:
         self._session = Session(run, self._source, cluster=self._cluster)
-        await self._session.start()
+        await self._session.start(self._peer())
 
     async def _finish(self, run: RunContext) -> None:
         run.begin("read-again", "comparing the healed nodes, and shrinking mismatches")

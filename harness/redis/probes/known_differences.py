@@ -111,7 +111,7 @@ _SHAPES: Final[Mapping[KnownBug, Callable[[StateDifference, Part], bool]]] = {
 
 @functools.cache
 def _known_in(version: str) -> list[KnownBug]:
-    bugs = [known for known in KNOWN_BUGS if known.comparisons]
+    bugs = [known for known in KNOWN_BUGS if set(known.comparisons) - {"model"}]
     if not version:  # INFO is not permitted; late expiry is too harmful to excuse on suspicion
         # Avoiding whole commands for the sake of Kvrocks would leave too much untested.
         return [k for k in bugs if k is not RELATIVE_TTL and "kvrocks" not in k.versions]
@@ -158,3 +158,14 @@ def to_avoid(command: Sequence[Any], version: str) -> KnownBug | None:
         if name in known.commands and not known.aspects and known.trigger(_upper(command), ()):
             return known
     return None
+
+
+def reply_bugs(command: Sequence[Any], version: str) -> list[KnownBug]:
+    """Return the known bugs of a version that can give a command a wrong reply or effect."""
+    words, parsed = _upper(command), Version.parse(version)
+    return [
+        bug
+        for bug in KNOWN_BUGS
+        if "model" in bug.comparisons and words[0] in bug.commands
+        if bug.affects(parsed) and bug.trigger(words, ())
+    ]

@@ -13,9 +13,11 @@ key, which is why some checks appear twice.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import Any, Final, NamedTuple
 
+from harness.redis import known_bugs
 from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.datatypes.strings import MAX_STRING_BYTES
 from targets.engine.execution import Call, Commands
@@ -122,9 +124,19 @@ def _check_bitcount_range(call: Call, args: Command) -> None:
         raise BadSyntax
 
 
+@contextmanager
+def _before_lookup(call: Call) -> Iterator[None]:
+    """Ignore the errors of a validation that older servers perform only if the key exists."""
+    try:
+        yield
+    except Error:
+        if not call.has_bug(known_bugs.UNCHECKED_BIT_RANGE):
+            raise
+
+
 @COMMANDS.command("BITCOUNT", -2, "readonly", ONE)
 def _bitcount(call: Call, cmd: Command) -> Any:
-    if call.version.since((7, 4), (8, 0)):
+    with _before_lookup(call):
         _check_bitcount_range(call, cmd[2:])
     value = call.lookup_typed(cmd[1], bytes)
     if value is None:
@@ -148,7 +160,7 @@ def _bitpos(call: Call, cmd: Command) -> Any:
     bit = integer(cmd[2])
     if bit not in (0, 1):
         raise Error("ERR The bit argument must be 1 or 0.")
-    if call.version.since((7, 4), (8, 0)):
+    with _before_lookup(call):
         if len(cmd) > 6:
             raise BadSyntax
         if len(cmd) > 3:

@@ -12,13 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.redis import known_bugs
 from harness.redis.resp import BadSyntax, Command, Error
 from targets.engine.datatypes.hashes import delete_field, lookup_hash, store_or_delete
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, integer
 from targets.engine.table import ONE, arity_error
 from targets.engine.values import Hash
-from targets.engine.version import VALKEY_9_0
 
 COMMANDS: Commands = Commands()
 
@@ -104,8 +104,8 @@ def _make_hexpire_command(
                 "than 0"
             )  # fmt: skip
         value = lookup_hash(call, cmd[1])
-        # Valkey 9.0 ignores NX, XX, GT and LT if the expiry time has already passed.
-        ignores_conditions = call.version == VALKEY_9_0 and expiry_ms <= call.time_ms
+        is_past = expiry_ms <= call.time_ms
+        ignores_conditions = condition and is_past and call.has_bug(known_bugs.PAST_FIELD_EXPIRY)
         replies = [
             _expire_field(
                 call, value, f, expiry_ms, frozenset() if ignores_conditions else condition

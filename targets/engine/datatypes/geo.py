@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
 
+from harness.redis import known_bugs
 from harness.redis.resp import NIL_ARRAY, BadSyntax, Command, Error, Formatted, number_text
 from targets.engine.datatypes import geohash
 from targets.engine.execution import Call, Commands
@@ -233,7 +234,9 @@ def _distance_if_inside(
     return distance if s.radius is not None and distance <= s.radius else None
 
 
-def _find_matches(s: _SearchQuery, value: SortedSet) -> list[tuple[float, float, bytes]]:
+def _find_matches(
+    call: Call, s: _SearchQuery, value: SortedSet
+) -> list[tuple[float, float, bytes]]:
     """Return (distance in metres, score, member) for each match, in the requested order."""
     assert s.center is not None
     x, y = s.center
@@ -242,7 +245,7 @@ def _find_matches(s: _SearchQuery, value: SortedSet) -> list[tuple[float, float,
         if not 0 <= score < 1 << 2 * geohash.BITS_PER_COORDINATE:
             continue  # Redis scans only score ranges that are valid geohashes
         position = geohash.decode(geohash.from_score(score))
-        if x == geohash.LONGITUDE_MAX and position[0] < 0:
+        if x == geohash.LONGITUDE_MAX and position[0] < 0 and call.has_bug(known_bugs.DATE_LINE):
             continue  # Redis does not wrap around from the last cell to the first
         distance = _distance_if_inside(s, x, y, position)
         if distance is not None:
@@ -272,7 +275,7 @@ def _run_search(call: Call, s: _SearchQuery) -> Any:
     if s.store is not None and with_details:
         raise Error("ERR STORE option in GEORADIUS is not compatible with WITHDIST, WITHHASH and "
                     "WITHCOORD options")  # fmt: skip
-    found = [] if s.source is None else _find_matches(s, s.source)
+    found = [] if s.source is None else _find_matches(call, s, s.source)
     if s.store is not None:
         return _store_results(call, s, found)
     return [_result_entry(call, s, *each) for each in found]

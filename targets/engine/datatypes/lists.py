@@ -18,6 +18,7 @@ from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Any
 
+from harness.redis import known_bugs
 from harness.redis.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import INT64, floating, integer
@@ -28,6 +29,7 @@ from targets.engine.values import List
 COMMANDS: Commands = Commands()
 
 NOT_POSITIVE = "ERR value is out of range, must be positive"
+NOT_NEGATABLE = f"ERR value is out of range, value must between {-INT64 + 1} and {INT64 - 1}"
 
 
 def _push(call: Call, cmd: Command, *, left: bool, create: bool = True) -> int:
@@ -81,7 +83,7 @@ def _pop(call: Call, cmd: Command, *, left: bool) -> Any:
             raise Error(NOT_POSITIVE)
     value = call.lookup_typed(cmd[1], deque)
     if value is None:
-        return None if count is None else NIL_ARRAY
+        return None if count is None or call.has_bug(known_bugs.POP_OF_ABSENT_LIST) else NIL_ARRAY
     if count == 0:
         return []
     popped = _pop_elements(call, cmd[1], value, count or 1, left=left)
@@ -160,6 +162,8 @@ def _linsert(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("LREM", 4, "write", ONE)
 def _lrem(call: Call, cmd: Command) -> Any:
     count = integer(cmd[2])
+    if count == -INT64 and call.version.since((7, 4), (8, 0)):
+        raise Error(NOT_NEGATABLE)
     value = call.lookup_typed(cmd[1], deque)
     if value is None:
         return 0
@@ -203,9 +207,7 @@ def _lpos(call: Call, cmd: Command) -> Any:
         if arg == b"RANK":
             rank = integer(option_value)
             if rank == -INT64 and call.version.since((7, 2), (7, 2)):
-                raise Error(
-                    f"ERR value is out of range, value must between {-INT64 + 1} and {INT64 - 1}"
-                )
+                raise Error(NOT_NEGATABLE)
             if rank == 0:
                 raise Error(
                     "ERR RANK can't be zero: use 1 to start from the first match, 2 from the "

@@ -17,6 +17,7 @@ from zlib import crc32
 
 from harness.redis.globs import matches_glob
 from harness.redis.resp import BadSyntax, Command, Error, number_text
+from targets.engine.datatypes.hashes import lookup_hash
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import integer
 from targets.engine.table import ONE
@@ -105,6 +106,8 @@ def _scan_collection(call: Call, cmd: Command, kind: type, bare_by: bytes | None
     value = call.lookup_typed(cmd[1], kind)
     if value is None:
         return 0, [], None
+    if kind is Hash:
+        value = lookup_hash(call, cmd[1])  # without its expired fields
     options = _parse_scan_options(list(cmd[3:]), bare_by=bare_by)
     names: Sequence[bytes] = (
         [member for _, member in value.order] if kind is SortedSet else list(value)

@@ -15,6 +15,7 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
+from harness.redis import known_bugs
 from harness.redis.resp import NIL_ARRAY, BadSyntax, Command, Double, Error, Pairs
 from targets.engine.datatypes.hashes import parse_random_count, random_members
 from targets.engine.datatypes.lists import (
@@ -288,7 +289,7 @@ def _parse_range_query(
             scores = True
         elif arg == b"LIMIT" and len(rest) >= 2:
             limit = integer(rest.pop(0)), integer(rest.pop(0))
-        elif arg in (b"BYSCORE", b"BYLEX") and by is None:
+        elif arg in (b"BYSCORE", b"BYLEX") and by is None and kind == "rank":
             kind = arg[2:].decode().lower()
         elif arg == b"REV" and reverse is None:
             backwards = True
@@ -463,11 +464,10 @@ def _pop_min_or_max(call: Call, cmd: Command, *, lowest: bool) -> Any:
     if len(cmd) > 3:
         raise BadSyntax
     count = integer(cmd[2], NOT_POSITIVE) if len(cmd) == 3 else 1
+    if count <= 0 and call.has_bug(known_bugs.POP_OF_NO_MEMBERS):
+        return []
     if count < 0:
         raise Error(NOT_POSITIVE)
-    # Redis 6.2 replies to a count of 0 without checking the key's type.
-    if count == 0 and not call.version.since((7, 0), (0, 0)):
-        return []
     value = call.lookup_typed(cmd[1], SortedSet)
     if value is None or count == 0:
         return []

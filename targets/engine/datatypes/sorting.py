@@ -105,7 +105,7 @@ def _parse_sort_weight(call: Call, arg: bytes | None) -> float:
     """
     if arg is not None and arg[:1] in b"\0" and call.version.since((8, 8), (9, 1)):
         raise Error(NO_SCORE)
-    if arg is not None and b"\0" in arg and call.version.since((8, 8)):
+    if arg is not None and (b"\0" in arg or arg[:1].isspace()) and call.version.since((8, 8)):
         raise Error(NO_SCORE)
     text = (arg or b"").partition(b"\0")[0].lstrip()
     return floating(text, NO_SCORE) if text else 0.0

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any, NamedTuple
 
+from harness.redis import known_bugs
 from harness.redis.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from harness.redis.version import Version
 from targets.engine.datatypes.objects import KEY_AT_TWO
@@ -87,8 +88,20 @@ def entries_added_up_to(stream: Stream, entry_id: StreamId, version: Version) ->
     return ENTRIES_READ_UNKNOWN
 
 
+def reported_lag(call: Call, stream: Stream, group: ConsumerGroup) -> int | None:
+    """Return the lag for XINFO: the number of undelivered entries, unless a bug is imitated."""
+    estimate = lag(stream, group, call.version)
+    undelivered: int = len(stream) - stream.entries.bisect_right(group.last_id)
+    has_gap = stream.max_deleted != FIRST_ID
+    bug = known_bugs.LAG_AFTER_DELETE if has_gap else known_bugs.LAG_AFTER_TRIM
+    if estimate not in (None, undelivered):
+        call.note_bug(bug)
+    # In any version, a client that overwrites the counters gets a lag that follows from them.
+    return undelivered if bug in call.state.bugs.fixed else estimate
+
+
 def lag(stream: Stream, group: ConsumerGroup, version: Version) -> int | None:
-    """Return how many entries a group has yet to read, or None if that is unknown."""
+    """Compute a group's lag from counters, as a server does; None if they do not suffice."""
     if not stream.added:
         return 0
     if version.since((8, 2)):
@@ -369,6 +382,7 @@ def _xclaim(call: Call, cmd: Command) -> Any:
             # The entry was deleted, so it leaves the pending list. Replicating an XCLAIM makes a
             # replica take this branch too.
             if pending is not None:
+                call.note_bug(known_bugs.CLAIM_OF_DELETED_ENTRY)
                 effects.append(xclaim_effect(key, name, group, arg, pending))
                 del group.pending[entry_id]
             continue
@@ -424,6 +438,7 @@ def _xautoclaim(call: Call, cmd: Command) -> Any:
     for entry_id in _take_ids(waiting, max_claims * EXAMINED_PER_CLAIM):
         pending = group.pending[entry_id]
         if entry_id not in stream.entries:
+            call.note_bug(known_bugs.CLAIM_OF_DELETED_ENTRY)
             effects.append(xclaim_effect(key, name, group, id_text(entry_id), pending))
             del group.pending[entry_id]
             deleted.append(id_text(entry_id))

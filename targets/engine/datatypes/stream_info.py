@@ -6,7 +6,7 @@ from typing import Any
 
 from harness.redis.resp import Command, Error, Map
 from targets.engine.datatypes.objects import KEY_AT_TWO
-from targets.engine.datatypes.stream_groups import lag
+from targets.engine.datatypes.stream_groups import reported_lag
 from targets.engine.datatypes.streams import entry_reply, id_text, ids_in_range
 from targets.engine.execution import Call, Commands, add_container
 from targets.engine.parsing import integer, quote_for_error
@@ -76,7 +76,7 @@ def _full_group_reply(
             (b"name", name),
             (b"last-delivered-id", id_text(group.last_id)),
             (b"entries-read", None if group.read == ENTRIES_READ_UNKNOWN else group.read),
-            (b"lag", lag(stream, group, call.version)),
+            (b"lag", reported_lag(call, stream, group)),
             (b"pel-count", len(pending)),
             (b"pending", pending[: limit or None]),
             (
@@ -111,7 +111,7 @@ def _xinfo_groups(call: Call, cmd: Command) -> Any:
             (b"pending", len(group.pending)),
             (b"last-delivered-id", id_text(group.last_id)),
             (b"entries-read", None if group.read == ENTRIES_READ_UNKNOWN else group.read),
-            (b"lag", lag(stream, group, call.version)),
+            (b"lag", reported_lag(call, stream, group)),
         ][:field_count])
         for name, group in stream.groups.items()
     ]  # fmt: skip

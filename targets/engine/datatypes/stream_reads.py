@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from harness.redis import known_bugs
 from harness.redis.resp import NIL_ARRAY, BadSyntax, ByName, Command, Error, RefusedInScript
 from targets.engine.datatypes.stream_groups import (
     entries_read_after_delivery,
@@ -160,15 +161,14 @@ def _xread(call: Call, cmd: Command) -> Any:
 
 
 def _id_before_last_entry(call: Call, stream: Stream | None) -> StreamId:
-    """Return the id after which `XREAD … +` starts, so that the command returns the last entry.
-
-    Before Redis 8.2, the command returns nothing if the last entry ever added has been deleted.
-    """
+    """Return the id after which `XREAD … +` starts, so that the command returns the last entry."""
     if stream is None:
         return FIRST_ID
+    if stream.last_id == FIRST_ID:
+        call.note_bug(known_bugs.LAST_ENTRY_OF_NEW_STREAM)
     if not len(stream):
         return LAST_ID
-    if stream.top_id != stream.last_id and not call.version.since((8, 2)):
+    if stream.top_id != stream.last_id and call.has_bug(known_bugs.LAST_ENTRY_AFTER_DELETE):
         return stream.last_id
     return predecessor_id(stream.top_id) or FIRST_ID
 

@@ -15,6 +15,7 @@ import re
 from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
+from harness.redis import known_bugs
 from harness.redis.resp import NIL_ARRAY, OK, BadSyntax, Command, Error
 from targets.engine.encodings import DEFAULT, Encodings
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
@@ -263,7 +264,7 @@ def parse_add_options(state: State, cmd: Command, *, adding: bool) -> AddOptions
             idempotent = True
             i += _IDEMPOTENCY_OPTIONS[arg]
         elif adding:
-            explicit_id = _parse_id(cmd[i], 0, strict=True, auto=True)
+            explicit_id = _parse_id(cmd[i], 0, strict=True, auto=state.version.number >= (7, 0))
             break
         else:
             raise BadSyntax
@@ -518,7 +519,8 @@ def _xsetid(call: Call, cmd: Command) -> Any:
     stream = call.lookup_typed(cmd[1], Stream)
     if stream is None:
         raise Error(NO_SUCH_KEY)
-    if call.version.since((7, 2), (7, 2)) and entry_id < stream.max_deleted:
+    is_below_deleted_id = call.version.number >= (7, 0) and entry_id < stream.max_deleted
+    if is_below_deleted_id and not call.has_bug(known_bugs.XSETID_BELOW_DELETED_ID):
         raise Error("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id")
     if len(stream) and entry_id < stream.top_id:
         raise Error("ERR The ID specified in XSETID is smaller than the target stream top item")

@@ -15,6 +15,7 @@ from __future__ import annotations
 from fractions import Fraction
 from typing import Any, NamedTuple
 
+from harness.redis import known_bugs
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, NOT_A_FLOAT, integer, quote_for_error
@@ -244,6 +245,8 @@ def _substring_reply(call: Call, cmd: Command) -> Any:
     if first < 0 and last < 0 and first > last:
         return b""
     first = max(0, first + size if first < 0 else first)
+    if last < -size and not call.has_bug(known_bugs.RANGE_BEFORE_STRING):
+        return b""
     last = max(0, last + size if last < 0 else last)
     return value[first : last + 1]
 
@@ -304,7 +307,7 @@ def _decr(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("DECRBY", 3, "write denyoom fast", ONE)
 def _decrby(call: Call, cmd: Command) -> Any:
     by = integer(cmd[2])
-    if by == -INT64 and call.version.since((7, 0), (0, 0)):
+    if by == -INT64 and not call.has_bug(known_bugs.DECREMENT_OVERFLOW):
         raise Error("ERR decrement would overflow")
     return _increment(call, cmd[1], -by)
 

@@ -17,11 +17,12 @@ To avoid false positives, the model allows for nondeterminism:
 from __future__ import annotations
 
 import re
-from collections.abc import Container, Hashable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Sequence
 from itertools import chain, combinations
 from typing import Any, Final, NamedTuple
 
 from harness.models.base import INCONSISTENT, unknown_operation
+from harness.redis.known_bugs import SORT_AFTER_UNDERFLOW, WOKEN_BY_DELETED_ENTRY, KnownBug
 from harness.redis.resp import BadSyntax, Error, to_resp2
 from harness.redis.version import Version
 from targets.engine.commands import commands_of
@@ -43,8 +44,10 @@ from targets.engine.models.base import (
     recorded_reply,
 )
 from targets.engine.models.blocking_commands import is_woken_by_deleted_entry
+from targets.engine.models.correct_server import CorrectServer
 from targets.engine.models.excluded_commands import (
     RANDOM_MEMBER_COMMANDS,
+    avoided_bugs,
     depends_on_release,
     has_several_outcomes,
     is_excluded_command,
@@ -66,7 +69,7 @@ from targets.engine.models.replies import (
 from targets.engine.models.sample_values import MEMBERS, edge_case_values, example_values
 from targets.engine.parsing import integer
 from targets.engine.protocol import Context
-from targets.engine.state import State
+from targets.engine.state import ImitatedBugs, State
 from targets.engine.table import find
 from targets.engine.value_summary import ValueSummary, describe_states, summarize_value
 from targets.engine.version import OLDEST, REFERENCE, model_coverage_warnings
@@ -123,6 +126,7 @@ class CommandModel(EngineModel):
     def __init__(self, version: Version = REFERENCE, slack_ms: int = 0) -> None:
         super().__init__(version)
         self.bytes_kept = 0  # the approximate total size of the values stored in states
+        self.bugs = ImitatedBugs()
         self._slack_ms = slack_ms
         self._commands = commands_of(version)
         self._shortest = version.since((7, 2), (7, 2))
@@ -137,6 +141,17 @@ class CommandModel(EngineModel):
     def slack_ms(self, slack_ms: int) -> None:
         self._slack_ms = slack_ms
         self.step.cache_clear()  # cached states have expiry intervals for the old clock tolerance
+
+    def assume_fixed(self, *bugs: KnownBug) -> list[KnownBug]:
+        """Imitate all known bugs except `bugs`; return the list of those met from now on."""
+        self.bugs = ImitatedBugs(frozenset(bugs))
+        self.step.cache_clear()
+        return self.bugs.met
+
+    @property
+    def avoided_bugs(self) -> list[KnownBug]:
+        """The known bugs whose triggers `can_check` rejects."""
+        return avoided_bugs(self.version)
 
     @property
     def is_too_old(self) -> bool:
@@ -159,6 +174,10 @@ class CommandModel(EngineModel):
             command_info_reply(self._commands, names),
         )
         return _decode_reply(to_resp2(replies[0])), _decode_reply(to_resp2(replies[1]))
+
+    def correct_server(self, clock_ms: Callable[[], int]) -> CorrectServer:
+        """Return an empty server of this version, without its known bugs."""
+        return CorrectServer(self.version, clock_ms)
 
     # --- selecting commands to generate
 
@@ -362,8 +381,6 @@ class CommandModel(EngineModel):
         if value[0][0].upper() in RANDOM_MEMBER_COMMANDS and len(value[0]) in (2, 3):
             return self._step_random_members(state, value, known)
         args, observed, *times = value
-        if self._before_7:
-            observed = without_minus_zero(observed)
         called, returned = times if times else (None, None)
         time_ms = TIME_MS if called is None else called
         command = command_bytes(args)
@@ -380,6 +397,8 @@ class CommandModel(EngineModel):
         )
         call = Call(thawed, self._commands, Context(time_ms, UNUSED_RNG))
         reply = self._normalize_reply(args, call.run(command))
+        if self._before_7:
+            reply, observed = without_minus_zero(reply), without_minus_zero(observed)
         duration_ms = NEVER_MS if returned is None else returned - time_ms
         if known:
             name, tolerance_ms = args[0].upper(), _expiry_uncertainty_ms(items) + duration_ms
@@ -398,6 +417,7 @@ class CommandModel(EngineModel):
                     reply is None
                     and not self.is_engine
                     and is_woken_by_deleted_entry(self.version, args, observed, thawed.values)
+                    and call.has_bug(WOKEN_BY_DELETED_ENTRY)
                 )
                 return state if is_excused else INCONSISTENT
         if not changes or not call.writes:
@@ -409,19 +429,18 @@ class CommandModel(EngineModel):
     def _is_sort_errno_bug(
         self, items: Sequence[FrozenEntry], command: tuple[bytes, ...], observed: Any
     ) -> bool:
-        """Return whether an error reply may come from a SORT bug of Redis 6.2 and 7.0.
+        """Return whether an error reply may come from a known bug of SORT.
 
         A numeric SORT tests errno without clearing it first. So it rejects valid numbers after a
-        command of any client, on any key, has overflowed a number. Redis 8.8 does not have this
-        bug.
+        command of any client, on any key, has overflowed a number.
         """
         return (
             observed == (("error", "ERR"),)
             and not self.is_engine
-            and not self.version.since((8, 8), (0, 0))
             and command[0].upper() in (b"SORT", b"SORT_RO")
             and b"ALPHA" not in map(bytes.upper, command[2:])
             and any(item.key == command[1] for item in items)
+            and self.bugs.applies(SORT_AFTER_UNDERFLOW, self.version)
         )
 
     def _step_watched_transaction(self, state: Any, value: Any, known: bool) -> Any:
@@ -526,7 +545,7 @@ class CommandModel(EngineModel):
         return Call(state, self._commands, Context(time_ms, UNUSED_RNG)).run(command)
 
     def _empty_state(self) -> State:
-        return State(sharded=True, version=self.version)
+        return State(sharded=True, version=self.version, bugs=self.bugs)
 
     def _sample_states(
         self, keys: Sequence[bytes], words: Sequence[bytes] = (), *, more: bool = False

@@ -1,0 +1,267 @@
+"""Sends each command to a server and to a reference, and compares the replies and the effects.
+
+The reference is the model of a correct server of the same version, or a second binary. Both sides
+start empty, and the keys of each write are read back, so a mismatch names the responsible command.
+Keys whose contents may have diverged are deleted on both sides, and the comparison continues.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import re
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple, Protocol
+
+from harness.history.differential_events import REPLIES, Mismatch
+from harness.redis.command_table import COMMANDS, WHOLE_KEY_READS
+from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of, quoted
+from harness.redis.differential.node import Node
+from harness.redis.differential.reply_rules import (
+    Difference,
+    ReplyRules,
+    describe,
+    is_error,
+    is_specified,
+    population_read,
+    value_of,
+)
+from harness.redis.known_bugs import EXPIRED_FIELD_COUNTED, SORT_AFTER_UNDERFLOW, KnownBug
+from harness.redis.probes.known_differences import reply_bugs
+from harness.redis.resp import Command, Tree
+from harness.redis.version import Version
+from harness.redis.workloads.server_info import loop_ms, model_of
+
+# Long enough for a TTL of 1 ms to end, and for a repeated TTL to give a later expiry time.
+TICK_S: Final = 0.003
+PIPELINE_SIZE: Final = 100
+# Errors of the server's configuration, and of syntax that only one of two versions has.
+_REFUSED: Final = re.compile(rb"NOPERM|OOM|MISCONF|ERR unknown command|ERR .* denied")
+_UNKNOWN_SYNTAX: Final = re.compile(rb"(?i)ERR (syntax error$|unknown|wrong number)")
+_INVALID: Final = re.compile(rb"ERR (invalid|value is|syntax)")
+_NO_RESULT: Final = (None, b"", b"0", list[Tree]())
+_NOT_SORTABLE: Final = re.compile(rb"ERR One or more scores")
+# Commands that differ only in these affixes share their code, and therefore their bugs.
+_VARIANTS: Final = (
+    (r"^B(?=[LRZ])|_RO$|BYMEMBER|REV|(?<!RE)STORE$|P(?=EXPIRE|TTL|SETEX)|(?<=EXPIRE)AT", ""),
+    (r"^R(?=POP$|PUSH)", "L"), ("POPMAX", "POPMIN"), ("GEORADIUS", "GEOSEARCH"),
+    ("SUBSTR", "GETRANGE"), ("^ZRANGEBY.*", "ZRANGE"),
+)  # fmt: skip
+
+
+class Server(Protocol):
+    """A connection or a model that returns replies with their RESP types."""
+
+    async def calls(self, *commands: Command) -> list[Any]: ...
+
+
+class _Expectation(NamedTuple):
+    """The reference's reply to a command; None if the reply is not compared.
+
+    Attributes:
+        cause: The command itself, or the write that it reads back.
+        population: The reply to the command's `population_read`.
+        bugs: The known bugs that would change the reply.
+    """
+
+    command: Command
+    cause: Command
+    reply: Tree | None
+    population: Tree | None = None
+    bugs: Sequence[KnownBug] = ()
+
+
+@dataclass
+class ReplyTotals:
+    """The results of comparing some commands.
+
+    Attributes:
+        known: How often each known bug occurred, by label.
+        skipped: The names of commands with calls that the reference or the server does not support.
+    """
+
+    mismatches: list[Mismatch] = field(default_factory=list)
+    compared: int = 0
+    known: Counter[str] = field(default_factory=Counter)
+    skipped: set[str] = field(default_factory=set)
+
+
+async def compare_replies(
+    node: Node, peer: Node | None, version: str, actions: Sequence[Action]
+) -> ReplyTotals:
+    """Execute actions on an empty server, and on `peer` or else the model of `version`."""
+    with contextlib.ExitStack() as stack:
+        server = stack.enter_context(contextlib.closing(node.writer.another(typed=True)))
+        if peer is None:
+            began_ms = loop_ms()
+            offset_ms = await node.time_ms() - loop_ms()
+            model = model_of(version).correct_server(lambda: int(loop_ms() + offset_ms))
+            lockstep = Lockstep(server, model, began_ms, version, model.bugs_met)
+        else:
+            reference = stack.enter_context(contextlib.closing(peer.writer.another(typed=True)))
+            lockstep = Lockstep(server, reference, loop_ms(), await peer.reader.version())
+        for command in commands_of(actions):
+            await lockstep.execute(command)
+        await lockstep.flush()
+        return lockstep.totals
+
+
+class Lockstep:
+    """Keeps a server and a reference in the same state.
+
+    Args:
+        began_ms: The event loop's time before the first command.
+        version: The reference's version.
+        bugs_met: The list to which the model adds the known bugs that would change a result.
+            It is None if the reference is a real server, whose differences are never excused.
+    """
+
+    def __init__(
+        self, server: Server, reference: Server, began_ms: float, version: str,
+        bugs_met: list[KnownBug] | None = None,
+    ) -> None:  # fmt: skip
+        self.totals = ReplyTotals()
+        self._server, self._reference = server, reference
+        self._began_ms, self._version, self._is_model = began_ms, version, bugs_met is not None
+        self._reference_name = "the model of " * self._is_model + version.capitalize()
+        self._bugs_met = [] if bugs_met is None else bugs_met
+        self._queued: list[_Expectation] = []
+        self._lapsed: set[bytes] = set()  # hashes that may still store expired fields
+
+    async def execute(self, command: Command) -> None:
+        """Execute a command on the reference, and queue it for the server."""
+        if not is_specified(command):
+            return
+        keys = _keys_of(command)
+        # By design, expired fields count towards a hash's length and existence for a while.
+        ignores_expiry = not command[0].startswith(b"H") or command[0] == b"HLEN"
+        if ignores_expiry and (lapsed := _reaches(command, self._lapsed)):
+            await self._delete(lapsed)
+        if b"EXPIRE" in command[0] and (b"GT" in command or b"LT" in command):
+            await self.flush(TICK_S)
+        self._bugs_met.clear()
+        if command[0] in (b"HSET", b"HDEL") and _reaches(command, self._lapsed):
+            self._bugs_met.append(EXPIRED_FIELD_COUNTED)
+        await self._queue(command, command)
+        if command[0].endswith(b"PEXPIRE") and command[2:3] == (b"1",):
+            self._lapsed.update(keys if command[0] == b"HPEXPIRE" else ())
+            await self.flush(TICK_S)  # the next command finds the expired data, not a read-back
+        elif COMMANDS.find(command).may_write:
+            for key in keys:
+                for read in await self._reads_of(key):
+                    await self._queue(read, command)
+        # Some servers stall a long pipeline behind a command that blocks (`STALLED_PIPELINE`).
+        if len(self._queued) >= PIPELINE_SIZE or "blocking" in COMMANDS.find(command).flags:
+            await self.flush()
+
+    async def flush(self, pause_s: float = 0) -> None:
+        """Send the queued commands to the server, and compare its replies."""
+        queued, self._queued = self._queued, []
+        replies = await self._server.calls(*(each.command for each in queued))
+        diverged: set[bytes] = set()
+        for each, actual in zip(queued, replies, strict=True):
+            if _reaches(each.cause, diverged) or not self._compare(each, actual):
+                diverged.update(_keys_of(each.cause) * COMMANDS.find(each.cause).may_write)
+        if diverged:
+            await self._delete(diverged)
+        await asyncio.sleep(pause_s)
+
+    async def _delete(self, keys: set[bytes]) -> None:
+        self._lapsed -= keys
+        command = b"DEL", *sorted(keys)
+        await self._reference.calls(command)
+        self._queued.append(_Expectation(command, command, None))
+
+    async def _queue(self, command: Command, cause: Command) -> None:
+        listing = population_read(command)
+        population = (await self._reference.calls(listing))[0] if listing else None
+        (reply,) = await self._reference.calls(command)
+        expected = None if command[0] in CONTROL else reply
+        self._queued.append(_Expectation(command, cause, expected, population, (*self._bugs_met,)))
+
+    async def _reads_of(self, key: bytes) -> list[Command]:
+        """Return the reads that show the whole state which a key should have."""
+        ((_, kind),) = await self._reference.calls((b"TYPE", key))
+        reads: list[Command] = [] if key in self._lapsed else [(b"PTTL", key)]
+        if kind == b"stream":
+            return [*reads, (b"XINFO", b"STREAM", key, b"FULL", b"COUNT", b"0")]
+        if read := WHOLE_KEY_READS.get(kind.decode()):
+            name, *options = map(str.encode, read)
+            reads.append((name, key, *options))
+        if kind == b"hash":
+            ((_, fields),) = await self._reference.calls((b"HKEYS", key))
+            names = [name for _, name in fields]
+            reads.append((b"HPTTL", key, b"FIELDS", b"%d" % len(names), *names))
+        return reads
+
+    def _compare(self, each: _Expectation, actual: Tree) -> bool:
+        """Compare a reply, and return whether both sides still have the same data."""
+        command, expected, is_read_back = each.command, each.reply, each.command is not each.cause
+        if expected is None:
+            return True
+        if expected == actual:
+            self.totals.compared += not is_read_back
+            return True
+        rules = ReplyRules(command, int(loop_ms() - self._began_ms) + 2, each.population)
+        if (found := rules.difference(expected, actual)) is None:
+            self.totals.compared += not is_read_back
+            return is_error(actual) or not (command[0] == b"SPOP" or b"FLOAT" in command[0])
+        if self._is_model and (bug := self._known_bug(each, found)):
+            self.totals.known[bug.label] += 1
+        elif _is_error_like(_REFUSED, actual) or (
+            _is_error_like(_UNKNOWN_SYNTAX, expected) and (self._is_model or is_read_back)
+        ):
+            self.totals.skipped.add(name_of(command))
+            return is_read_back
+        elif self._is_model and _is_error_like(_INVALID, expected) and actual[1] in _NO_RESULT:
+            return True  # a server that has nothing to do need not validate the other arguments
+        else:
+            self._report(each, found)
+        return False
+
+    def _known_bug(self, each: _Expectation, found: Difference) -> KnownBug | None:
+        bugs = [*each.bugs, *reply_bugs(each.cause, self._version)]
+        if _is_error_like(_NOT_SORTABLE, found.actual):  # an earlier command may have set errno
+            bugs.append(SORT_AFTER_UNDERFLOW)
+        version, is_lag = Version.parse(self._version), found.field == "lag"
+        return next(
+            (b for b in bugs if b.affects(version) and is_lag == ("lag" in b.aspects)), None
+        )
+
+    def _report(self, each: _Expectation, found: Difference) -> None:
+        command, read = each.cause, each.command
+        family = name_of(command)
+        for pattern, replacement in _VARIANTS:
+            family = re.sub(pattern, replacement, family)
+        aspect = f"result of {family}"
+        place = f" in {found.field}" if found.field else ""
+        if read is not command:
+            place += f" for {' '.join(map(quoted, read)):.80}"
+        key = next(iter(_keys_of(read)), b"")
+        self.totals.mismatches.append(
+            Mismatch(
+                comparison=REPLIES, reference=self._reference_name,
+                aspect="lag of a consumer group" if found.field == "lag" else aspect,
+                key=key.decode("latin-1"),
+                expected=describe(found.expected), actual=describe(found.actual) + place,
+            )
+        )  # fmt: skip
+
+
+def _keys_of(command: Command) -> list[bytes]:
+    keys = [command[at] for at in COMMANDS.find(command).key_positions(command)]
+    if command[0] == b"SORT":  # its key specification cannot express the destination
+        keys += value_of(b"STORE", command)
+    return list(dict.fromkeys(keys))
+
+
+def _reaches(command: Command, keys: set[bytes]) -> set[bytes]:
+    """Return those of `keys` that a command may access, by name or by a pattern."""
+    has_pattern = command[0] in (b"KEYS", b"SCAN", b"SORT", b"SORT_RO")
+    return set(keys) if has_pattern else keys.intersection(command)
+
+
+def _is_error_like(pattern: re.Pattern[bytes], reply: Tree) -> bool:
+    return is_error(reply) and isinstance(reply[1], bytes) and bool(pattern.match(reply[1]))
