@@ -19,7 +19,7 @@ CHECKS: Final[Mapping[str, Sequence[str]]] = {
     "replication": ("replica", "reads"),
     "persistence": ("rdb", "aof", "aof-rewrite", "aof-preamble", "restore", NODE_FILES),
     "execution": ("signals", "blocked", "empty", "crash", "protocol"),
-    "replies": (REPLIES,),
+    "semantics": (REPLIES,),
 }
 # The comparisons that are counted, each with the name of what it examines.
 SUBJECTS: Final = {

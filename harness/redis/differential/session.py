@@ -52,7 +52,7 @@ class Session:
         return self._shards[shard.name]
 
     async def start(self, peer: Path | None = None) -> None:
-        """Start the scratch servers and their rounds. `peer` is a binary to compare replies with."""
+        """Start the scratch servers and their rounds. `peer` is a second binary to compare."""
         run = self.run
         if (why := why_no_scratch_servers(run)) is not None:
             if peer is not None:

@@ -52,7 +52,7 @@ class Differential(UsesCommands):
         "replication": "Replication",
         "persistence": "Persistence",
         "execution": "Command execution",
-        "replies": "Replies",
+        "semantics": "Results of commands",
     }
     minimum: Mapping[str, int] = {"batch": 5}
     tunables: Mapping[str, Tunable] = {

@@ -8,7 +8,7 @@ import pytest
 from harness import pipeline
 from harness.cli.output.verdict import print_checks
 from harness.errors import UsageError
-from harness.redis.differential import triage, trials
+from harness.redis.differential import scratch_rounds, triage, trials
 from harness.redis.differential.actions import LOCAL_WRITE, Action, action, commands_of, name_of
 from harness.redis.differential.checker import CHECKS
 from harness.redis.differential.connection import Pipeline
@@ -194,3 +194,19 @@ def test_a_writable_replica_must_expire_its_keys(tmp_path, redis_server, monkeyp
     check = checks_of(tmp_path, redis_server, nodes=1, time_limit_s=0.5)["replication"]
     assert check.valid is expires
     assert expires or "after a write to the replica" in check.why
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("option", ["", "--proto-max-bulk-len 1mb"])
+def test_a_second_binary_is_compared(tmp_path, redis_server, monkeypatch, option) -> None:
+    plant(monkeypatch, action("SET h:k v"))
+    commands = [action("SET h:k v"), action("GETBIT h:k 100000000")]
+    monkeypatch.setattr(scratch_rounds, "reply_round", lambda *_: commands)
+    peer = tmp_path / "peer"
+    peer.write_text(f'#!/bin/sh\nexec {redis_server} "$@" {option}\n')
+    peer.chmod(0o755)
+    options = {"compare-with": str(peer)}
+    checks = checks_of(tmp_path, redis_server, nodes=1, time_limit_s=0.5, workload_options=options)
+    assert checks["semantics"].valid is (not option)
+    scripts = [each["reproduction"] for each in checks["semantics"].evidence.get("findings", ())]
+    assert scripts == [["GETBIT h:k 100000000"]] * bool(option)

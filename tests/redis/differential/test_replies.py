@@ -1,0 +1,133 @@
+"""The comparison of replies: broken servers fail it, and their correct twins pass."""
+
+import asyncio
+import random
+
+import pytest
+
+from harness.redis import known_bugs
+from harness.redis.differential.actions import commands_of
+from harness.redis.differential.connection import _INCOMPLETE, _TreeParser
+from harness.redis.differential.generation import Grammar
+from harness.redis.differential.replies import Lockstep
+from harness.redis.differential.reply_rules import ReplyRules
+from harness.redis.differential.rounds import Source, reply_round
+from harness.redis.resp import NIL_ARRAY, Error, Members, encode, parse_tree
+from harness.redis.workloads.server_info import loop_ms, model_of
+
+NOW_MS = 1_800_000_000_000
+
+
+def words(line):
+    return tuple(line.encode().split())
+
+
+def tree(reply):
+    return parse_tree(encode(reply, 3 if isinstance(reply, Members) else 2), 0)[0]
+
+
+def server_of(version, *, with_bugs=False, instead=None):
+    """Return a model that stands in for a server, and that may execute other commands."""
+    server = model_of(version).correct_server(lambda: NOW_MS + int(loop_ms()))
+    if with_bugs:
+        server._state.bugs.fixed = frozenset()
+    execute, table = server._execute, {words(a): words(b) for a, b in (instead or {}).items()}
+    server._execute = lambda command: execute(table.get(command, command))
+    return server
+
+
+def compare(server, version, commands, *, is_model=True):
+    async def run():
+        model = server_of(version)
+        lockstep = Lockstep(server, model, loop_ms(), version, model.bugs_met if is_model else None)
+        for each in map(words, commands.split(";")) if isinstance(commands, str) else commands:
+            await lockstep.execute(each)
+        await lockstep.flush()
+        return lockstep.totals
+
+    return asyncio.run(run())
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_two_correct_servers_agree(seed) -> None:
+    actions = reply_round(Source(Grammar(), ["redis 7.0.15"], 1), random.Random(seed), b"", NOW_MS)
+    totals = compare(server_of("redis 7.0"), "redis 7.0.15", commands_of(actions))
+    assert (totals.mismatches, totals.known) == ([], {})
+    assert totals.compared > 100
+
+
+@pytest.mark.parametrize(
+    ("setup", "sent", "executed", "family"),
+    [
+        ("RPUSH k a b", "RPOP k 0", "RPOP k 1", "LPOP"),
+        ("RPUSH k a b", "LSET k 0 x", "LSET k 1 x", "LSET"),
+        ("SET k v EX 5000", "SET k w KEEPTTL", "SET k w", "SET"),
+        ("SET k v", "PEXPIRE k 5000000", "EXPIRE k 5000000", "EXPIRE"),
+        ("HSET k f v", "HEXPIRE k 5000 FIELDS 1 f", "HEXPIRE k 9000 FIELDS 1 f", "HEXPIRE"),
+        ("XADD k 1 f v", "XGROUP CREATE k g 0", "XGROUP CREATE k g $", "XGROUP CREATE"),
+        ("RPUSH l 1 2", "SORT l STORE k", "SORT l DESC STORE k", "SORT"),
+        ("SADD k a; SADD l b", "SRANDMEMBER k", "SRANDMEMBER l", "SRANDMEMBER"),
+        ("SET k v; SET l v; PEXPIRE k 1", "GET k", "GET l", "GET"),
+    ],
+)
+def test_a_defect_is_blamed_on_its_command_only(setup, sent, executed, family) -> None:
+    script, version = f"{setup}; {sent}; COPY k other; PERSIST other; DEL k", "redis 8.8.0"
+    totals = compare(server_of(version, instead={sent: executed}), version, script)
+    assert [each.aspect for each in totals.mismatches] == [f"result of {family}"]
+    assert not compare(server_of(version), version, script).mismatches
+
+
+STREAM = "XADD k 1 f v; XADD k 2 f v; XADD k 3 f v"
+READ_ONE = f"{STREAM}; XGROUP CREATE k g 0; XREADGROUP GROUP g c COUNT 1 STREAMS k >"
+
+
+@pytest.mark.parametrize(
+    ("bug", "version", "script"),
+    [
+        (known_bugs.LAG_AFTER_TRIM, "redis 7.4.0", f"{READ_ONE}; XTRIM k MAXLEN 1"),
+        (known_bugs.LAG_AFTER_DELETE, "redis 7.4.0", f"{READ_ONE}; XDEL k 1 2"),
+        (
+            known_bugs.LAST_ENTRY_AFTER_DELETE,
+            "redis 7.4.0",
+            f"{STREAM}; XDEL k 3; XREAD STREAMS k +",
+        ),
+        (known_bugs.POP_OF_ABSENT_LIST, "redis 6.2.6", "LPOP k 2"),
+        (known_bugs.POP_OF_NO_MEMBERS, "redis 6.2.6", "SET k v; ZPOPMIN k 0"),
+    ],
+)
+def test_a_known_bug_is_counted_only_if_it_occurs_in_an_affected_version(bug, version, script):
+    def totals(claimed, *, with_bugs=True, is_model=True):
+        found = compare(server_of(version, with_bugs=with_bugs), claimed, script, is_model=is_model)
+        return len(found.mismatches), list(found.known)
+
+    assert totals(version) == (0, [bug.label])
+    assert totals(version, with_bugs=False) == (0, [])
+    assert totals("redis 8.8.0") == totals(version, is_model=False) == (1, [])
+
+
+@pytest.mark.parametrize(
+    ("line", "expected", "same", "different"),
+    [
+        ("GET k", Error("ERR a"), Error("WRONGTYPE b"), None),
+        ("LPOP k 1", NIL_ARRAY, NIL_ARRAY, None),
+        ("SMEMBERS k", Members([b"a", b"b"]), Members([b"b", b"a"]), [b"a", b"b"]),
+        ("HGETALL k", [*words("a 1 b 2")], [*words("b 2 a 1")], [*words("a 2 b 1")]),
+        ("ZSCORE k m", b"0.1", b"0.10000000000000001", b"0.1001"),
+        ("ZSCORE k m", b"1e+17", b"100000000000000000", b"100000000000000016"),
+        ("PTTL k", 5, 0, -1),
+        ("TTL k", 100, 99, 90),
+        ("XPENDING k g - + 1", [[b"1", b"c", 0, 1]], [[b"1", b"c", 9, 1]], [[b"1", b"c", 0, 2]]),
+    ],
+)
+def test_only_the_specified_part_of_a_reply_counts(line, expected, same, different) -> None:
+    rules = ReplyRules(words(line), slack_ms=50)
+    assert rules.difference(tree(expected), tree(same)) is None
+    assert rules.difference(tree(expected), tree(different)) is not None
+
+
+def test_a_typed_reply_may_arrive_in_pieces() -> None:
+    reply, parser = [b"$1\r\nb\r\n", NIL_ARRAY, [1, b""]], _TreeParser()
+    for byte in encode(reply):
+        assert parser.gets() is _INCOMPLETE
+        parser.feed(bytes([byte]))
+    assert parser.gets() == tree(reply)
