@@ -67,7 +67,7 @@ def test_two_correct_servers_agree(seed) -> None:
         ("XADD k 1 f v", "XGROUP CREATE k g 0", "XGROUP CREATE k g $", "XGROUP CREATE"),
         ("RPUSH l 1 2", "SORT l STORE k", "SORT l DESC STORE k", "SORT"),
         ("SADD k a; SADD l b", "SRANDMEMBER k", "SRANDMEMBER l", "SRANDMEMBER"),
-        ("SET k v; SET l v; PEXPIRE k 1", "GET k", "GET l", "GET"),
+        ("SET k v; SET l v; PEXPIRE k 1", "STRLEN k", "STRLEN l", "STRLEN"),
     ],
 )
 def test_a_defect_is_blamed_on_its_command_only(setup, sent, executed, family) -> None:
