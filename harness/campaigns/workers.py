@@ -12,6 +12,7 @@ The child processes of `isolated` run this module as their main program.
 from __future__ import annotations
 
 import contextlib
+import gc
 import importlib
 import io
 import os
@@ -40,6 +41,8 @@ T = TypeVar("T")
 CONNECT_TIMEOUT_S = 10
 SCHEDULER_LOST = "lost the connection to the Dask scheduler; continue with --resume"
 MAX_ATTEMPTS = 3  # attempts of a call whose worker process dies
+# A worker is then replaced, which frees the caches of models and any leak in a user's target.
+MAX_CALLS_PER_WORKER = 100
 _SCHEDULER_ADDRESS = re.compile(r"(tcp|tls)://.+:\d+")
 
 _idle_workers: list[_Worker] = []
@@ -197,14 +200,17 @@ def _call_worker(function: Callable[..., T], *args: Any) -> T:
         with _register_interrupt(worker.interrupt):
             return worker.call(function, *args)
     finally:
-        if worker.is_alive():
+        if worker.is_alive() and worker.calls < MAX_CALLS_PER_WORKER:
             _idle_workers.append(worker)
+        else:
+            worker.close()
 
 
 class _Worker:
     """A child process that runs `_serve_calls` and executes one call at a time."""
 
     def __init__(self) -> None:
+        self.calls = 0
         self._interrupted = False
         self._pipe, child_end = Pipe()
         with child_end:
@@ -221,6 +227,7 @@ class _Worker:
             BrokenExecutor: The process died.
             CancelledError: The process was interrupted.
         """
+        self.calls += 1
         try:
             self._pipe.send((function, args))
             succeeded, value = self._pipe.recv()
@@ -263,6 +270,8 @@ def _serve_calls(descriptor: str) -> None:
     with contextlib.suppress(KeyboardInterrupt, BrokenPipeError):
         while True:
             pipe.send_bytes(_execute_pickled_call(calls.get()))
+            # A run leaves reference cycles in the oldest generation, which is rarely collected.
+            gc.collect()
 
 
 def _receive_calls(pipe: Connection[Any, Any], calls: SimpleQueue[bytes]) -> None:

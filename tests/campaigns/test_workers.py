@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import os
 import signal
 import subprocess
@@ -41,6 +42,36 @@ def test_exception_in_a_worker_reaches_the_caller(two: Executor) -> None:
     with pytest.raises(ValueError, match="invalid literal"):
         two.submit(partial(isolated, int, "x")).result()
     assert two.submit(partial(isolated, int, "7")).result() == 7
+
+
+class RunState:
+    """Stands for the objects of a run, which refer to each other."""
+
+
+def leave_garbage() -> int:
+    """Leave a cycle in the oldest generation, as a simulation does. Count the earlier cycles."""
+    earlier = sum(type(each) is RunState for each in gc.get_objects())
+    state = RunState()
+    vars(state)["itself"] = state
+    gc.freeze()
+    gc.unfreeze()
+    return earlier
+
+
+@pytest.mark.system
+def test_worker_retains_no_garbage_of_earlier_calls(two: Executor) -> None:
+    assert [isolated(leave_garbage) for _ in range(3)] == [0, 0, 0]
+
+
+@pytest.mark.system
+def test_worker_is_replaced_so_that_caches_and_leaks_are_bounded(
+    two: Executor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("harness.campaigns.workers.MAX_CALLS_PER_WORKER", 2)
+    first, second, third = (isolated(os.getpid) for _ in range(3))
+    assert first == second != third
+    with pytest.raises(ProcessLookupError):
+        os.kill(first, 0)
 
 
 def die_once(mark: str) -> str:
