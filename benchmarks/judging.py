@@ -35,7 +35,7 @@ def measure_check_cost(folder: Run) -> str:
     pipeline.judge(folder)  # Warm up: lazy imports take longer than checking a short run.
     began = time.process_time()
     checked = pipeline.judge(folder)
-    operations = len(checked.recorded.pairs)
+    operations = len(checked.recorded.table)
     us = (time.process_time() - began) * 1e6 / operations
     cell = f"{us:.0f} µs, {operations:,}"
     if checked.results.valid is not True:
@@ -53,7 +53,7 @@ def slowest_check(checked: pipeline.CheckedRun) -> str:
     for name, claim in workload.claims().items():
         began = time.process_time()
         claim.check(checked.recorded)
-        took[name] = (time.process_time() - began) * 1e6 / len(checked.recorded.pairs)
+        took[name] = (time.process_time() - began) * 1e6 / len(checked.recorded.table)
     slowest = max(took, key=lambda name: took[name])
     return f"{slowest} {took[slowest]:.0f} µs"
 

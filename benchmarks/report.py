@@ -137,7 +137,7 @@ def measure_report_writing(folder: Path) -> dict[str, float]:
     checked_at, before = time.process_time(), peak_memory_mb()
     pipeline.report(checked)
     return {
-        "operations": len(checked.recorded.pairs),
+        "operations": len(checked.recorded.table),
         "judge": checked_at - began,
         "write": time.process_time() - checked_at,
         "memory": peak_memory_mb() - before,

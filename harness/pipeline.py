@@ -18,6 +18,7 @@ from harness.checkers.coverage import missing_operations
 from harness.checkers.guarantees import applicable_record
 from harness.environments.protocol import CanReplay
 from harness.errors import EnvironmentFailed, HarnessError, HistoryError, UsageError
+from harness.formats.run_history import read_run_history
 from harness.history import events
 from harness.history.application_events import TrafficSeen
 from harness.history.client_activity import NO_LEDGER
@@ -229,11 +230,11 @@ def _check_stored_run(folder: Run, notify: Notify) -> CheckedRun:
 
 def _load_history(folder: Run, record: RunRecord, workload: Workload) -> tuple[Recorded, list[str]]:
     """Read a run's history, and return it with the reader's warnings. Raises `HistoryError`."""
-    if isinstance(workload, RecordingWorkload):
-        history, warnings = read_history(folder.history, workload.decoder())
-    else:
-        history, warnings = read_history(folder.history)
-    return Recorded(history, record, fenced="fenced" in recorded_guarantees(record)), warnings
+    fenced = "fenced" in recorded_guarantees(record)
+    if not isinstance(workload, RecordingWorkload):
+        return read_run_history(folder.history, record, fenced=fenced)
+    history, warnings = read_history(folder.history, workload.decoder())
+    return Recorded(history, record, fenced=fenced), warnings
 
 
 def load_checked_run(folder: Run) -> CheckedRun:

@@ -8,7 +8,7 @@ without violating the check `crashes`.
 from __future__ import annotations
 
 import re
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -36,6 +36,7 @@ from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
 from harness.history.record import RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_effect, format_count
+from harness.history.table import OperationTable
 from harness.history.wording import label_faults
 
 _NUMBER: Final = re.compile(r"\d+")
@@ -94,7 +95,7 @@ class Coverage:
         self._untested = list(untested)
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        counts = count_operations(recorded.pairs)
+        counts = count_operations(recorded.table)
         faults = count_faults(recorded)
         omitted = sum(omitted_operations(recorded).values())
         ok = omitted + sum(c.get("ok", 0) for c in counts.values())
@@ -110,8 +111,8 @@ class Coverage:
         evidence: dict[str, Any] = {
             "operations": counts,
             "faults": {kind: msgspec.to_builtins(count) for kind, count in faults.items()},
-            "unclassified_errors": sum(
-                1 for p in recorded.pairs if p.done is not None and p.done.is_unclassified
+            "unclassified_errors": len(
+                recorded.table.where(lambda p: p.done and p.done.is_unclassified)
             ),
         }
         if omitted:
@@ -135,7 +136,7 @@ class Coverage:
         self, ok: int, faults: Mapping[str, FaultCount], recorded: Recorded
     ) -> Iterator[str]:
         if ok < self._min_ok:
-            why = most_common_failure(recorded.pairs, recorded.record)
+            why = most_common_failure(recorded.table, recorded.record)
             yield (
                 f"only {format_count(ok, 'operation')} succeeded, but --require-ok is "
                 f"{self._min_ok}: "
@@ -152,13 +153,14 @@ class Coverage:
     def _rare_operations(self, recorded: Recorded) -> Iterator[str]:
         """Describe the kinds of operation that succeeded too rarely for a verdict."""
         final = recorded.final_index
-        tried = [p for p in recorded.primary_pairs if final is None or p.invoke.index < final]
-        counts = count_operations(tried)
+        tried = recorded.primary_table
+        tried = tried if final is None else tried.between("call", high=final - 1)
+        by_f = tried.groups(lambda p: p.invoke.f)
         rare: dict[str, list[str]] = {}  # grouped by reason
         for f, needed in self._minimum.items():
-            succeeded = counts.get(f, {}).get("ok", 0)
+            succeeded = len(by_f[f].succeeded()) if f in by_f else 0
             if succeeded < needed:
-                why = most_common_failure([p for p in tried if p.invoke.f == f], recorded.record)
+                why = most_common_failure(by_f.get(f, ()), recorded.record)
                 # `check` reports a client exception once, so do not repeat it for each kind.
                 why = "" if CRASHED in why else f": {why}"
                 count = (
@@ -194,7 +196,7 @@ class Coverage:
         elif self._final and final is not None:
             unread = _keys_without_final_read(recorded, final)
             if unread:
-                reads = [p for p in recorded.pairs if p.invoke.index >= final]
+                reads = recorded.table.between("call", final)
                 keys = format_count(len(unread), "key")
                 yield f"no final read succeeded for {keys}: {most_common_failure(reads)}"
 
@@ -227,8 +229,7 @@ def most_common_failure(pairs: Sequence[Pair], record: RunRecord | None = None) 
         if p.done is None
         else p.done.error
         or ("a failure without a message" if p.type == "fail" else "unknown outcome")
-        for p in pairs
-        if p.type != "ok"
+        for p in OperationTable.of(pairs).where(lambda p: p.type != "ok")
     ]
     if not reasons:
         spec = record.spec if record else None
@@ -263,16 +264,14 @@ def _why_without_effect(kind: str, count: FaultCount, recorded: Recorded) -> str
 
 def _client_exception(recorded: Recorded) -> Iterator[str]:
     """Yield the first exception in the workload's own code, which explains missing operations."""
-    errors = (pair.done.error or "" for pair in recorded.pairs if pair.done is not None)
-    first = next((each for each in errors if CRASHED in each), None)
-    if first is not None:
+    for first in recorded.table.examples().errors(lambda error: CRASHED in error)[:1]:
         yield first[first.index(CRASHED) :]
 
 
 def _driver_failures(recorded: Recorded) -> Iterator[str]:
     """Yield the first failure of a driver program. A wrong reply may have caused it."""
-    errors = (pair.done.error or "" for pair in recorded.pairs if pair.done is not None)
-    errors = (each.removeprefix("connect: ") for each in errors)
+    mentions = recorded.table.errors(lambda error: DRIVER_FAILED in error)
+    errors = (each.removeprefix("connect: ") for each in mentions)
     if failures := [each for each in errors if each.startswith(DRIVER_FAILED)]:
         count = format_count(len(failures), "operation")
         yield f"{count} ended with a {failures[0]}"
@@ -311,7 +310,7 @@ def _run_problems(recorded: Recorded) -> Iterator[str]:
 def missing_operations(recorded: Recorded) -> Iterator[str]:
     """Describe the gaps in a history, whose lines should be numbered consecutively from 0."""
     expected = 0
-    for op in recorded.history:
+    for op in recorded.history if recorded.may_lack_lines else ():
         if op.index != expected:
             last = op.index - 1
             which = f"line {expected} is" if last == expected else f"lines {expected} to {last} are"
@@ -323,19 +322,19 @@ def _keys_without_final_read(recorded: Recorded, final: int) -> set[int]:
     """Return the keys for which no final read on the primary succeeded."""
     reads = [
         p
-        for p in recorded.pairs
-        if p.invoke.index >= final and p.invoke.f == "read" and p.invoke.node is None
+        for p in recorded.table.between("call", final)
+        if p.invoke.f == "read" and p.invoke.node is None
     ]
     answered = {key_of(p.invoke) for p in reads if p.type == "ok" and recorded.on_primary(p)}
     return {key_of(p.invoke) for p in reads} - answered
 
 
-def count_operations(pairs: Iterable[Pair]) -> dict[str, dict[str, int]]:
+def count_operations(table: OperationTable) -> dict[str, dict[str, int]]:
     """Count operations by `f`, then by completion type. Incomplete operations count as `info`."""
-    counts: dict[str, Counter[str]] = defaultdict(Counter)
-    for p in pairs:
-        counts[p.invoke.f][p.type] += 1
-    return {f: dict(sorted(c.items())) for f, c in sorted(counts.items())}
+    counts: dict[str, dict[str, int]] = {}
+    for (f, outcome), group in sorted(table.groups(lambda p: (p.invoke.f, p.type)).items()):
+        counts.setdefault(f, {})[outcome] = len(group)
+    return counts
 
 
 def count_faults(recorded: Recorded) -> dict[str, FaultCount]:

@@ -29,7 +29,7 @@ class EmptyShardFaults:
         self._nodes = {node for shard in self._shards for node in shard.nodes}
         self._has_data_since: dict[str | None, int] = {}  # by node
         faults = [each for each in recorded.faults if each.effective and len(self._shards) > 1]
-        for pair in recorded.pairs if faults else ():
+        for pair in recorded.table.sorted_by("ended").examples() if faults else ():
             # An application may also read data that existed before the run.
             if pair.type == "ok" and (recorded.is_traffic or pair.invoke.f not in reads):
                 node, time = pair.outcome.node, pair.outcome.time

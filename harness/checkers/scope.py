@@ -15,8 +15,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, Protocol, runtime_checkable
 
-from harness.checkers.durability.ledger import Ledger
-from harness.checkers.durability.write_risk import RiskWindow, failovers, primary_terms
+from harness.checkers.durability.write_risk import RiskWindow, WriteTimes, failovers, primary_terms
 from harness.history import remedies
 from harness.history.application_events import TrafficSeen
 from harness.history.events import (
@@ -32,6 +31,7 @@ from harness.history.operations import Op, Pair
 from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_direct_link, format_count, join_with_and
+from harness.history.table import OperationTable, aspect_of
 
 BUS_LINK_SUFFIX: Final = "/bus"  # suffix of the endpoints of a cluster bus link
 CLIENTS: Final = "clients"
@@ -62,13 +62,9 @@ class CountsEffects(Protocol):
 
 def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) -> Scope:
     """Return the operations, nodes, links, faults and failovers that a run tested."""
-    operations: Counter[str] = Counter()
-    answered: dict[str, None] = {}
-    for p in recorded.pairs:
-        if p.type == "ok" and p.done is not None:
-            operations[p.invoke.f] += 1
-            if p.done.node is not None:
-                answered[p.done.node] = None
+    succeeded = recorded.table.succeeded()
+    operations = Counter({f: len(ops) for f, ops in succeeded.groups(lambda p: p.invoke.f).items()})
+    answered = {p.outcome.node: None for p in succeeded.examples() if p.outcome.node is not None}
     operations.update(omitted_operations(recorded))
     effects = _FaultEffects(recorded, nodes)
     return Scope(
@@ -269,25 +265,26 @@ def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[Failo
     found = failovers(recorded, workload.reads)
     if not found:
         return [] if any(primary_terms(recorded).values()) else None
-    ledger = Ledger.by_kind(recorded.primary_pairs, workload.reads)
-    names_keys = any(workload.keys_of(p.invoke) for p in recorded.primary_pairs)
+    table, by_keys = recorded.primary_table, aspect_of(workload.keys_of)
+    writes = WriteTimes(table, workload.reads)
+    names_keys = any(workload.keys_of(p.invoke) for p in table.examples(by_keys))
 
-    def keys_of(op: Op) -> Sequence[str | None]:
+    def keys_of(pair: Pair) -> tuple[str | None, ...]:
         """If a workload names no keys, all its operations count as accessing the same data."""
-        return workload.keys_of(op) if names_keys else [None]
+        return tuple(workload.keys_of(pair.invoke)) if names_keys else (None,)
 
-    last_read = {
-        key: p.invoke.time
-        for p in recorded.primary_pairs
-        if p.type == "ok" and _observes_data(p, workload)
-        for key in keys_of(p.invoke)
-    }
+    last_read: dict[str | None, int] = {}
+    for keys, reads in _observations(table.succeeded(), workload).groups(keys_of, by_keys).items():
+        time = reads.latest("began", -1)
+        last_read |= {key: max(time, last_read.get(key, -1)) for key in keys}
 
     def at_risk(window: RiskWindow) -> int:
         """Count the writes at risk in a failover whose loss a later read would have shown."""
+        acknowledged = writes.acknowledged_by(window.node, window.start, window.end)
         return sum(
-            any(last_read.get(k, -1) > window.visible_at for k in keys_of(w.pair.invoke))
-            for w in ledger.acknowledged_by(window.node, window.start, window.end)
+            len(group)
+            for keys, group in acknowledged.groups(keys_of, by_keys).items()
+            if any(last_read.get(key, -1) > window.visible_at for key in keys)
         )
 
     return [
@@ -298,11 +295,11 @@ def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[Failo
     ]
 
 
-def _observes_data(pair: Pair, workload: KeyedWorkload) -> bool:
-    """Return whether a successful operation can reveal that an earlier write was lost.
+def _observations(succeeded: OperationTable, workload: KeyedWorkload) -> OperationTable:
+    """Return the successful operations that can reveal that an earlier write was lost.
 
     A workload without reads can detect a loss only in the results of its writes, such as INCR.
     """
     if workload.reads:
-        return pair.invoke.f in workload.reads
-    return bool(pair.value != pair.invoke.value)
+        return succeeded.where(lambda p: p.invoke.f in workload.reads)
+    return succeeded.where(lambda p: p.value != p.invoke.value, by="row")

@@ -375,7 +375,7 @@ class _BatchChecker:
 
                 live("writing the report")
                 write_report(self._report, run.record, run.results, run.recorded)
-            return Row(file=str(path), results=run.results, operations=len(run.recorded.pairs))
+            return Row(file=str(path), results=run.results, operations=len(run.recorded.table))
         if how.model == ALL_MODELS:
             from harness.checkers.history_files.model_matching import check_all, model_lines
 

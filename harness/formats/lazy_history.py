@@ -11,7 +11,7 @@ import errno
 import mmap
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, overload
@@ -222,15 +222,20 @@ class LazyEventHistory(LazyHistory):
 
         Returns None if the C++ parser does not support a value.
         """
-        try:
-            found = self.text.columns(keyed, primary)
-            columns = Columns(names=found["names"], keys=_decode_values(*found["keys"])[1:])
-            columns.values = _decode_values(*found["values"])
-        except (_core.Unusual, msgspec.DecodeError):
-            return None
-        for name in ("call", "ret", "key", "f", "shape", "a", "b", "c"):
-            getattr(columns, name).frombytes(found.pop(name))
-        return columns
+        return decode_columns(lambda: self.text.columns(keyed, primary))
+
+
+def decode_columns(parse: Callable[[], dict[str, Any]]) -> Columns | None:
+    """Return the columns that the C++ function `parse` builds; None for an unsupported value."""
+    try:
+        found = parse()
+        columns = Columns(names=found["names"], keys=_decode_values(*found["keys"])[1:])
+        columns.values = _decode_values(*found["values"])
+    except (_core.Unusual, msgspec.DecodeError):
+        return None
+    for name in ("call", "ret", "key", "f", "shape", "a", "b", "c"):
+        getattr(columns, name).frombytes(found.pop(name))
+    return columns
 
 
 class _PairsByIndex(Mapping[int, Pair]):
@@ -266,7 +271,7 @@ def scan(path: Path, dialect: Dialect, *, drops_nil: bool, keyed: bool) -> LazyH
 
     Raises `HistoryError` if the file is unreadable or has an oversized line.
     """
-    data, mapped = _map_or_read(path)
+    data, mapped = map_or_read(path)
     check_line_lengths(path, data)
     try:
         if dialect.sessions:
@@ -277,7 +282,7 @@ def scan(path: Path, dialect: Dialect, *, drops_nil: bool, keyed: bool) -> LazyH
     return LazyEventHistory(text, own=dialect.own)
 
 
-def _map_or_read(path: Path) -> tuple[Any, bool]:
+def map_or_read(path: Path) -> tuple[Any, bool]:
     """Return the content of a file, and whether it is mapped into memory."""
     if strip_compression_suffix(path) == path and path.is_file():
         try:

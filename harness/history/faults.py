@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from msgspec.structs import replace
 
 from harness.history.operations import Pair
+from harness.history.table import OperationTable
 from harness.registry import load_built_in
 
 if TYPE_CHECKING:
@@ -82,11 +83,12 @@ def refute_pauses(events: Events, get_pairs: Callable[[], Sequence[Pair]]) -> Ev
         pairs, did = get_pairs(), began.what.did
         first = bisect_left(pairs, began.index, key=lambda p: p.invoke.index)
         last = bisect_left(pairs, ended.index, key=lambda p: p.invoke.index)
-        during = pairs[first:last]
+        during = OperationTable.of(pairs[first:last]).between("began", began.ended + 1)
+        kinds = during.between("ended", high=ended.time - 1).examples()
         replied = [
             node
             for node in did.get("nodes") or [did.get("node")]
-            if any(_node_replied_between(p, node, began.ended, ended.time) for p in during)
+            if any(_node_replied(p, node) for p in kinds)
         ]
         if replied:
             effect = {**ended.what.effect, REPLIED: replied}
@@ -95,14 +97,12 @@ def refute_pauses(events: Events, get_pairs: Callable[[], Sequence[Pair]]) -> Ev
     return Events(refuted.get(event.index, event) for event in events) if refuted else events
 
 
-def _node_replied_between(pair: Pair, node: str | None, after: int, before: int) -> bool:
-    """Return whether `node` served an operation entirely between two times, in ns."""
+def _node_replied(pair: Pair, node: str | None) -> bool:
+    """Return whether `node` served an operation."""
     done = pair.done
     if done is None or done.type != "ok" or done.node is None or done.node != node:
         return False
     # Some operations do not prove that the node replied: a multi-connection scenario also uses
     # other nodes, a poll may only read the client's buffer of a watch, and an application may have
     # switched replies off with CLIENT REPLY.
-    if done.f in ("dialogue", "poll") or done.how == "unheard":
-        return False
-    return after < pair.invoke.time and done.time < before
+    return done.f not in ("dialogue", "poll") and done.how != "unheard"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from harness.history.operations import Op
+from harness.history.table import depends_only_on_key
 
 # In recorded traffic, a process number modulo this value is the number of the connection.
 CONNECTION_NUMBER_MODULUS: Final = 1_000_000
@@ -35,6 +36,7 @@ def key_name(key: object) -> str:
     return str(key)
 
 
+@depends_only_on_key
 def key_names(op: Op) -> list[str]:
     """Return the display names of the keys that an operation uses.
 

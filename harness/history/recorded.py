@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
@@ -12,6 +12,7 @@ from harness.history.fault_timeline import fault_spans
 from harness.history.faults import refute_pauses
 from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import History, Op, Pair
+from harness.history.table import OperationTable
 
 if TYPE_CHECKING:
     from harness.history.events import Events
@@ -47,7 +48,12 @@ class Recorded:
     """A history with derived data, such as operation pairs and events, computed on first access.
 
     Access raises `HistoryError` if the completions do not match the invocations.
+
+    `history`, `pairs` and the lists derived from them need an object for each operation. Code that
+    runs for every workload queries `table` instead, so that long runs stay cheap.
     """
+
+    may_lack_lines = True  # False if the reader has verified that the indices are consecutive
 
     def __init__(
         self,
@@ -80,7 +86,17 @@ class Recorded:
         return self.history.pairs()
 
     @cached_property
-    def by_index(self) -> dict[int, Pair]:
+    def table(self) -> OperationTable:
+        """The same operations as `pairs`, for queries."""
+        return OperationTable.of(self.pairs)
+
+    @cached_property
+    def outline(self) -> History:
+        """A part of the history that includes the nemesis, the first line and the last line."""
+        return self.history
+
+    @cached_property
+    def by_index(self) -> Mapping[int, Pair]:
         """Each invocation with its completion, by the index of the invocation."""
         return {p.invoke.index: p for p in self.pairs}
 
@@ -88,7 +104,7 @@ class Recorded:
     def events(self) -> Events:
         from harness.history.events import read as read_events
 
-        return refute_pauses(read_events(self.history.nemesis_pairs()), lambda: self.pairs)
+        return refute_pauses(read_events(self.outline.nemesis_pairs()), lambda: self.table)
 
     @cached_property
     def faults(self) -> Sequence[FaultSpan]:
@@ -105,6 +121,7 @@ class Recorded:
         from harness.history.events import read as read_events
 
         self.history.extend((invoke, done))
+        self.outline = self.history
         self.events.extend(read_events([Pair(invoke, done)]))
         self.__dict__.pop("faults", None)
 
@@ -132,11 +149,11 @@ class Recorded:
 
     @property
     def began_at(self) -> int:
-        return self.history[0].time if self.history else 0
+        return self.outline[0].time if self.outline else 0
 
     @property
     def ended_at(self) -> int:
-        return self.history[-1].time if self.history else 0
+        return self.outline[-1].time if self.outline else 0
 
     # --- subsets of the operations
 
@@ -144,6 +161,11 @@ class Recorded:
     def primary_pairs(self) -> list[Pair]:
         """The operations that count as served by the primary; see `on_primary`."""
         return [p for p in self.pairs if self.on_primary(p)]
+
+    @cached_property
+    def primary_table(self) -> OperationTable:
+        """The same operations as `primary_pairs`, for queries."""
+        return self.table.where(self.on_primary)
 
     def on_primary(self, pair: Pair) -> bool:
         """Return whether an operation counts as served by the primary.
@@ -213,12 +235,12 @@ class Recorded:
         """
         cache_key = independent, primary, observe_differed
         if cache_key not in self._columns:
-            self._columns[cache_key] = columns_of(
-                self.primary_pairs if primary else self.pairs,
-                independent=independent,
-                observe_differed=observe_differed,
-            )
+            self._columns[cache_key] = self._build_columns(*cache_key)
         return self._columns[cache_key]
+
+    def _build_columns(self, independent: bool, primary: bool, observe_differed: bool) -> Columns:
+        pairs = self.primary_pairs if primary else self.pairs
+        return columns_of(pairs, independent=independent, observe_differed=observe_differed)
 
 
 def _successful_list_reads(pairs: Sequence[Pair], *, to_specific_node: bool) -> list[Read]:

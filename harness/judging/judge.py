@@ -248,7 +248,7 @@ def _generic_checkers(
 ) -> dict[str, Checker]:
     """Return the checks and measurements that are independent of the workload."""
     spec = record.spec
-    waited = any(op.everywhere for op in recorded.history)
+    waited = any(p.done and p.done.everywhere for p in recorded.table.examples())
     wait_checker = WaitDurability(
         _faults_that_harm("memory", record), _faults_that_harm("slots", record)
     )
@@ -258,6 +258,7 @@ def _generic_checkers(
     )
     resolved = record.asked or ResolvedSpec()
     empty_shards = EmptyShardFaults(recorded, workload.reads)
+    has_parts = getattr(workload.primary_part, "__func__", None) is not Workload.primary_part
     broken_invariants = recorded.events.of(InvariantBroken)
     return {
         **({"invariants": Invariants()} if resolved.invariants or broken_invariants else {}),
@@ -291,7 +292,7 @@ def _generic_checkers(
             workload.reads,
             workload.keys_of,
             steady=not spec.is_recorded,
-            primary_part=workload.primary_part,
+            primary_part=workload.primary_part if has_parts else None,
             attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
         ),
         "performance": Performance(spec.max_p99_s),
@@ -330,8 +331,8 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
         yield from record.deployment.warnings
     yield from record.environment.caveats
     yield from _missing_probes(recorded, record)
-    errors = (pair.done.error for pair in recorded.pairs if pair.done is not None)
-    if crashes := [error[error.index(CRASHED) :] for error in errors if error and CRASHED in error]:
+    errors = recorded.table.errors(lambda error: CRASHED in error)
+    if crashes := [error[error.index(CRASHED) :] for error in errors]:
         yield f"the outcome of {format_count(len(crashes), 'operation')} is unknown: {crashes[0]}"
     gone = [node for event in recorded.events.of(ReplicasCompared) for node in event.what.gone]
     if gone:

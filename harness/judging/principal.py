@@ -15,7 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers.consistency.checker import implied_models
-from harness.checkers.health.performance import quantiles
+from harness.checkers.health.performance import latency_quantiles
 from harness.checkers.replication.sessions import AGGREGATE_SOURCES, LINEARIZABLE
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Results, Verdict
@@ -164,14 +164,9 @@ _PHRASES: Final[Mapping[str, Callable[[Verdict], str]]] = {
 
 def _latencies(recorded: Recorded, reads: Collection[str]) -> Iterator[PrincipalResult]:
     """Yield the latency of the primary's successful reads, and of its other operations."""
-    read_ms: list[float] = []
-    write_ms: list[float] = []
-    for pair in recorded.primary_pairs:
-        if pair.done is not None and pair.done.type == "ok":
-            durations = read_ms if pair.invoke.f in reads else write_ms
-            durations.append((pair.done.time - pair.invoke.time) / 1e6)
-    for label, durations in (("Read latency", read_ms), ("Write latency", write_ms)):
-        if durations:
-            found = quantiles(durations)
+    by_is_read = recorded.primary_table.succeeded().groups(lambda p: p.invoke.f in reads)
+    for label, is_read in (("Read latency", True), ("Write latency", False)):
+        if is_read in by_is_read:
+            found = latency_quantiles(by_is_read[is_read])
             text = f"p50 {format_ms(found['p50'])}, p99 {format_ms(found['p99'])}"
             yield PrincipalResult(label=label, text=text)

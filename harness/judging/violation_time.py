@@ -24,6 +24,7 @@ from harness.history.names import client_name
 from harness.history.operations import Pair
 from harness.history.record import Results
 from harness.history.recorded import Recorded
+from harness.history.table import OperationTable
 from harness.judging.causes import fault_behind_failover
 from harness.judging.violations import Violation, violations
 from harness.models.transactions import in_group
@@ -221,9 +222,8 @@ def _write_of(value: Any, read: Pair, recorded: Recorded) -> Pair | None:
     """Return the last operation before `read` that may have written `value` to its key."""
     writes = (
         pair
-        for pair in reversed(recorded.pairs)
+        for pair in reversed(_on_key_of(read, recorded.table))
         if pair.invoke.index <= read.invoke.index and pair.type != "fail"
-        if _is_keyed(pair) and _is_keyed(read) and key_of(pair) == key_of(read)
         if _writes(pair, value)
     )
     return next(writes, None)
@@ -262,12 +262,11 @@ def loss_window(
     )
     if not _is_keyed(first):
         return LossWindow(since, until, node)
-    for pair in recorded.primary_pairs:
-        if exposing is not None and pair.invoke.index >= exposing.invoke.index:
-            break
+    later = recorded.primary_table.between("began", since + 1)
+    if exposing is not None:
+        later = later.between("call", high=exposing.invoke.index - 1)
+    for pair in _on_key_of(first, later):
         if pair.done is None or pair.type != "ok" or pair.invoke.time <= since:
-            continue
-        if not _is_keyed(pair) or key_of(pair) != key_of(first):
             continue
         present = presence(pair)
         if present and exposing is not None and _is_final_read_elsewhere(pair, exposing, recorded):
@@ -345,3 +344,10 @@ def _is_keyed(pair: Pair) -> bool:
     """Return whether an operation's value has the form [key, value]."""
     value = pair.value
     return isinstance(value, list) and len(value) == 2 and not isinstance(value[0], list)
+
+
+def _on_key_of(pair: Pair, table: OperationTable) -> OperationTable:
+    """Return the operations that have the same key as `pair`."""
+    return table.where(
+        lambda p: _is_keyed(p) and _is_keyed(pair) and key_of(p) == key_of(pair), by="key"
+    )

@@ -473,6 +473,43 @@ class Transactions:
 class Unusual(ValueError):
     """The history uses syntax or features that only the Python readers support."""
 
+# --- columns: buffers of 64-bit integers. `rows` is a column of indices into `column`.
+
+def row_numbers(count: int) -> memoryview: ...
+def take(column: Buffer, rows: Buffer) -> memoryview: ...
+def subtract(column: Buffer, other: Buffer) -> memoryview: ...
+def running_max(column: Buffer) -> memoryview: ...
+def sort(column: Buffer) -> memoryview: ...
+def sort_rows(column: Buffer, rows: memoryview) -> memoryview:
+    """Return the rows in the order of their items. The sort is stable."""
+
+def rows_between(column: Buffer, rows: Buffer, low: int, high: int) -> memoryview:
+    """Return the rows whose items are at least `low` and at most `high`."""
+
+def first_rows(column: Buffer, rows: Buffer) -> memoryview:
+    """Return the first row with each id. Ids are below twice the length of the column."""
+
+def split_rows(column: Buffer, rows: Buffer, groups: Buffer, count: int) -> list[memoryview]:
+    """Split the rows into `count` groups. A row belongs to the group `groups[column[row]]`."""
+
+class RunText:
+    """The scanned history of a run. It has a row for each client operation."""
+
+    def __init__(self, data: Buffer, mapped: bool) -> None:
+        """Scan `data`, or raise `Unusual` unless it is complete and as the harness writes it."""
+    @property
+    def table(self) -> dict[str, memoryview]:
+        """The columns of `harness.history.table`, by name."""
+    @property
+    def nemesis(self) -> list[bytes]:
+        """The lines of the nemesis."""
+    def lines(self, row: int) -> tuple[bytes, ...]:
+        """Return the line of the invocation, and that of the completion if there is one."""
+    def columns(self, rows: Buffer, keyed: bool) -> dict[str, Any]:
+        """Like `Text.columns`, for some rows."""
+    def plain_values(self, rows: Buffer, max_bytes: int) -> bytes | None:
+        """Return the values without keys as JSON lines, if all are short, keyed and numeric."""
+
 class Text:
     """A scanned history file. Operations are numbered from 0, in invocation order."""
 

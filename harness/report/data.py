@@ -175,7 +175,7 @@ def document(
         tested=results.tested,
         tested_lines=lines(results.tested, results) if results.tested else [],
         table=operations(
-            recorded.pairs,
+            recorded.table,
             timed=True,
             keys_of=keys_of,
             prefix=record.prefix,
@@ -184,9 +184,9 @@ def document(
             names_of=None if record.spec.is_recorded else key_names,
         ),
         logs=logs(folder, record, recorded, groups),
-        operations=len(recorded.pairs),
+        operations=len(recorded.table),
         counts=results.claims["coverage"].evidence.get("operations", {}),
-        series=series(recorded.pairs),
+        series=series(recorded.table),
         axis=lanes,
         faults=event_tables.faults(recorded),
         events=event_tables.events(recorded),
@@ -254,4 +254,6 @@ def _node_names(record: RunRecord, recorded: Recorded) -> list[str]:
     """Return the run's nodes or, if the record lists none, the nodes that completed operations."""
     if record.nodes:
         return record.nodes
-    return sorted({p.done.node for p in recorded.pairs if p.done is not None and p.done.node})
+    return sorted(
+        {p.done.node for p in recorded.table.examples() if p.done is not None and p.done.node}
+    )

@@ -459,7 +459,7 @@ def explanations(
     Args:
         orders: For a valid history, the orders of operations that prove it valid.
     """
-    explainer = Explainer(recorded, timed=has_real_timestamps(recorded.history))
+    explainer = Explainer(recorded, timed=has_real_timestamps(recorded.outline))
     keyed = bool(verdict.evidence.get("keyed"))
     return [
         explainer.witness(each, each.sentence or verdict.why, keyed=keyed)

@@ -5,8 +5,8 @@ browsers can undo natively, and base64-encoded. An HTML row per operation would 
 a minute to render. Repeated strings, such as client names, are dictionary-encoded in `names`. Times
 are delta-encoded, because small numbers compress well.
 
-Columns are built with functions that loop in C: a Python loop over a million operations would take
-longer than the rest of the report.
+Columns are built with queries of an `OperationTable`, because decoding a million operations would
+take longer than the rest of the report.
 """
 
 from __future__ import annotations
@@ -16,14 +16,16 @@ import json
 import math
 import zlib
 from array import array
-from collections.abc import Callable, Iterable, Sequence
-from itertools import accumulate
-from operator import sub
+from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import Any
 
 import msgspec
 
+from harness.formats.run_history import ScannedRows
+from harness.history.columns import OPEN
 from harness.history.operations import Op, Pair
+from harness.history.table import Aspect, OperationTable, aspect_of
+from harness.native import _core
 from harness.report.drawings.bars import label
 
 MAX_VALUE_BYTES = 2000  # longer values are truncated
@@ -86,24 +88,6 @@ def packed(data: bytes) -> str:
     return compressor.text()
 
 
-class _DictionaryColumn:
-    """A dictionary-encoded column: each value is stored as its index in `names`."""
-
-    def __init__(self) -> None:
-        self.column = array("I")
-        self._numbers: dict[object, int] = {}
-
-    def add(self, values: Sequence[object]) -> None:
-        numbers = self._numbers
-        for value in dict.fromkeys(values):
-            numbers.setdefault(value, len(numbers))
-        self.column.fromlist(list(map(numbers.__getitem__, values)))
-
-    @property
-    def names(self) -> list[str]:
-        return list(map(str, self._numbers))
-
-
 def operations(
     pairs: Sequence[Pair],
     *,
@@ -119,64 +103,51 @@ def operations(
         prefix: Removed from the server-side keys for display, unless `names_of` is set.
         names_of: Returns the names that the rest of the page uses for an operation's keys.
     """
-    names = {
-        name: _DictionaryColumn() for name in ("process", "f", "key", "stored", "node", "error")
-    }
-    numbers = {name: array("q") for name in ("call", "took", "index", "outcome")}
-    values = _ValueColumn(pairs)
-    last = 0
-    for at in range(0, len(pairs), BATCH_SIZE):
-        invokes = [p.invoke for p in pairs[at : at + BATCH_SIZE]]
-        dones = [p.done or NO_COMPLETION for p in pairs[at : at + BATCH_SIZE]]
-        # Keep invocation times monotonic even if the clock was set back, so that their deltas are
-        # never negative.
-        calls = list(accumulate(_times_or_indices(invokes, timed=timed), max, initial=last))[1:]
-        last = calls[-1]
-        numbers["call"].fromlist(calls)
-        numbers["took"].fromlist(
-            [
-                0 if done is NO_COMPLETION else end - call + 1 if end > call else 1
-                for done, call, end in zip(
-                    dones, calls, _times_or_indices(dones, timed=timed), strict=True
-                )
-            ]
-        )
-        numbers["index"].fromlist([invoke.index for invoke in invokes])
-        numbers["outcome"].fromlist([OUTCOMES[done.type] for done in dones])
-        names["process"].add([invoke.process for invoke in invokes])
-        names["f"].add([invoke.f for invoke in invokes])
-        stored = _key_column(invokes, keys_of)
-        names["key"].add(stored if names_of is None else _key_column(invokes, names_of))
-        names["stored"].add([""] * len(invokes) if names_of is None else stored)
-        names["node"].add([done.node or "" for done in dones])
-        names["error"].add([done.error or "" for done in dones])
-        values.add(invokes, dones)
-    columns = {
-        "call": _delta_encode(numbers["call"]),
-        "took": numbers["took"],
-        "index": _delta_encode(numbers["index"]),
-        "outcome": numbers["outcome"],
-        **{name: each.column for name, each in names.items()},
-    }
-    texts = {name: each.names for name, each in names.items()}
+    table = OperationTable.of(pairs)
+    encoded = dict(_number_columns(table, timed=timed))
+    texts: dict[str, list[str]] = {}
+
+    def add(name: str, label: Callable[[Pair], Hashable], by: Aspect = "kind") -> None:
+        labels, column = table.encode(label, by)
+        texts[name], encoded[name] = list(map(str, labels)), _pack_numbers(column)
+
+    add("process", lambda p: p.invoke.process, "process")
+    add("f", lambda p: p.invoke.f)
+    shown_keys = names_of or keys_of
+    add("key", lambda p: _joined_keys(p.invoke, shown_keys), aspect_of(shown_keys))
+    if names_of is None:
+        add("stored", lambda p: "")
+    else:
+        add("stored", lambda p: _joined_keys(p.invoke, keys_of), aspect_of(keys_of))
+    add("node", lambda p: (p.done or NO_COMPLETION).node or "")
+    add("error", lambda p: (p.done or NO_COMPLETION).error or "")
     if names_of is None:
         texts["key"] = [
             "\n".join(key.removeprefix(prefix) for key in keys.split("\n")) for keys in texts["key"]
         ]
-    encoded = {name: packed(_to_narrowest_array(each).tobytes()) for name, each in columns.items()}
+    values = _ValueColumn(table)
+    for at in range(0, len(table), BATCH_SIZE):
+        values.add(table[at : at + BATCH_SIZE])
     encoded["value"] = values.compressor.text()
     return Operations(count=len(pairs), timed=timed, names=texts, columns=encoded)
 
 
-def _times_or_indices(ops: Iterable[Op], *, timed: bool) -> list[int]:
-    return [op.time // 1000 for op in ops] if timed else [op.index for op in ops]
-
-
-def _key_column(invokes: Sequence[Op], keys_of: Callable[[Op], Sequence[str]]) -> list[str]:
-    try:
-        return [key for (key,) in map(keys_of, invokes)]  # fast path: exactly one key each
-    except (TypeError, ValueError, LookupError, AttributeError):
-        return [_joined_keys(invoke, keys_of) for invoke in invokes]
+def _number_columns(table: OperationTable, *, timed: bool) -> Iterator[tuple[str, str]]:
+    """Yield the names and the packed content of the columns that have no dictionary."""
+    unit = 1000 if timed else 1
+    starts = array("q", (time // unit for time in table.column("began" if timed else "call")))
+    # Keep invocation times monotonic even if the clock was set back, so that their deltas are
+    # never negative.
+    calls = _core.running_max(array("q", [0]) + starts)[1:]
+    yield "call", _pack_numbers(_delta_encode(calls))
+    took = (
+        0 if end == OPEN else latency + 1 if (latency := end // unit - call) > 0 else 1
+        for call, end in zip(calls, table.column("ended" if timed else "ret"), strict=True)
+    )
+    yield "took", _pack_numbers(memoryview(array("q", took)))
+    yield "index", _pack_numbers(_delta_encode(table.column("call")))
+    outcomes, column = table.encode(lambda p: OUTCOMES[p.type])
+    yield "outcome", _pack_numbers(_core.take(array("q", outcomes), column))
 
 
 def _joined_keys(invoke: Op, keys_of: Callable[[Op], Sequence[str]]) -> str:
@@ -189,23 +160,23 @@ def _joined_keys(invoke: Op, keys_of: Callable[[Op], Sequence[str]]) -> str:
         return ""
 
 
-def _delta_encode(numbers: array[int]) -> array[int]:
+def _delta_encode(numbers: memoryview) -> memoryview:
     """Delta-encode numbers: return the first, then the difference between neighbours."""
-    return array("q", [*numbers[:1], *map(sub, numbers[1:], numbers)])
+    return _core.subtract(numbers, bytes(numbers.itemsize) + numbers)
 
 
-def _to_narrowest_array(numbers: array[int]) -> array[Any]:
-    """Return the numbers in the narrowest array type that holds them.
+def _pack_numbers(numbers: memoryview) -> str:
+    """Return the numbers `packed` in the narrowest array type that holds them.
 
     JavaScript's numbers include no 64-bit integers, so the widest type is a double.
     """
-    largest = max(numbers, default=0)
-    for kind in "BHI":
-        parts = array(kind, numbers.tobytes())
-        if largest >> 8 * parts.itemsize == 0:
+    largest = _core.running_max(numbers)[-1] if numbers else 0
+    for kind in ("B", "H", "I"):
+        if largest >> 8 * array(kind).itemsize == 0:
+            parts = numbers.cast("B").cast(kind)
             # on a little-endian machine, this picks the low bytes of each number
-            return parts[:: numbers.itemsize // parts.itemsize]
-    return array("d", numbers)
+            return packed(parts[:: numbers.itemsize // parts.itemsize].tobytes())
+    return packed(array("d", numbers).tobytes())
 
 
 class _ValueColumn:
@@ -218,12 +189,14 @@ class _ValueColumn:
         # Either all values are [key, value] pairs or none is. The key has its own column.
         self._keyed = all(_is_keyed(p.invoke.value) for p in pairs[:BATCH_SIZE])
 
-    def add(self, invokes: Sequence[Op], dones: Sequence[Op]) -> None:
+    def add(self, batch: OperationTable) -> None:
         """Add each operation's value: the completion's if it is ok, else the invocation's."""
-        values = [
-            done.value if done.type == "ok" else invoke.value
-            for invoke, done in zip(invokes, dones, strict=True)
-        ]
+        if self._keyed and isinstance(batch.source, ScannedRows):
+            plain = batch.source.text.plain_values(batch.rows, self._max_line_bytes)
+            if plain is not None:
+                self.compressor.add(plain)
+                return
+        values = [pair.value for pair in batch]
         if self._keyed:
             values = [value[1] if _is_keyed(value) else value for value in values]
         try:
@@ -241,9 +214,7 @@ class _ValueColumn:
             if b"null" in line and values[i] is not None and _has_non_finite(values[i]):
                 lines[i], changed = _encode_lenient(values[i]), True
             if len(line) > self._max_line_bytes:
-                lines[i] = _truncated_line(
-                    line, self._max_line_bytes, invokes[i], dones[i], values[i]
-                )
+                lines[i] = _truncated_line(line, self._max_line_bytes, batch[i], values[i])
                 changed = True
         self.compressor.add(b"\n".join(lines) if changed else text)
 
@@ -266,9 +237,9 @@ def _has_non_finite(value: Any) -> bool:
     return isinstance(value, float) and not math.isfinite(value)
 
 
-def _truncated_line(line: bytes, longest: int, invoke: Op, done: Op, value: Any) -> bytes:
+def _truncated_line(line: bytes, longest: int, pair: Pair, value: Any) -> bytes:
     """Return the line for a truncated value: a summary, a prefix and the full size."""
-    summary = label({"f": invoke.f, "value": value, "outcome": done.type})
+    summary = label({"f": pair.invoke.f, "value": value, "outcome": pair.type})
     begins = line[:longest].decode(errors="ignore")
     fields = {"words": summary[:MAX_SUMMARY_CHARS], "begins": begins, "bytes": len(line)}
     return "…".encode() + json.dumps(fields).encode()

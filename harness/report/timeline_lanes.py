@@ -7,7 +7,6 @@ operations.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain, groupby, pairwise
 from typing import Any, Final
@@ -15,6 +14,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.checkers.health.availability import MIN_OUTAGE_NS
+from harness.checkers.health.outages import long_gaps
 from harness.history import sentences
 from harness.history.events import LagSeen, NodeRole, Primaries, RolesSeen
 from harness.history.record import Results
@@ -107,7 +107,7 @@ def axis(recorded: Recorded, nodes: Sequence[str], results: Results) -> Axis:
         lost.update(accumulate(claim.evidence.get("lost_writes", ())))
     losses = [_lost_writes_lane(recorded, lost)] if lost else []
     faults = _fault_lanes(recorded)
-    ends = [p.done.time // 1000 for p in recorded.pairs if p.done is not None]
+    ends = [recorded.table.completed().latest("ended", 0) // 1000]
     ends += [period.end for lane in faults for period in lane.periods]
     return Axis(
         end=max(ends, default=0),  # the harness's own events after this time are not shown
@@ -251,13 +251,11 @@ def _routed_primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
 
 def _primaries_from_replies(recorded: Recorded) -> Iterator[tuple[str, Period]]:
     """Yield the periods in which a node replied as the primary without a long gap."""
-    by_node: defaultdict[str, list[int]] = defaultdict(list)
-    for pair in recorded.primary_pairs:  # only reads record the role of the node that replied
-        if (done := pair.done) is not None and done.type == "ok" and done.node is not None:
-            by_node[done.node].append(done.time)
-    for node, times in sorted(by_node.items()):
-        times.sort()
-        breaks = [(last, time) for last, time in pairwise(times) if time - last > MAX_REPLY_GAP_NS]
+    # Only reads record the role of the node that replied.
+    by_node = recorded.primary_table.succeeded().groups(lambda p: p.outcome.node)
+    for node in sorted(node for node in by_node if node is not None):
+        times = by_node[node].sorted_by("ended").column("ended")
+        breaks = long_gaps(times, times[0], times[-1], MAX_REPLY_GAP_NS + 1)
         edges = [times[0], *chain.from_iterable(breaks), times[-1]]
         for begin, end in zip(edges[::2], edges[1::2], strict=True):
             yield (

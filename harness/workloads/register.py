@@ -13,6 +13,7 @@ from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.keyed_values import key_of, register_value_of
 from harness.history.operations import Op
+from harness.history.table import depends_only_on_key
 from harness.models.register import CasRegister
 from harness.workloads.base import (
     Workload,
@@ -144,6 +145,7 @@ class Register(Workload):
             return None
         return replace(write, f="cas", value=[key, [value, value + 1]])
 
+    @depends_only_on_key
     def keys_of(self, op: Op) -> list[str]:
         return [f"{self.options.prefix}r{key_of(op)}"]
 

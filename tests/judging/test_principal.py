@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 from pathlib import Path
-from types import SimpleNamespace
 from urllib.parse import unquote
 
 import pytest
@@ -16,8 +15,10 @@ from harness.cli import matrix
 from harness.cli.commands import run_command
 from harness.cli.output import screen
 from harness.cli.output.results import Outputs
+from harness.history import History
 from harness.history.fault_timeline import FaultSpan
 from harness.history.record import Plan, PlannedFault, Results, Verdict
+from harness.history.recorded import Recorded
 from harness.judging import principal
 from harness.registry import load, names
 from harness.report.comparison import _anchor, comparisons, fairness_remarks
@@ -50,7 +51,7 @@ def test_a_users_workload_leads_with_its_first_checks(kind) -> None:
     own = ["no-gaps", "b", "c", "d"]
     checks = {name: Verdict(valid=True, why="") for name in [*own, "availability"]}
     results = Results(valid=True, why="", expect="valid", claims=checks)
-    found = principal.with_principal_results(results, kind, own, SimpleNamespace(primary_pairs=[]))
+    found = principal.with_principal_results(results, kind, own, Recorded(History()))
     assert [each.label for each in found.principal] == ["No gaps", "B", "C"]
 
 

@@ -30,6 +30,7 @@ QUICK_ARGUMENTS = {
     "judging.py": ["--clients", "10", "--workload", "set"],
     "linearizable.py": ["--quick", "--rounds", "1", "--only", "queue"],
     "logs.py": ["--operations", "500"],
+    "long_runs.py": ["--operations", "1000", "--rounds", "1"],
     "memorydb.py": ["--rounds", "1", "--seconds", "0.2"],
     "moves.py": ["--keys", "500"],
     "porcupine_data.py": ["--rounds", "1", str(TEST_DATA)],
@@ -59,7 +60,8 @@ REQUIRED_PROGRAMS = {
     "shards.py": "redis-benchmark",
 }
 NEED_NUMPY = {
-    "bars.py", "files.py", "grid.py", "growth.py", "linearizable.py", "python_model.py",
+    "bars.py", "files.py", "grid.py", "growth.py", "linearizable.py", "long_runs.py",
+    "python_model.py",
 }  # fmt: skip
 # Runs each script with --help. They share one process, so that common imports happen only once.
 RUN_HELP_SCRIPT = """

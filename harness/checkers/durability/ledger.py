@@ -90,11 +90,6 @@ class Ledger:
         """The acknowledged writes, by the time of acknowledgement."""
         return sorted((w for w in self.writes if w.pair.type == "ok"), key=_TIME_SORT_KEY)
 
-    @cached_property
-    def unacknowledged(self) -> list[Write]:
-        """The failed and indeterminate writes, by the time of invocation."""
-        return sorted((w for w in self.writes if w.pair.type != "ok"), key=_TIME_SORT_KEY)
-
     def acknowledged_by(self, node: str | None, start: int, end: int = OPEN) -> Iterator[Write]:
         """Yield the writes that a node acknowledged from `start` until before `end`, in ns."""
         writes = self._by_node.get(node, [])

@@ -30,7 +30,7 @@ class CreatedOnce:
         self._noun, self._per_shard, self._concern = noun, per_shard, concern
 
     def applies_to(self, recorded: Recorded) -> bool:
-        return any(op.created_state for op in recorded.history)
+        return any(p.done and p.done.created_state for p in recorded.table.examples())
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)

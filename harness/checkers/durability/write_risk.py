@@ -7,9 +7,9 @@ from collections.abc import Container, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
-from harness.checkers.durability.ledger import Ledger
 from harness.history.events import Event, FaultBegan, FaultEnded, LagSeen, Primaries
 from harness.history.recorded import Recorded
+from harness.history.table import OperationTable
 
 # A write may be unreplicated if it was acknowledged within this time before the primary stopped, or
 # before a lag measurement first showed the replica to be behind.
@@ -75,13 +75,13 @@ def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
     shards = primary_terms(recorded)
     if all(len(terms) < 2 for terms in shards.values()):
         return []
-    ledger = Ledger.by_kind(recorded.primary_pairs, reads)
+    writes = WriteTimes(recorded.primary_table, reads)
     lag, end = ReplicaLag(recorded), recorded.ended_at + 1
     found = []
     for shard, terms in shards.items():
         for i, ((_, old), (since, new)) in enumerate(pairwise(terms)):
             primary_again_at = next((at for at, node in terms[i + 2 :] if node == old), end)
-            stopped = _served_until(ledger, old, since)
+            stopped = writes.served_until(old, since)
             start = min(lag.behind_since(new, old, since), stopped) - RISK_MARGIN_NS
             windows = [
                 RiskWindow(node, max(start, first), until, since)
@@ -137,16 +137,26 @@ def data_reload_windows(recorded: Recorded) -> Iterator[RiskWindow]:
                     yield from (RiskWindow(node, 0, healed, began.time) for node in set(nodes))
 
 
-def _served_until(ledger: Ledger, old: str, replaced_at: int) -> int:
-    """Return when a replaced primary stopped serving, in ns.
+class WriteTimes:
+    """Finds writes by time, in ns. Every kind of operation is a write, except those in `reads`."""
 
-    This is the time of its last acknowledgement if writes failed afterwards, else the time of the
-    failover.
-    """
-    last = max((write.time for write in ledger.acknowledged_by(old, 0, replaced_at)), default=None)
-    if last is not None and any(last < w.time <= replaced_at for w in ledger.unacknowledged):
-        return last
-    return replaced_at
+    def __init__(self, table: OperationTable, reads: Container[str]) -> None:
+        writes = table.where(lambda p: p.invoke.f not in reads)
+        self._unacknowledged = writes.where(lambda p: p.type != "ok")
+        self._by_node = writes.succeeded().groups(lambda p: p.outcome.node)
+
+    def acknowledged_by(self, node: str | None, start: int, end: int) -> OperationTable:
+        """Return the writes that a node acknowledged from `start` until before `end`."""
+        return self._by_node.get(node, OperationTable.of([])).between("ended", start, end - 1)
+
+    def served_until(self, old: str, replaced_at: int) -> int:
+        """Return when a replaced primary stopped serving.
+
+        This is the time of its last acknowledgement if writes failed afterwards, else the time of
+        the failover.
+        """
+        last = self.acknowledged_by(old, 0, replaced_at).latest("ended", replaced_at)
+        return last if self._unacknowledged.between("began", last + 1, replaced_at) else replaced_at
 
 
 class ReplicaLag:

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import math
-from bisect import bisect_right
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from itertools import pairwise
+from bisect import bisect_left, bisect_right
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -18,6 +17,7 @@ from harness.checkers.health.outages import (
     Window,
     find_outages,
     idle_between_faults,
+    long_gaps,
     merged,
     outages_by_client,
 )
@@ -32,6 +32,8 @@ from harness.history.observations import ACCESS, CONNECTION_ATTEMPTS, OPERATIONS
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
+from harness.history.table import OperationTable, aspect_of
+from harness.native import _core
 from harness.spec import Spec
 from harness.topology import slot_of
 
@@ -91,7 +93,7 @@ class Availability:
         self._keys_of = keys_of
         self._steady = steady and attempts is None
         self._attempts = attempts
-        self._primary_part = primary_part or (lambda pair: pair)
+        self._primary_part = primary_part
         self._cached: tuple[Recorded, _Writes] | None = None
 
     def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
@@ -133,16 +135,11 @@ class Availability:
         return min(excused, key=lambda each: each.valid is not False, default=verdict)
 
     def _check_observed(self, recorded: Recorded) -> Verdict:
-        owner = _shard_lookup(recorded)
-
-        def shard_of(pair: Pair) -> str:
-            keys = [] if owner is None else self._keys_of(pair.invoke)
-            return owner(keys[0]) if owner is not None and keys else ""
-
-        pairs = list(self._primary_attempts(recorded)) if self._attempts is None else []
-        measured = (
-            _measure_availability(recorded, pairs, shard_of, self._reads) if self._steady else None
-        )
+        measured = None
+        if self._steady:
+            attempts = self._primary_attempts(recorded).sorted_by("began")
+            shards = self._by_shard(attempts, recorded)
+            measured = _measure_availability(recorded, attempts, shards, self._reads)
         if self._max_outage_s is None and measured is not None:
             return measured
         writes, until, overall, by_shard, by_client = self._writes(recorded)
@@ -184,15 +181,21 @@ class Availability:
             total += f"; the longest began at {overall.longest[0] / 1e9:.3f} s"
         return Verdict(valid=valid, why=f"{why}; {total}", evidence=evidence)
 
-    def _primary_attempts(self, recorded: Recorded) -> Iterator[Pair]:
-        """Yield the operations meant for the primary; any that a replica served count as failed."""
-        for pair in recorded.pairs:
-            if pair.invoke.node is not None:
-                continue
-            if pair.done is not None and not recorded.on_primary(pair):
-                yield Pair(pair.invoke, pair.done.completed("fail"))
-            elif (part := self._primary_part(pair)) is not None:
-                yield part
+    def _primary_attempts(self, recorded: Recorded) -> OperationTable:
+        """Return the operations meant for the primary; see `_is_success` for their outcome."""
+        routed = recorded.table.where(lambda p: p.invoke.node is None)
+        if self._primary_part is None:
+            return routed
+        parts = (self._primary_part(p) if recorded.on_primary(p) else p for p in routed)
+        return OperationTable.of([part for part in parts if part is not None])
+
+    def _by_shard(self, attempts: OperationTable, recorded: Recorded) -> dict[str, OperationTable]:
+        """Group the attempts by shard, if there are shards. An unknown shard has the name ""."""
+        if (owner := _shard_lookup(recorded)) is None:
+            return {}
+        return attempts.groups(
+            lambda p: next(map(owner, self._keys_of(p.invoke)), ""), aspect_of(self._keys_of)
+        )
 
     def _writes(self, recorded: Recorded) -> _Writes:
         """Return the writes until the clients stopped, so that no later phase extends an outage."""
@@ -216,8 +219,10 @@ class Availability:
             return min(ends, default=recorded.ended_at)
         if (healed := recorded.healed_at) is None:
             return recorded.ended_at
-        before = (pair.done for pair in recorded.pairs if pair.invoke.time < healed)
-        return max((healed if done is None else done.time for done in before), default=healed)
+        before = recorded.table.between("began", high=healed - 1)
+        completed = before.completed()
+        last = completed.latest("ended", healed)
+        return last if len(completed) == len(before) else max(last, healed)
 
     def _write_attempts(self, recorded: Recorded) -> Sequence[Attempt]:
         if self._attempts is not None:
@@ -227,11 +232,10 @@ class Availability:
             Attempt(
                 p.invoke.time,
                 recorded.ended_at if p.done is None else p.done.time,
-                p.type == "ok",
+                _is_success(p, recorded),
                 next(iter(self._keys_of(p.invoke)), None) if has_shards else None,
             )
-            for p in self._primary_attempts(recorded)
-            if p.invoke.f not in self._reads
+            for p in self._primary_attempts(recorded).where(lambda p: p.invoke.f not in self._reads)
         ]
 
     def _find_outages(
@@ -334,27 +338,33 @@ def _longest_gap_across_fault(
     return longest
 
 
+def _is_success(attempt: Pair, recorded: Recorded) -> bool:
+    """Return whether an attempt succeeded. It counts as failed if a replica served it."""
+    return attempt.type == "ok" and recorded.on_primary(attempt)
+
+
+def _success_times(attempts: OperationTable, recorded: Recorded) -> Sequence[int]:
+    return _core.sort(attempts.where(lambda p: _is_success(p, recorded)).column("ended"))
+
+
 def _measure_availability(
     recorded: Recorded,
-    pairs: Sequence[Pair],
-    shard_of: Callable[[Pair], str],
+    pairs: OperationTable,
+    shards: Mapping[str, OperationTable],
     reads: frozenset[str],
 ) -> Verdict:
-    """Return the availability measurement for the operations meant for the primary.
-
-    `shard_of` returns the shard of an operation, or "" if there is only one.
-    """
-    times = sorted(p.done.time for p in pairs if p.type == "ok" and p.done is not None)
+    """Return the availability measurement for the operations meant for the primary."""
+    times = _success_times(pairs, recorded)
     if not times:
         why = "no operation on the primary succeeded, so availability could not be measured"
         return Verdict(valid=UNKNOWN, judged=False, why=why)
     begin = recorded.began_at
     end = recorded.ended_at if recorded.healed_at is None else recorded.healed_at
-    windows = _outage_windows(pairs, begin, end)
+    windows = _outage_windows(pairs, recorded, begin, end)
     recoveries: list[dict[str, Any]] = []
     for event in recorded.events.of(FaultEnded):
         if event.ended is not None:
-            after = next((t for t in times if t > event.time), None)
+            after = next(iter(times[bisect_right(times, event.time) :]), None)
             recoveries.append(
                 {
                     "after": event.what.fault,
@@ -364,7 +374,8 @@ def _measure_availability(
             )
     share = _available_share(windows, begin, end)
     slowest = max((r["ms"] for r in recoveries if r["ms"] is not None), default=None)
-    write_windows = _outage_windows([p for p in pairs if p.invoke.f not in reads], begin, end)
+    writes = pairs.where(lambda p: p.invoke.f not in reads)
+    write_windows = _outage_windows(writes, recorded, begin, end)
     by_driver = bool(windows) and count_driver_errors(recorded).may_explain_outages
     why = _describe_availability(share, windows, write_windows, by_driver=by_driver)
     if slowest is not None:
@@ -372,11 +383,10 @@ def _measure_availability(
             f"; after a fault was healed, it took at most {slowest:,.0f} ms until an operation "
             "succeeded"
         )
-    shards: dict[str, list[Pair]] = {}
-    for p in pairs:
-        shards.setdefault(shard_of(p), []).append(p)
     by_shard = {
-        shard: round(_available_share(_outage_windows(shard_pairs, begin, end), begin, end), 4)
+        shard: round(
+            _available_share(_outage_windows(shard_pairs, recorded, begin, end), begin, end), 4
+        )
         for shard, shard_pairs in sorted(shards.items())
         if shard
     }
@@ -418,30 +428,29 @@ def _describe_availability(
     return f"the database was available {share:.0%} of the time, with {outages}"
 
 
-def _outage_windows(pairs: Sequence[Pair], begin: int, end: int) -> list[tuple[int, int]]:
+def _outage_windows(
+    pairs: OperationTable, recorded: Recorded, begin: int, end: int
+) -> list[Window]:
     """Return the windows of at least `MIN_OUTAGE_NS` in which all attempts failed.
 
     A window starts at the first attempt, so that a low request rate does not count as an outage.
+    `pairs` must be sorted by the time of invocation.
     """
-    times = sorted(p.done.time for p in pairs if p.type == "ok" and p.done is not None)
-    points = [begin, *(t for t in times if begin < t < end), end]
-    gaps = [(a, b) for a, b in pairwise(points) if b - a >= MIN_OUTAGE_NS]
+    times = _success_times(pairs, recorded)
+    gaps = list(long_gaps(times, begin, end, MIN_OUTAGE_NS))
+    starts = pairs.column("began")
     # After the time limit, the run only waits for pending operations. If the newest attempt has
     # succeeded, an older request that the database dropped does not make that wait an outage.
-    if gaps and gaps[-1][1] == end:
-        attempts = (p for p in pairs if p.invoke.time < end)
-        newest = max(attempts, key=lambda p: p.invoke.time, default=None)
-        if newest and newest.type == "ok" and newest.done and newest.done.time < end:
+    if gaps and gaps[-1][1] == end and (count := bisect_left(starts, end)):
+        newest = pairs[bisect_left(starts, starts[count - 1])]
+        if _is_success(newest, recorded) and newest.outcome.time < end:
             gaps.pop()
-    first_attempts = [b for _, b in gaps]  # the first attempt in each gap
-    ends = list(first_attempts)
-    for p in pairs if gaps else ():
-        done = end if p.done is None else p.done.time
-        for i in range(bisect_right(ends, p.invoke.time), len(gaps)):
-            if gaps[i][0] >= done:
-                break
-            first_attempts[i] = min(first_attempts[i], max(gaps[i][0], p.invoke.time))
-    return [(a, b) for a, b in zip(first_attempts, ends, strict=True) if b - a >= MIN_OUTAGE_NS]
+    busy_until, windows = _core.running_max(pairs.column("ended")), []
+    for since, until in gaps:
+        first = bisect_right(busy_until, since)  # the first attempt that had not ended by then
+        if first < len(starts) and until - starts[first] >= MIN_OUTAGE_NS:
+            windows.append((max(since, starts[first]), until))
+    return windows
 
 
 def _available_share(windows: Sequence[tuple[int, int]], begin: int, end: int) -> float:

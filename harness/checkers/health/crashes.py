@@ -199,7 +199,7 @@ def _has_served(crash: Crashed, recorded: Recorded) -> bool:
     """
     return crash.after is not None and any(
         p.type == "ok" and p.done is not None and p.done.node == crash.process
-        for p in recorded.pairs
+        for p in recorded.table
         if crash.after < p.invoke.time < (crash.until or recorded.ended_at) and crash.fatal
     )
 

@@ -47,7 +47,7 @@ class DriverErrors(NamedTuple):
 def count_driver_errors(recorded: Recorded) -> DriverErrors:
     """Count the driver program's errors in a history, including those of the request `open`."""
     failed, unanswered = 0, []
-    for pair in recorded.pairs:
+    for pair in recorded.table.with_error(lambda e: DRIVER_FAILED in e or DRIVER_TIMED_OUT in e):
         if pair.done is not None and pair.done.error:
             error = pair.done.error.removeprefix("connect: ")
             failed += error.startswith(DRIVER_FAILED)

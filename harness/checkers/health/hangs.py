@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.checkers.health.outages import long_gaps
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import ProcessEnded, RolesSeen
@@ -64,7 +65,8 @@ class Responsive:
     def check(self, recorded: Recorded, /) -> Verdict:
         exited = {event.what.process for event in recorded.events.of(ProcessEnded)}
         stalls, verdicts = Stalls(recorded), []
-        for each in (*_unanswered_requests(recorded), *_unanswered_role_queries(recorded)):
+        requests = _unanswered_requests(recorded) if _may_have_hung(recorded) else ()
+        for each in (*requests, *_unanswered_role_queries(recorded)):
             until = min(each.until, _fault_free_until(recorded, each.alive_at))
             is_hang = until - each.since >= MIN_HANG_NS and each.timeouts >= MIN_TIMEOUTS
             if is_hang and each.node not in exited:
@@ -106,6 +108,25 @@ def _is_empty_poll(done: Op) -> bool:
     return done.f == "poll" and isinstance(done.value, list) and done.value[1:] == [[]]
 
 
+def _may_have_hung(recorded: Recorded) -> bool:
+    """Return False if the times of successes rule out a hang, which saves decoding every request.
+
+    A hang needs a long gap after a node's success that begins fault-free and contains timeouts.
+    """
+    timeouts = recorded.table.with_error(TIMEOUT.search)
+    if len(timeouts) < MIN_TIMEOUTS:
+        return False
+    for node, served in recorded.table.succeeded().groups(lambda p: p.outcome.node).items():
+        if not node or any(p.outcome.f == "poll" for p in served.examples()):
+            return True  # only the individual requests show which node was alive
+        times = served.sorted_by("ended").column("ended")
+        for since, until in long_gaps(times, times[0], recorded.ended_at, MIN_HANG_NS):
+            is_fault_free = _fault_free_until(recorded, since) - since >= MIN_HANG_NS
+            if is_fault_free and timeouts.between("ended", since, until):
+                return True
+    return False
+
+
 def _unanswered_requests(recorded: Recorded) -> Iterator[Silence]:
     """Yield each node's series of timeouts that follow a success."""
     workers = recorded.record.spec.concurrency if recorded.record else 1
@@ -113,8 +134,8 @@ def _unanswered_requests(recorded: Recorded) -> Iterator[Silence]:
     alive_at: dict[str, int] = {}
     replied_at: dict[str, int] = {}
     silences: dict[str, Silence] = {}
-    completed = [(p.invoke, p.done) for p in recorded.pairs if p.done is not None]
-    for invoke, done in sorted(completed, key=lambda each: each[1].index):
+    completed = recorded.table.sorted_by("ret")
+    for invoke, done in ((p.invoke, p.done) for p in completed if p.done is not None):
         worker, error = int(invoke.process) % workers, done.error or ""
         node = node_of[worker] = done.node or invoke.node or node_of.get(worker)
         if node is None or _is_empty_poll(done):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -115,6 +115,18 @@ def _failure_spans(
                 began = spans.pop()[0]
         spans.append((began, until))
     return spans
+
+
+def long_gaps(times: Sequence[int], begin: int, end: int, min_ns: int) -> Iterator[Window]:
+    """Yield the gaps of at least `min_ns` in the sorted `times`, from `begin` to `end`."""
+    while end - begin >= min_ns:
+        at = bisect_left(times, begin + min_ns)
+        if at and times[at - 1] > begin:
+            begin = times[at - 1]
+        else:
+            following = min(times[at], end) if at < len(times) else end
+            yield begin, following
+            begin = following
 
 
 def merged(spans: Iterable[Window], gap_ns: int = 0) -> list[Window]:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from harness.checkers.health.driver_errors import count_driver_errors
@@ -13,6 +14,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Healed
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.table import OperationTable
 
 NS_PER_S: Final = 10**9
 MIN_OPS_PER_WINDOW: Final = 100  # operations that a window needs for a rate estimate
@@ -30,7 +32,7 @@ class Performance:
         self._max_p99_s = max_p99_s
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        pairs = [p for p in recorded.pairs if p.done is not None]
+        pairs = recorded.table.completed()
         if not pairs:
             judged = self._max_p99_s is not None
             return Verdict(
@@ -41,18 +43,15 @@ class Performance:
         # Healing and the final reads are not under load, so they are excluded from the throughput.
         until = next((event.time for event in recorded.events.of(Healed)), recorded.ended_at)
         seconds = max(1e-9, (until - recorded.began_at) / 1e9)
-        latencies: dict[str, list[float]] = {}
-        for p in pairs:
-            if p.type == "ok" and p.done is not None:
-                latencies.setdefault(p.invoke.f, []).append((p.done.time - p.invoke.time) / 1e6)
-        rate = sum(p.done is not None and p.done.time <= until for p in pairs) / seconds
+        by_f = pairs.succeeded().groups(lambda p: p.invoke.f)
+        rate = len(pairs.between("ended", high=until)) / seconds
         # The history of a large application recording keeps only a sample of the operations, so
         # scale the rate up to include the rest.
         rate *= 1 + sum(omitted_operations(recorded).values()) / len(pairs)
         evidence = {
             "ops_per_s": round(rate, 1),
             "seconds": round(seconds, 3),
-            "latency_ms": {f: quantiles(v) for f, v in sorted(latencies.items())},
+            "latency_ms": {f: latency_quantiles(by_f[f]) for f in sorted(by_f)},
         }
         why = f"{rate:,.0f} operations per second over {seconds:.0f} s"
         if self._max_p99_s is None:
@@ -89,10 +88,11 @@ def rate_warning(recorded: Recorded, rate: float) -> str | None:
     healed = recorded.events.of(Healed)
     until = healed[0].time if healed else recorded.ended_at
     width = max(NS_PER_S, round(NS_PER_S * MIN_OPS_PER_WINDOW / rate))
-    times = [p.invoke.time - recorded.began_at for p in recorded.pairs if p.invoke.time < until]
+    times = recorded.table.between("began", high=until - 1).sorted_by("began").column("began")
     if until - recorded.began_at < width or not times:
         return None
-    peak_rate = max(Counter(time // width for time in times).values()) * NS_PER_S / width
+    windows = _intervals(times, width, recorded.began_at)
+    peak_rate = max(len(times[rows]) for _, rows in windows) * NS_PER_S / width
     if peak_rate >= rate * RATE_TOLERANCE:
         return None
     cause = "because each client waits for its reply and all clients share one CPU"
@@ -111,7 +111,7 @@ def _wait_times_ms(recorded: Recorded, without: Stalls | None = None) -> dict[st
     `without` are subtracted.
     """
     found: dict[str, list[float]] = {}
-    for p in recorded.pairs:
+    for p in recorded.table:
         if p.type != "fail":
             until = recorded.ended_at if p.done is None else p.done.time
             until -= without.within(p.invoke.time, until) if without else 0
@@ -129,28 +129,19 @@ def series(pairs: Sequence[Pair], buckets: int = 200) -> dict[str, Any]:
     - `latency`: By kind of operation, {interval: (median, p95)} of the successes, in ms.
     - `rate`: By outcome, {interval: completions per second}.
     """
-    end = max([p.done.time for p in pairs if p.done is not None], default=1)
+    completed = OperationTable.of(pairs).completed().sorted_by("ended")
+    end = completed.latest("ended", 1)
     width = max(1, -(-end // buckets))
-    # The dictionaries are nested, to avoid building and hashing a tuple for each operation.
-    by_type: defaultdict[str, defaultdict[str, defaultdict[int, list[int]]]] = defaultdict(
-        lambda: defaultdict(lambda: defaultdict(list))
-    )
-    for p in pairs:
-        done, invoke = p.done, p.invoke
-        if done is not None:
-            by_type[done.type][invoke.f][done.time // width].append(done.time - invoke.time)
     found = {
-        (type, f, bucket): durations
-        for type, by_f in by_type.items()
-        for f, by_bucket in by_f.items()
-        for bucket, durations in by_bucket.items()
+        (type, f, bucket): group[rows].latencies()
+        for (type, f), group in completed.groups(lambda p: (p.type, p.invoke.f)).items()
+        for bucket, rows in _intervals(group.column("ended"), width)
     }
     latency: defaultdict[str, dict[int, tuple[float, float]]] = defaultdict(dict)
     rate: defaultdict[str, Counter[int]] = defaultdict(Counter)
     for (type, f, bucket), durations in sorted(found.items()):
         rate[type][bucket] += len(durations)
         if type == "ok":
-            durations.sort()
             ranks = len(durations) // 2, int(0.95 * len(durations))
             median, p95 = (round(durations[rank] / 1e6, 3) for rank in ranks)
             latency[f][bucket] = median, p95
@@ -165,11 +156,26 @@ def series(pairs: Sequence[Pair], buckets: int = 200) -> dict[str, Any]:
     }
 
 
+def _intervals(times: Sequence[int], width: int, origin: int = 0) -> Iterator[tuple[int, slice]]:
+    """Split sorted times into intervals of equal width. Yield the number and the slice of each."""
+    first = 0
+    while first < len(times):
+        number = (times[first] - origin) // width
+        end = bisect_left(times, origin + (number + 1) * width)
+        yield number, slice(first, end)
+        first = end
+
+
+def latency_quantiles(completed: OperationTable) -> dict[str, float]:
+    """Return the `quantiles` of the latency of some operations, in ms."""
+    return {name: round(ns / 1e6, 3) for name, ns in _quantiles_of_sorted(completed.latencies())}
+
+
 def quantiles(values: Sequence[float]) -> dict[str, float]:
     """Return the p50, p90, p99 and max of a non-empty sequence, by name."""
-    ordered = sorted(values)
-    at = {"p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}
-    return {
-        name: round(ordered[min(len(ordered) - 1, int(q * len(ordered)))], 3)
-        for name, q in at.items()
-    }
+    return {name: round(value, 3) for name, value in _quantiles_of_sorted(sorted(values))}
+
+
+def _quantiles_of_sorted(ordered: Sequence[float]) -> Iterator[tuple[str, float]]:
+    for name, q in {"p50": 0.5, "p90": 0.9, "p99": 0.99, "max": 1.0}.items():
+        yield name, ordered[min(len(ordered) - 1, int(q * len(ordered)))]

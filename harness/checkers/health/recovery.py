@@ -134,8 +134,8 @@ class Recovers:
             return True
         # A client's write proves nothing about other shards.
         return not recorded.events.of(SlotsSeen) and any(
-            healed < p.invoke.time and p.done.time <= deadline and self._wrote(p.done)
-            for p in recorded.primary_pairs
+            p.done.time <= deadline and self._wrote(p.done)
+            for p in recorded.primary_table.between("began", healed + 1)
             if p.type == "ok" and p.done is not None
         )
 
@@ -143,11 +143,8 @@ class Recovers:
         """Find a recovery that was already late when the clients stopped, and the probes began."""
         if (healed := last_fault_end(recorded)) is None:
             return None
-        writes = [
-            p
-            for p in recorded.primary_pairs
-            if p.invoke.time > healed and p.invoke.f not in self._reads
-        ]
+        after = recorded.primary_table.between("began", healed + 1)
+        writes = after.where(lambda p: p.invoke.f not in self._reads)
         early = takewhile(lambda p: p.type != "ok" or self._is_no_op(p.outcome), writes)
         failed = [p for p in early if p.done and p.done.error and not is_client_error(p.done.error)]
         late = [p for p in failed if p.invoke.time > healed + limit_s * 1e9]

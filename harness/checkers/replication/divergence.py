@@ -107,7 +107,7 @@ def _cause(recorded: Recorded, difference: Difference, time: int) -> str:
         return ""
     writes = (
         name
-        for pair in reversed(recorded.pairs)
+        for pair in reversed(recorded.table)
         if pair.invoke.time <= time and pair.type != "fail" and pair.invoke.f != "read"
         for name in _commands_on(difference.key, pair.invoke.value)
     )

@@ -25,15 +25,12 @@ class WellFormedReplies:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
-        checked = sum(omitted_operations(recorded).values())
-        for p in recorded.pairs:
-            if p.done is None:
-                continue
-            checked += p.type == "ok"
-            if p.done.is_wrong_reply:
-                assert p.done.error is not None
-                rows = [(p, f"received an invalid reply about {subject('key', keys_of([p]))}")]
-                findings.report(WRONG_TYPE, rows, wrong=p, problem=p.done.error.partition(": ")[2])
+        checked = sum(omitted_operations(recorded).values()) + len(recorded.table.succeeded())
+        for p in recorded.table.where(lambda p: p.done and p.done.is_wrong_reply):
+            assert p.done is not None
+            assert p.done.error is not None
+            rows = [(p, f"received an invalid reply about {subject('key', keys_of([p]))}")]
+            findings.report(WRONG_TYPE, rows, wrong=p, problem=p.done.error.partition(": ")[2])
         evidence: dict[str, Any] = {"replies": checked}
         if findings:
             return findings.verdict(evidence)
@@ -58,11 +55,8 @@ class AnsweredByReplica:
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        served_by_replica = [
-            p
-            for p in recorded.pairs
-            if p.invoke.node is None and p.done is not None and p.done.role == "replica"
-        ]
+        routed = recorded.table.where(lambda p: p.invoke.node is None)
+        served_by_replica = routed.where(lambda p: p.done and p.done.role == "replica")
         evidence: dict[str, Any] = {
             "count": len(served_by_replica),
             "indices": [p.invoke.index for p in served_by_replica[:20]],
@@ -75,10 +69,7 @@ class AnsweredByReplica:
             )
             why = f"replicas served {count} intended for the primary"
             return Verdict(valid=True, judged=False, why=why, evidence=evidence)
-        with_role = sum(
-            p.invoke.node is None and p.done is not None and p.done.role is not None
-            for p in recorded.pairs
-        )
+        with_role = len(routed.where(lambda p: p.done and p.done.role is not None))
         findings = Findings(recorded)
         for p in served_by_replica:
             findings.report(

@@ -9,9 +9,11 @@
 #include <nanobind/stl/vector.h>
 #include <sys/mman.h>
 
+#include "formats/column_functions.hpp"
 #include "formats/edn.hpp"
 #include "formats/operations.hpp"
 #include "formats/plume.hpp"
+#include "formats/run.hpp"
 #include "formats/text_steps.hpp"
 #include "formats/values.hpp"
 #include "isolation/checker.hpp"
@@ -244,25 +246,28 @@ class ValueTable {
   }
 };
 
-nb::dict ScannedHistory::columns(bool keyed, bool primary) const {
+// Returns the columns of `operation(0)` to `operation(size - 1)`; see `ScannedHistory::columns`.
+template <typename GetOperation, typename Progress>
+nb::dict checker_columns(size_t size, GetOperation operation,
+                         const std::vector<std::string>& functions, bool keyed, bool primary,
+                         Progress release_pages) {
   std::vector<int64_t> call, ret;
   std::vector<int32_t> key, f, shape, parts[3];
-  std::vector<int32_t> used(operations_->names.size(), -1);  // by function name: its id in `names`
+  std::vector<int32_t> used(functions.size(), -1);  // by function name: its id in `names`
   std::vector<std::string> names;
-  ValueTable values(operations_->all.size()), keys(operations_->all.size());
-  for (auto* column : {&call, &ret}) column->reserve(operations_->all.size());
-  for (auto* column : {&f, &shape, &parts[0], &parts[1], &parts[2]})
-    column->reserve(operations_->all.size());
+  ValueTable values(size), keys(size);
+  for (auto* column : {&call, &ret}) column->reserve(size);
+  for (auto* column : {&f, &shape, &parts[0], &parts[1], &parts[2]}) column->reserve(size);
   {
-    PageReleaser release_pages = page_releaser();
     nb::gil_scoped_release gil;
-    for (const Operation& each : operations_->all) {
+    for (size_t row = 0; row < size; row++) {
+      const Operation& each = operation(row);
       if (each.ended == CompletionType::fail || (primary && each.bypasses_primary)) continue;
       call.push_back(each.call);
       ret.push_back(each.ended == CompletionType::ok ? each.ret : FOREVER);
       if (used[each.f] < 0) {
         used[each.f] = static_cast<int32_t>(names.size());
-        names.push_back(operations_->names[each.f]);
+        names.push_back(functions[each.f]);
       }
       f.push_back(used[each.f]);
       std::string_view text = each.value();
@@ -308,6 +313,79 @@ nb::dict ScannedHistory::columns(bool keyed, bool primary) const {
   found["keys"] = nb::make_tuple(keys.integer_values(), keys.non_integer_values());
   return found;
 }
+
+nb::dict ScannedHistory::columns(bool keyed, bool primary) const {
+  auto operation = [&](size_t row) -> const Operation& { return operations_->all[row]; };
+  return checker_columns(size(), operation, names(), keyed, primary, page_releaser());
+}
+
+// The scanned history of a run. Python sees it as `_core.RunText`, which `_core.pyi` describes.
+class ScannedRun {
+ public:
+  nb::dict table;
+  nb::list nemesis;
+
+  ScannedRun(nb::object data, bool mapped)
+      : buffer_(data), mapped_(mapped), run_(buffer_.text(), PageReleaser(buffer_.text(), mapped)) {
+    std::pair<const char*, Column*> columns[] = {{"call", &run_.call},   {"ret", &run_.ret},
+                                                 {"began", &run_.began}, {"ended", &run_.ended},
+                                                 {"kind", &run_.kind},   {"process", &run_.process},
+                                                 {"key", &run_.key}};
+    for (auto [name, column] : columns)
+      table[name] = column_functions::to_column(std::move(*column));
+    for (size_t offset : run_.nemesis) nemesis.append(line(offset));
+  }
+
+  nb::tuple lines(size_t row) {
+    const RunScanner::Row& found = run_.rows.at(row);
+    if (!found.end_line) return nb::make_tuple(line(found.line));
+    return nb::make_tuple(line(found.line), line(found.end_line));
+  }
+
+  nb::dict columns(nb::handle rows, bool keyed) {
+    column_functions::Integers at(rows), call(table["call"]), ret(table["ret"]);
+    auto operation = [&](size_t i) {
+      const RunScanner::Row& row = run_.rows.at(at[i]);
+      return Operation{row.value,    row.value, call[at[i]], ret[at[i]], row.line,
+                       row.end_line, 0,         row.f,       row.ended,  false};
+    };
+    return checker_columns(at.size(), operation, run_.names, keyed, false,
+                           [&](size_t offset) { move_to(offset); });
+  }
+
+  nb::object plain_values(nb::handle rows, size_t max_bytes) {
+    TextBuffer found;
+    for (int64_t at : column_functions::Integers(rows)) {
+      const RunScanner::Row& row = run_.rows.at(at);
+      move_to(row.line);
+      size_t prefix = key_prefix_size(row.value), size = row.value.size() - prefix - 1;
+      if (!prefix || size > max_bytes) return nb::none();
+      found.add(row.value.substr(prefix, size));
+      found.add('\n');
+    }
+    return nb::bytes(found.text().data(), found.size());
+  }
+
+ private:
+  static constexpr int64_t RESIDENT_BYTES = 1 << 23;
+  PythonBuffer buffer_;
+  bool mapped_;
+  RunScanner run_;
+  int64_t position_ = 0;
+
+  // Like `PageReleaser`, for random access: only the pages near `offset` stay in memory.
+  void move_to(int64_t offset) {
+    if (!mapped_ || std::abs(offset - position_) < RESIDENT_BYTES) return;
+    madvise(const_cast<char*>(buffer_.text().data()), buffer_.text().size(), MADV_DONTNEED);
+    position_ = offset;
+  }
+
+  nb::bytes line(size_t offset) {
+    move_to(offset);
+    std::string_view rest = buffer_.text().substr(offset);
+    return nb::bytes(rest.data(), std::min(rest.find('\n'), rest.size()));
+  }
+};
 
 // A scanned history file in the format of the isolation checker Plume; see `PlumeParser`. Python
 // sees it as `_core.Sessions`.
@@ -356,6 +434,14 @@ void harness::bind_formats(nb::module_& m) {
       .def("at", &ScannedHistory::find_by_call, "call"_a)
       .def("transactions", &ScannedHistory::transactions, "grouped"_a, "timed"_a, "initial"_a)
       .def("columns", &ScannedHistory::columns, "keyed"_a, "primary"_a);
+  nb::class_<ScannedRun>(m, "RunText", "The scanned history of a run.")
+      .def(nb::init<nb::object, bool>(), "data"_a, "mapped"_a)
+      .def_ro("table", &ScannedRun::table)
+      .def_ro("nemesis", &ScannedRun::nemesis)
+      .def("lines", &ScannedRun::lines, "row"_a)
+      .def("columns", &ScannedRun::columns, "rows"_a, "keyed"_a)
+      .def("plain_values", &ScannedRun::plain_values, "rows"_a, "max_bytes"_a);
+  column_functions::bind(m);
   nb::class_<ScannedPlumeHistory>(m, "Sessions", "A scanned history file in Plume's format.")
       .def(nb::init<nb::object>(), "data"_a)
       .def("__len__", &ScannedPlumeHistory::size)

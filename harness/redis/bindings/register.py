@@ -14,6 +14,7 @@ from harness.generators import Generator
 from harness.history.exchanges import Exchange
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
+from harness.history.table import depends_only_on_key
 from harness.redis.bindings import cold_keys, log_claims
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
 from harness.redis.requirements import WATCHING, UsesCommands
@@ -85,6 +86,7 @@ class RedisRegister(Register, UsesCommands):
         seen = value if op.f == "read" else value[2] if op.f != "write" else None
         return [] if seen is None else [("SET", f"{self.options.prefix}r{key}", str(seen))]
 
+    @depends_only_on_key
     def keys_of(self, op: Op) -> list[str]:
         key = key_of(op)
         return (

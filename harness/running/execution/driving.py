@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from harness.checkers.durability.commits import DurableCommits, convergence_deadline
 from harness.environments.protocol import CanReplay
+from harness.formats.run_history import read_run_history
 from harness.generators import (
     PENDING,
     Context,
@@ -25,7 +26,6 @@ from harness.generators import (
     seconds,
 )
 from harness.history.events import FinalBegan
-from harness.history.files import read_history
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.nemesis.schedule import schedule_faults
@@ -179,7 +179,7 @@ async def _repeat_stale_reads(
     fenced = "fenced" in run.target.features.promises
     while not is_last:
         run.recorder.flush()
-        recorded = Recorded(read_history(run.folder.history)[0], fenced=fenced)
+        recorded, _ = read_run_history(run.folder.history, fenced=fenced)
         if (reads := stale_reads(recorded)) is None:
             return
         deadline = convergence_deadline(recorded, run.spec.max_recovery_s)

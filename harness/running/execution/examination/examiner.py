@@ -8,11 +8,10 @@ from collections.abc import AsyncIterator, Mapping
 from typing import Final
 
 from harness.checkers.health.recovery import recovery_limit_s
+from harness.formats.run_history import read_run_history
 from harness.generators import seconds
-from harness.history.files import read_history
 from harness.history.observations import RECOVERY, BlindSpot, Service, ServiceExamined
 from harness.history.operations import Op, is_client_error
-from harness.history.recorded import Recorded
 from harness.running.context import RunContext
 from harness.running.execution.interpreter import crashed_completion
 from harness.running.execution.worker import Worker
@@ -52,10 +51,10 @@ class Examiner:
         self._run = run
         self._workers: dict[str | None, Worker] = {}
         run.recorder.flush()
-        self.recorded = Recorded(read_history(run.folder.history)[0])
-        self.succeeded = {pair.invoke.f for pair in self.recorded.pairs if pair.type == "ok"}
+        self.recorded, _ = read_run_history(run.folder.history)
+        self.succeeded = {pair.invoke.f for pair in self.recorded.table.succeeded().examples()}
         # A subclass inherits `any_key`, but may generate other values.
-        values = (pair.invoke.value for pair in self.recorded.pairs)
+        values = (pair.invoke.value for pair in self.recorded.table.examples("key"))
         self.has_numbered_keys = run.workload.any_key and all(
             is_list(value, 2) and type(value[0]) is int for value in values
         )

@@ -77,13 +77,13 @@ async def _await_single_leader(run: RunContext, examiner: Examiner) -> None:
 def _final_reads(run: RunContext, examiner: Examiner) -> list[Op]:
     """Return the distinct final operations that only read, so that a drain is never repeated."""
     first = examiner.recorded.final_index
-    final = [] if first is None else examiner.recorded.history[first:]
+    final = () if first is None else examiner.recorded.table.between("call", first)
     # A kind of read that never succeeded is more likely missing in the client than refused.
     kinds = examiner.succeeded.intersection(run.workload.reads)
     distinct = {
         (op.f, repr(op.value)): op
-        for op in final
-        if op.type == "invoke" and op.f in kinds and op.node is None
+        for op in (pair.invoke for pair in final)
+        if op.f in kinds and op.node is None
     }
     return list(distinct.values())
 
@@ -110,7 +110,9 @@ class _ShardReader:
         self._reads = [_Read(op) for op in reads]
         self._is_recorded = all_nodes_serve(run)
         by_name = (
-            p.outcome.node for p in examiner.recorded.pairs if p.invoke.node and p.type == "ok"
+            p.outcome.node
+            for p in examiner.recorded.table.examples()
+            if p.invoke.node and p.type == "ok"
         )
         self._serving = set(shard.nodes if self._is_recorded else by_name)  # in any role
         self._primary = shard.primary

@@ -47,7 +47,7 @@ class _Failure(NamedTuple):
 
 async def retry_stuck_operations(run: RunContext, examiner: Examiner) -> dict[str, str]:
     """Return a problem, by node, if an operation still fails with its error at the deadline."""
-    stuck = _last_failures(examiner.recorded.primary_pairs, by_node=all_nodes_serve(run))
+    stuck = _last_failures(examiner.recorded.primary_table, by_node=all_nodes_serve(run))
     problems: dict[str, str] = {}
     async for _ in examiner.rounds():
         for route, last in list(stuck.items()):

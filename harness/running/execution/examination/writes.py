@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from harness.checkers.health.recovery import last_fault_end, may_have_written
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op
+from harness.history.table import OperationTable
 from harness.running.context import RunContext
 from harness.running.execution.examination.examiner import (
     Examiner,
@@ -42,15 +43,13 @@ async def examine_writes(run: RunContext) -> None:
         is_proof = examiner.has_numbered_keys
         if has_probe and not is_proof:
             return
-        writes = [p for p in examiner.recorded.pairs if p.invoke.f not in run.workload.reads]
-        succeeded = [p.invoke for p in writes if p.type == "ok" and _wrote(run, p.outcome)]
-        succeeded = [op for op in succeeded if not op.f.startswith("cas")]  # needs an existing key
+        writes = examiner.recorded.table.where(lambda p: p.invoke.f not in run.workload.reads)
+        # The lowest numbers are ordinary keys, whereas high ones can have a special meaning.
+        succeeded = _first_writes(run, writes, key_of if is_proof else lambda op: 0)
         if not succeeded:
             return
-        # The lowest numbers are ordinary keys, whereas high ones can have a special meaning.
-        used = {key_of(p.invoke) for p in writes} if is_proof else set()
+        used = {key_of(p.invoke) for p in writes.examples("key")} if is_proof else set()
         unused = (key for key in itertools.count() if key not in used)
-        succeeded.sort(key=lambda op: key_of(op) if is_proof else 0)
         writer = _Writer(run, examiner, succeeded, unused)
         problems = await writer.write_everywhere()
         if is_proof and not (problems or has_probe):
@@ -61,10 +60,21 @@ async def examine_writes(run: RunContext) -> None:
         # A repeated write may be refused as a duplicate. That is no concern if writes still worked.
         healed = last_fault_end(examiner.recorded) or 0
         for where, problem in problems.items():
-            recent = [p.done for p in writes if p.done and p.invoke.time >= healed]
+            recent = [p.done for p in writes.between("began", healed) if p.done]
             there = [done for done in recent if done.node == where or not all_nodes_serve(run)]
             if not there or there[-1].type != "ok":
                 examiner.note_blind_spot(where, problem)
+
+
+def _first_writes(run: RunContext, writes: OperationTable, rank: Callable[[Op], int]) -> list[Op]:
+    """Return the first effective write of each kind, ordered by its key's rank and then by time."""
+    found: list[Op] = []
+    for f, of_kind in writes.succeeded().groups(lambda p: p.invoke.f).items():
+        if not f.startswith("cas"):  # which needs an existing key
+            by_rank = of_kind.groups(lambda p: rank(p.invoke), by="key")
+            ordered = (pair for each in sorted(by_rank) for pair in by_rank[each])
+            found += itertools.islice((p.invoke for p in ordered if _wrote(run, p.outcome)), 1)
+    return sorted(found, key=lambda op: (rank(op), op.index))
 
 
 def _wrote(run: RunContext, done: Op) -> bool:
@@ -78,9 +88,7 @@ class _Writer:
         self, run: RunContext, examiner: Examiner, succeeded: list[Op], keys: Iterator[int]
     ) -> None:
         self._run, self._examiner, self._keys = run, examiner, keys
-        self._examples: dict[str, Op] = {}
-        for op in succeeded:
-            self._examples.setdefault(op.f, op)
+        self._examples = {op.f: op for op in succeeded}
 
     async def write_everywhere(self) -> dict[str, str]:
         """Return the problems that remain at the deadline, by node or shard."""
