@@ -14,6 +14,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from operator import attrgetter
 from typing import Final, Literal, Protocol, TypeVar, overload
 
+from harness.errors import HistoryError
 from harness.history.columns import OPEN
 from harness.history.operations import Op, Pair
 from harness.native import _core
@@ -63,7 +64,10 @@ class _PairList:
 
     def column(self, name: Number | Aspect) -> memoryview:
         if name not in self._columns:
-            self._columns[name] = memoryview(array("q", self._items(name)))
+            try:
+                self._columns[name] = memoryview(array("q", self._items(name)))
+            except OverflowError as e:
+                raise HistoryError("a time or an index in the history exceeds 63 bits") from e
         return self._columns[name]
 
     def _items(self, name: Number | Aspect) -> Iterable[int]:

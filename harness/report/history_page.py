@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 from harness.checkers.health.performance import MIN_OPS_PER_WINDOW, series
 from harness.checkers.verdict import Verdict
 from harness.checkers.witness import Witness, strongest_satisfied_models, witness_size
+from harness.history.columns import OPEN
 from harness.history.recorded import Recorded
 from harness.history.timestamps import has_real_timestamps
 from harness.report.drawings import charts
@@ -82,6 +83,7 @@ def _history_section(checked: CheckedHistory, folder: str) -> Mapping[str, Any]:
     details = {name: value for name, value in evidence.items() if name != "models"}
     pairs = recorded.pairs
     timed = has_real_timestamps(recorded.history)
+    fits_columns = all(abs(op.time) < OPEN for op in recorded.history)
     label = "error" if checked.failed else VERDICT_NAMES[verdict.valid]
     counts: dict[str, dict[str, int]] = {}
     for p in pairs:
@@ -106,6 +108,6 @@ def _history_section(checked: CheckedHistory, folder: str) -> Mapping[str, Any]:
         "tables": evidence_tables(details),
         "counts": counts,
         "still": charts.static_chart(series(pairs))
-        if timed and len(pairs) >= MIN_OPS_PER_WINDOW
+        if timed and fits_columns and len(pairs) >= MIN_OPS_PER_WINDOW
         else None,
     }

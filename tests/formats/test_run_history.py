@@ -10,6 +10,7 @@ import pytest
 
 from harness import Run, Spec, pipeline
 from harness.checkers.health.outages import long_gaps
+from harness.cli.commands import run_command
 from harness.errors import HistoryError
 from harness.formats import run_history
 from harness.formats.run_history import ScannedRows, ScannedRun, read_run_history
@@ -85,6 +86,15 @@ def test_a_damaged_history_is_read_or_refused_as_by_the_python_reader(tmp_path: 
         else:
             recorded, reported = read_run_history(path)
             assert (recorded.history, reported) == (history, warnings)
+
+
+def test_times_beyond_63_bits_are_refused_in_a_run_but_not_in_a_file(tmp_path: Path) -> None:
+    ops = [Op(i, 2**63 + i, "ok" if i % 2 else "invoke", 0, "read", 1) for i in range(240)]
+    ops[0].f = ops[1].f = "write"
+    (path := tmp_path / "h.jsonl").write_bytes(b"".join(encode(op) + b"\n" for op in ops))
+    with pytest.raises(HistoryError, match="63 bits"):
+        read_run_history(path)[0].table.latencies()
+    assert run_command(["check", "--model", "register", str(path), f"--report={path}.html"]) == 0
 
 
 def test_long_gaps_are_those_between_neighbours() -> None:
