@@ -1,5 +1,7 @@
 """The verdicts that follow from the recorded events of a differential run."""
 
+from functools import partial
+
 import pytest
 
 from harness.history import events
@@ -9,6 +11,7 @@ from harness.history.recorded import Recorded
 from harness.redis.differential.checker import CHECKS, SUBJECTS, NoMismatches
 
 ALL = dict.fromkeys(SUBJECTS, 3)
+totals_of = partial(RoundsCompared, occurred={})
 
 
 def verdict(check: str, *payloads):
@@ -20,34 +23,43 @@ def verdict(check: str, *payloads):
 
 @pytest.mark.parametrize("check", CHECKS)
 def test_valid_needs_completed_comparisons(check: str) -> None:
-    assert verdict(check, RoundsCompared(compared=ALL)).valid is True
-    timed_out = RoundsCompared(compared=ALL, problems={CHECKS[check][0]: "timeout"})
-    for payloads in ([], [RoundsCompared()], [timed_out]):
+    assert verdict(check, totals_of(compared=ALL)).valid is True
+    timed_out = totals_of(compared=ALL, problems={CHECKS[check][0]: "timeout"})
+    for payloads in ([], [totals_of()], [timed_out]):
         found = verdict(check, *payloads)
         assert (found.valid, found.judged) == ("unknown", True)
 
 
 @pytest.mark.parametrize("check", CHECKS)
 def test_a_run_without_any_comparison_is_unknown(check: str) -> None:
-    found = verdict(check, RoundsCompared(omitted=dict.fromkeys(SUBJECTS, "no scratch servers")))
+    found = verdict(check, totals_of(omitted=dict.fromkeys(SUBJECTS, "no scratch servers")))
     assert (found.valid, found.judged) == ("unknown", True)
     assert "no comparison at all" in found.why
     assert "no scratch servers" in found.why
 
 
 def test_one_unsupported_check_does_not_decide_the_run() -> None:
-    totals = RoundsCompared(compared={"replica": 1}, omitted=dict.fromkeys(SUBJECTS, "no DEBUG"))
+    totals = totals_of(compared={"replica": 1}, omitted=dict.fromkeys(SUBJECTS, "no DEBUG"))
     assert not verdict("persistence", totals).judged
 
 
-def test_known_differences_are_named() -> None:
-    totals = RoundsCompared(compared=ALL, known={"b (redis 2)": 1, "a (redis 1)": 1})
-    assert "2 known differences: a and b (see known_bugs" in verdict("replication", totals).why
+def test_a_known_bug_is_named_by_the_check_in_which_it_occurred() -> None:
+    occurred = {"replies": {"b (redis 2)": 1, "a (redis 1)": 1}}
+    totals = totals_of(compared=ALL, occurred=occurred, avoided_bugs={"c (redis 3)": 1})
+    assert "excused 2 known bugs: a and b (see known_bugs" in verdict("semantics", totals).why
+    evidence = verdict("replication", totals).evidence
+    assert (evidence.get("known_bugs"), evidence["avoided_bugs"]) == (None, {"c (redis 3)": 1})
+
+
+def test_a_run_of_release_0_4_retains_its_verdict() -> None:
+    totals = RoundsCompared(compared={"replica": 1}, known={"a (redis 1)": 1})
+    assert "excused or avoided 1 known bug: a" in verdict("replication", totals).why
+    assert not verdict("semantics", totals).judged
 
 
 def test_unsupported_comparisons_are_named() -> None:
     omitted = dict.fromkeys({*CHECKS["persistence"]} - {"restore"}, "no DEBUG")
-    found = verdict("persistence", RoundsCompared(compared={"restore": 1}, omitted=omitted))
+    found = verdict("persistence", totals_of(compared={"restore": 1}, omitted=omitted))
     assert found.valid is True
     assert "not checked: reloaded RDB" in found.why
 
@@ -59,7 +71,7 @@ def test_a_mismatch_violates_exactly_one_check(comparison: str, reproduced: int)
     found = MismatchFound(
         mismatch=mismatch, at=0, script=["SPOP k"], trials=10, reproduced=reproduced
     )
-    verdicts = [verdict(check, found, RoundsCompared(compared=ALL)) for check in CHECKS]
+    verdicts = [verdict(check, found, totals_of(compared=ALL)) for check in CHECKS]
     (failed,) = [each for each in verdicts if each.valid is not True]
     (finding,) = failed.evidence["findings"]
     assert finding["reproduction"] == (["SPOP k"] if reproduced else [])
@@ -67,7 +79,7 @@ def test_a_mismatch_violates_exactly_one_check(comparison: str, reproduced: int)
 
 
 def test_the_verdict_names_discarded_comparisons_and_missing_commands() -> None:
-    totals = RoundsCompared(compared=ALL, discarded=2, not_generated=["MIGRATE"])
+    totals = totals_of(compared=ALL, discarded=2, not_generated=["MIGRATE"])
     why = verdict("replication", totals).why
     assert "discarded 2 comparisons" in why
     assert "not generated: MIGRATE" in why
