@@ -252,7 +252,7 @@ class ScenarioGenerator:
             keys = list(dict.fromkeys(keys))
         timeout_ms = TIMEOUT_MS if is_timed and chance(rng, 80) else 0
         then = "PING" if chance(rng, 25) else ""
-        if then and chance(rng, 4):  # rare, because a missing reply takes seconds to prove
+        if then and chance(rng, 2):  # rare, because a missing reply takes seconds to prove
             then = LONG_COMMAND
         if waits and type != "stream":
             then = self._wait_command(1)
