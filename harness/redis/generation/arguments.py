@@ -47,6 +47,7 @@ _INDEXES: Final = (
 _END_INDEXES: Final = (pool("-1 -1 -1 -2 0 1 2 5 70"), _INDEXES[1])
 _ARRAY_INDEXES: Final = (pool("0 1 2 3 5 8 20"), pool("255 256 4095 4096 5000 -1"))
 _OFFSETS: Final = (pool("0 0 1 2 7 8 15 44 100 300"), (*pool("-1 1023 5000"), b"%d" % 2**62))
+_FLOAT_INCREMENTS: Final = pool("0 1 0.5 2.25 -1.5 0.125 0.1 0.7")
 _SCORE_LIMITS: Final = pool("-0 1e308 -1e308 1e-20 9007199254740993 9223372036854775807")
 _DISTANCES: Final = (pool("100 300 20000 300000"), pool("0 -1 1 40000000"))
 _JSON: Final = ((b'{"a":1}', b'{"a":"b","c":[2]}', b"{}"), (b"", b"{"))
@@ -167,7 +168,7 @@ class Arguments:
         return self._choose(self._prefer("elements", 0.9, [self._for_value(argument)]))
 
     def _for_member(self, argument: Argument) -> bytes:
-        share = 0.3 if "ADD" in self._name or "SET" in self._name else 0.8
+        share = 0.4 if "ADD" in self._name or "SET" in self._name else 0.8
         return self._choose(self._prefer("elements", share, self._values.members))
 
     def _for_element(self, argument: Argument) -> bytes:
@@ -179,7 +180,7 @@ class Arguments:
 
     def _for_increment(self, argument: Argument) -> bytes:
         if argument.type == "double" or self._name == "ZINCRBY":
-            return self._choose(FLOATS, BOUNDARY_FLOATS)
+            return self._choose(_FLOAT_INCREMENTS, BOUNDARY_FLOATS)
         return self._choose(INTEGERS, BOUNDARY_INTEGERS)
 
     def _for_count(self, argument: Argument) -> bytes:

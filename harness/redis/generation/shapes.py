@@ -18,7 +18,7 @@ Shape = list[bytes | int | Argument]
 _COUNT_ARGUMENTS: Final = ("numkeys", "numfields", "numids", "num-vertices")
 _OPTION_SHARES: Final = (0.0, 0.2, 0.5, 0.8)
 _BLOCK_SHARES: Final = (0.0, 0.4, 0.8, 0.9)  # higher, because a block may contain further options
-_REPEATS: Final = (1, 1, 1, 2, 2, 3, 4)
+REPEATS: Final = (1, 1, 1, 2, 2, 3, 4)
 _ATTEMPTS: Final = 4
 
 
@@ -26,11 +26,15 @@ class Shapes:
     """Generates shapes. Each option keeps one random probability, which may be zero.
 
     Args:
+        repeats: The candidate numbers of repetitions of a variadic argument.
         disorder_share: The share of the shapes with shuffled and repeated options.
     """
 
-    def __init__(self, rng: random.Random, disorder_share: float = 0.0) -> None:
+    def __init__(
+        self, rng: random.Random, repeats: Sequence[int] = REPEATS, disorder_share: float = 0.0
+    ) -> None:
         self._rng = rng
+        self._repeat_counts = repeats
         self._shares: dict[int, float] = {}
         self._disorder_share = disorder_share
         self._shape: Shape = []
@@ -95,7 +99,7 @@ class Shapes:
         shape, name = self._shape, argument.name.lower()
         if name == "weight" or (name == "id" and b"STREAMS" in shape):
             return self._key_count
-        count = 1 if b"NOT" in shape or b"INCR" in shape else pick(self._rng, _REPEATS)
+        count = 1 if b"NOT" in shape or b"INCR" in shape else pick(self._rng, self._repeat_counts)
         if b"BYPOLYGON" in shape:
             count += 2
         if argument.type == "key":

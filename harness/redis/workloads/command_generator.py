@@ -15,7 +15,7 @@ from harness.history.columns import freeze
 from harness.redis.command_table import WHOLE_KEY_READS
 from harness.redis.generation.arguments import Arguments
 from harness.redis.generation.docs import CommandDoc
-from harness.redis.generation.shapes import Shapes
+from harness.redis.generation.shapes import REPEATS, Shapes
 from harness.redis.generation.values import CONSUMERS, STRING_KINDS, chance, kinds_for, pick
 from harness.redis.workloads.command_values import (
     ADDING_COMMANDS,
@@ -40,12 +40,17 @@ OTHER_TYPE, ABSENT_KEY, TOO_FEW_ARGUMENTS, TOO_MANY_ARGUMENTS, INVALID_VALUE = I
 CORRUPTION_ATTEMPTS: Final = 4
 KEY_PLACEHOLDER: Final = "a key"
 # How many random argument lists to try until the command changes or returns data.
-EFFECT_ATTEMPTS: Final = 12
+EFFECT_ATTEMPTS: Final = 10
 ADDING_PERCENT: Final = 25  # share of the writes that are chosen from the commands that add data
 # Share of the writes that would change nothing which are replaced by a command that adds data.
 REPLACE_INEFFECTIVE_PERCENT: Final = 80
 # Share of the commands that get boundary values, and the probability of each such value in them.
 BOUNDARY_PERCENT, BOUNDARY_SHARE = 20, 0.5
+# Sets need several members and keys in order to overlap. A read of several streams usually fails,
+# because one of them lacks the consumer group.
+REPEATS_BY_GROUP: Final = {
+    "set": (1, 2, 2, *[3] * 9), "sorted-set": (1, 2, 2, 3, 3, 5), "stream": (1, 1, 1, 2),
+}  # fmt: skip
 TIMEOUT_MS: Final = 10  # of blocking commands
 INVALID_PERCENT: Final = 10  # share of all commands that are made invalid
 # Share of the writes whose key is read next. After an invalid call, it is always read.
@@ -160,8 +165,7 @@ class CommandGenerator:
         }
         by_name = {name_of(c): c for c in commands}
         self._adding = [by_name[name] for name in ADDING_COMMANDS if name in by_name] or commands
-        # Options such as NOACK and MAXLEN would undo the state that these calls are to prepare.
-        self._plain = {name: _without_options(c) for name, c in by_name.items()}
+        self._by_name = by_name
 
     def generate(
         self, rng: random.Random, known: Any, names: Sequence[str], *,
@@ -185,9 +189,9 @@ class CommandGenerator:
                 if self._is_understood(args, context):
                     return GeneratedCommand(args, None if reads else self._model.keys_of(args)[0])
         candidate = self._find_effective_call(command, rng, context)
-        for prerequisite in map(self._plain.get, PREREQUISITES.get(name_of(command), ())):
+        for prerequisite in map(self._by_name.get, PREREQUISITES.get(name_of(command), ())):
             if prerequisite and candidate and not (candidate.effect or is_invalid):
-                command = prerequisite
+                command = _without_options(prerequisite)  # NOACK or MAXLEN would undo the state
                 candidate = self._find_effective_call(command, rng, context)
         # A write usually has no effect because its keys are empty, so add data of that kind.
         if (
@@ -245,6 +249,9 @@ class CommandGenerator:
         for args, key_kind in self._calls(command, rng, context, kind):
             if self._model.dry_run(context.known, args, context.time_ms).effect:
                 return CandidateCall(args, key_kind, effect=True)
+            is_empty = not any(map(context.keys.contents_of, context.keys.of(key_kind)))
+            if fallback and is_empty and fallback.kind == key_kind:
+                break  # other arguments will hardly help without data
             fallback = fallback or CandidateCall(args, key_kind, effect=False)
         return fallback
 
@@ -258,14 +265,19 @@ class CommandGenerator:
         """
         times = LONG_TTLS if command.group == "hash" and not self._expire_fields else context.times
         values = ModelValues(rng, self._model, context.keys, times)
+        kinds, repeats = key_kinds_for(command), REPEATS_BY_GROUP.get(command.group, REPEATS)
+        tried: list[list[bytes]] = []
         for _ in range(EFFECT_ATTEMPTS):
             values.boundary_share, values.boundary_count = boundary_share, 0
-            key_kind = kind or pick(rng, key_kinds_for(command))
-            arguments = Arguments(values, command, key_kind, Shapes(rng).generate(command))
-            args = list(map(to_word, arguments.generate(TIMEOUT_MS)))
-            is_wanted = values.boundary_count or not boundary_share
-            if is_wanted and self._model.may_support(args, context.keys.names):
-                yield args, key_kind
+            key_kind, shape = kind or pick(rng, kinds), Shapes(rng, repeats).generate(command)
+            call = Arguments(values, command, key_kind, shape).generate(TIMEOUT_MS)
+            tried.append(call)
+            if tried.count(call) > 2:
+                return  # the command has few different calls
+            if tried.count(call) == 1 and (values.boundary_count or not boundary_share):
+                args = list(map(to_word, call))
+                if self._model.may_support(args, context.keys.names):
+                    yield args, key_kind
 
     def _invalid_call(
         self, args: list[Word], first: int, rng: random.Random, context: GenerationContext
@@ -363,7 +375,7 @@ class CommandGenerator:
         keys = KeyPool(names, lambda name: self._model.contents(known, name, time_ms))
         command_names, lengths = DRAINING_STAGES[stage]
         candidates = []
-        for command in filter(None, map(self._plain.get, command_names)):
+        for command in filter(None, map(self._by_name.get, command_names)):
             key = keys.of(command.group)[0]
             if (contents.length if (contents := keys.contents_of(key)) else 0) in lengths:
                 candidates.append((command, key))

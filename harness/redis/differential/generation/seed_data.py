@@ -76,4 +76,9 @@ def _stream_commands(values: Values, key: bytes, size: int) -> list[Command]:
             commands.append((b"XGROUP", b"CREATE", key, group, b"0"))
             if values.rng.random() < share:
                 commands.append((b"XREADGROUP", b"GROUP", *reader, b"STREAMS", key, b">"))
+    if values.rng.random() < 0.3:  # gaps, above all at either end, take other code paths
+        entry_id = commands[values.rng.choice((0, size // 2, size - 1, size - 1))][2]
+        commands.append((b"XDEL", key, entry_id))
+    if values.rng.random() < 0.1:
+        commands.append((b"XTRIM", key, b"MAXLEN", b"%d" % values.rng.randrange(size)))
     return commands
