@@ -381,6 +381,14 @@ INFINITE_INCREMENT: Final = _reply_bug(
     commands=("HINCRBYFLOAT",),
     trigger=lambda command, _: command[-1].endswith("INF"),
 )
+UNCHECKED_FIELDS_KEYWORD: Final = _reply_bug(
+    id="unchecked-fields-keyword",
+    summary="some commands for hash fields accept any argument in place of FIELDS",
+    reference="observed in Valkey 9.1.0",
+    versions={"valkey": "9.0..9.2"},
+    commands=("HGETDEL", "HPERSIST", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"),
+    trigger=lambda command, _: len(command) > 4 and command[2] != "FIELDS",
+)
 UNCHECKED_BIT_RANGE: Final = _reply_bug(
     id="unchecked-bit-range",
     summary="BITCOUNT and BITPOS accept invalid arguments if the key is absent",

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Mapping, Sequence
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any
 
 import msgspec
@@ -455,7 +455,7 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
             and group % MULTI_SLOT_GROUP_PERIOD == MULTI_SLOT_GROUP_PERIOD - 1
         )
         tag = f"{group}:" if spans_slots else f"{{{group}}}"
-        return tuple(f"{self.options.prefix}{tag}{k}" for k in range(KEYS_PER_GROUP))
+        return _numbered_keys(self.options.prefix + tag)
 
     def final(self) -> Generator | None:
         """Read the type of every key, and the full state of the newest groups of keys."""
@@ -529,6 +529,11 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
             return False if op.f == "read" else None
         always = args[0] in ALWAYS_WRITE or (args[0] == "SET" and len(args) == 3)
         return True if always and not isinstance(reply, list | tuple) else None
+
+
+@lru_cache
+def _numbered_keys(prefix: str) -> tuple[str, ...]:
+    return tuple(f"{prefix}{k}" for k in range(KEYS_PER_GROUP))
 
 
 def _has_short_ttls(group: int) -> bool:

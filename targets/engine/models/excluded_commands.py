@@ -99,6 +99,10 @@ def has_several_outcomes(name: str, words: Sequence[Any]) -> bool:
         return True
     if "BLOCK" in words and (name == "XREADGROUP" or "$" in words or "+" in words):
         return True  # the command does not take effect at a single instant
+    if "BLOCK" in words and "STREAMS" in words:
+        streams = words[words.index("STREAMS") + 1 :]
+        if any(streams.count(key) > 1 for key in streams[: len(streams) // 2]):
+            return True  # the reply for a repeated stream depends on whether the client blocked
     if name == "ZADD":  # only expiry times are too uncertain to compare
         given -= {"GT", "LT"}
     if name == "SET" or name.startswith("BITFIELD"):
