@@ -334,7 +334,7 @@ def require_single_value(
     "env_options",
     multiple=True,
     metavar="NAME=VALUE",
-    help="Set an option of a custom environment. Can be repeated.",
+    help="Set an option of the environment. Can be repeated.",
 )
 @BINARY_OPTION
 @click.option(

@@ -163,7 +163,7 @@ def test_no_generated_file_is_committed() -> None:
 
 
 def test_links_between_documents_resolve() -> None:
-    for path in [ROOT / "README.md", *ROOT.glob("[a-z]*/*.md")]:
+    for path in [ROOT / "README.md", *ROOT.glob("[a-z]*/*.md"), *ROOT.glob("docs/*/*.md")]:
         for target in re.findall(r"\]\((?!https://)([^)#]+)\)", path.read_text()):
             assert (path.parent / target).exists(), f"{path}: {target}"
 
@@ -181,7 +181,7 @@ def test_every_test_that_a_document_names_exists() -> None:
     text = "".join(path.read_text() for path in ROOT.glob("tests/**/*.py"))
     known = set(re.findall(r"def (test_\w+)", text))
     known |= {path.stem for path in ROOT.glob("tests/**/test_*.py")}
-    for path in [*ROOT.glob("*.md"), *ROOT.glob("[bdt]*/*.md")]:
+    for path in [*ROOT.glob("*.md"), *ROOT.glob("[bdt]*/*.md"), *ROOT.glob("docs/design/*.md")]:
         prose = re.sub(r"```python\n.*?```", "", path.read_text(), flags=re.DOTALL)
         for named in re.findall(r"\btest_\w+", prose):
             assert any(each.startswith(named) for each in known), f"{path.name}: {named}"

@@ -1,6 +1,6 @@
 """Drivers: programs that send commands through an unmodified client library.
 
-They use the line protocol in docs/guides/drivers.md, as a user's own driver does. They import
+They use the protocol in docs/reference/driver-protocol.md, as a user's driver does. They import
 nothing from the harness, so that they can run with the user's version of the library.
 """
 

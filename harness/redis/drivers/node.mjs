@@ -3,7 +3,7 @@
 //
 //     node harness/redis/drivers/node.mjs ioredis
 //
-// See docs/guides/drivers.md for the line protocol. The library is loaded from the working directory.
+// See docs/reference/driver-protocol.md. The library is loaded from the working directory.
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { createInterface } from "node:readline";

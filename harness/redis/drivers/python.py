@@ -1,7 +1,7 @@
 """A driver that sends commands through redis-py or valkey-glide, constructed as in their READMEs.
 
-Run it as `python harness/redis/drivers/python.py redis-py`. See docs/guides/drivers.md for the
-protocol.
+Run it as `python harness/redis/drivers/python.py redis-py`. The protocol is in
+docs/reference/driver-protocol.md.
 """
 
 from __future__ import annotations
