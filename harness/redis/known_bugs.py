@@ -516,7 +516,7 @@ REPEATED_STREAM: Final = KnownBug(
     id="repeated-stream",
     summary="a blocked read that names a stream twice waits for only one of its ids",
     reference=_WATCH_PAGE,
-    versions=_ALL_VERSIONS,
+    versions={"redis": "..7.2"},
 )
 STALE_KEY_ABORTS_WATCH: Final = KnownBug(
     id="stale-key-aborts-watch",

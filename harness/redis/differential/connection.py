@@ -16,10 +16,12 @@ from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.redis.client.parsers import parse_error
 from harness.redis.client.support import NotSent, is_missing
+from harness.redis.command_table import BLOCKING_POPS
 from harness.redis.resp import parse_tree
 
 READ_BYTES: Final = 1 << 18
 _LONG_INTEGER: Final = re.compile(rb":(\d{19,20})\r\n")
+_MAY_BLOCK: Final = frozenset(map(str.encode, (*BLOCKING_POPS, "WAIT", "WAITAOF")))
 END_MARK: Final = b"harness:end-of-pipeline"
 SECOND_MARK: Final = END_MARK + b"-2"
 _INCOMPLETE: Final = object()  # hiredis's default, False, is also a RESP3 reply
@@ -93,12 +95,17 @@ class Pipeline:
         )
 
     async def calls(self, *commands: Sequence[Any]) -> list[Any]:
-        """Send commands in one write; return their replies, with errors as exceptions."""
+        """Pipeline commands, and return their replies, with errors as exceptions."""
         if self._missing and any(map(self._is_missing, commands)):
             replies = iter(await self.calls(*(c for c in commands if not self._is_missing(c))))
             return [self._unsent(c) if self._is_missing(c) else next(replies) for c in commands]
-        await self.send(*commands)
-        return await self.receive(len(commands))
+        received: list[Any] = []
+        for end, command in enumerate(commands, 1):
+            # Some servers stall a pipeline behind a command that blocks (`STALLED_PIPELINE`).
+            if end == len(commands) or command[0] in _MAY_BLOCK or b"BLOCK" in command:
+                await self.send(*commands[len(received) : end])
+                received += await self.receive(end - len(received))
+        return received
 
     async def counted_calls(self, *commands: Sequence[Any]) -> list[Any]:
         """Like `calls`, but raise `ExtraReply` if the reply to a final ECHO is displaced.

@@ -152,8 +152,7 @@ class Lockstep:
             for key in keys:
                 for read in await self._reads_of(key):
                     await self._queue(read, command)
-        # Some servers stall a long pipeline behind a command that blocks (`STALLED_PIPELINE`).
-        if len(self._queued) >= PIPELINE_SIZE or "blocking" in COMMANDS.find(command).flags:
+        if len(self._queued) >= PIPELINE_SIZE:
             await self.flush()
 
     async def flush(self, pause_s: float = 0) -> None:

@@ -19,7 +19,7 @@ from harness.redis.resp import Command, Tree
 UNSPECIFIED: Final = (
     "DUMP", "RESTORE", "OBJECT", "MEMORY", "DBSIZE", "RANDOMKEY", "PFDEBUG", "XADD *", "XADD ~",
     "XTRIM ~", "COPY DB", "XADD IDMP", "XADD IDMPAUTO", "XNACK",
-    "XCLAIM LASTID", "INCREX BYFLOAT",
+    "XCLAIM LASTID", "XIDMPRECORD", "INCREX BYFLOAT",
     "XGROUP ENTRIESREAD", "XSETID ENTRIESADDED", "XSETID MAXDELETEDID",
 )  # fmt: skip
 _SAMPLES: Final = (b"SPOP", b"SRANDMEMBER", b"HRANDFIELD", b"ZRANDMEMBER")
@@ -33,6 +33,7 @@ _LOCAL_FIELDS: Final = frozenset(
      b"active-time"}
 )  # fmt: skip
 _ARRAY, _INTEGER = b"*:"
+_MAX_COUNT_DIGITS: Final = 9
 _MAX_SHOWN_CHARS: Final = 200
 
 
@@ -53,7 +54,8 @@ def is_specified(command: Command) -> bool:
     name, options = name_of(command), [each for each in command[1:] if each.isupper()]
     if len(set(options)) < len(options) and not name.startswith(("BITFIELD", "LMOVE", "BLMOVE")):
         return False  # servers reject a repeated option, or use either of its values
-    if command[0] in _SAMPLES and len(command) > 3 and len(command[2]) > 18:
+    counts = command[2:-1] if command[0] in _SAMPLES else command[6:] * (name == "XAUTOCLAIM")
+    if any(len(each) > _MAX_COUNT_DIGITS for each in counts):
         return False  # patch releases have added limits
     if name.startswith("SORT"):  # the order of ties and of sets is arbitrary, and ALPHA has locales
         is_alpha = b"ALPHA" in options

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.history.differential_events import Mismatch
 from harness.redis import known_bugs
-from harness.redis.command_table import BLOCKING_POPS, DATABASE_WRITES
+from harness.redis.command_table import DATABASE_WRITES
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of
 from harness.redis.differential.comparisons import Outcome
 from harness.redis.differential.connection import Pipeline, Rejected
@@ -31,7 +31,6 @@ from harness.redis.version import Version
 SEPARATOR: Final = b"harness:separator"  # a channel that delimits the messages of one command
 INVALIDATIONS: Final = b"__redis__:invalidate"
 _DATABASE_WIDE: Final = frozenset(map(str.encode, DATABASE_WRITES))
-_MAY_BLOCK: Final = frozenset(map(str.encode, (*BLOCKING_POPS, "WAIT", "WAITAOF")))
 _STORE: Final = re.compile(rb"(Z[A-Z]+|GEOSEARCH)?STORE(DIST)?")
 # PFCOUNT changes only a cache within the value, and PFDEBUG only its encoding.
 _EXEMPT: Final = CONTROL | {b"PFCOUNT", b"PFDEBUG"}
@@ -170,11 +169,7 @@ async def _execute(
             start = len(commands)
             commands += probe.pipeline()
             spans.append((probe, slice(start, len(commands))))
-    replies: list[Any] = []
-    for end, command in enumerate(commands, 1):
-        if command[0] in _MAY_BLOCK:  # it ends its pipeline because of `STALLED_PIPELINE`
-            replies += await writer.calls(*commands[len(replies) : end])
-    replies += await writer.counted_calls(*commands[len(replies) :])
+    replies = await writer.counted_calls(*commands)
     return [(probe, replies[span]) for probe, span in spans]
 
 

@@ -100,12 +100,14 @@ def _limit_slice(o: _SortOptions, size: int) -> slice:
 def _parse_sort_weight(call: Call, arg: bytes | None) -> float:
     """Parse an element or its BY weight as a number, as C's strtod does.
 
-    None or an empty text is 0, and a NUL ends the text. Newer servers reject an empty text or a
-    NUL.
+    None or an empty text is 0, and a NUL ends the text. Newer servers reject an empty text, a
+    leading space or a NUL.
     """
     if arg is not None and arg[:1] in b"\0" and call.version.since((8, 8), (9, 1)):
         raise Error(NO_SCORE)
-    if arg is not None and (b"\0" in arg or arg[:1].isspace()) and call.version.since((8, 8)):
+    if arg is not None and arg[:1].isspace() and call.version.since((8, 0), (9, 1)):
+        raise Error(NO_SCORE)
+    if arg is not None and b"\0" in arg and call.version.since((8, 8)):
         raise Error(NO_SCORE)
     text = (arg or b"").partition(b"\0")[0].lstrip()
     return floating(text, NO_SCORE) if text else 0.0

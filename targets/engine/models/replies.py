@@ -6,6 +6,7 @@ removed: set order, error messages, locale, and counters that a restart resets.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 from typing import Any, Final
 
@@ -29,6 +30,7 @@ GEO_SEARCH_COMMANDS: Final = ("GEOSEARCH", "GEORADIUS", "GEORADIUS_RO", "GEORADI
 _UNREPLICATED_FIELDS: Final = ("entries-read", "lag", "consumers")
 # for these commands, 0 is a position and not "nothing"
 RANKS: Final = frozenset({"LPOS", "ZRANK", "ZREVRANK"})
+_LONG_DOUBLE_TEXT: Final = re.compile(r"-?(?=[0-9.]{17})[0-9]+(\.[0-9]+)?(e[-+][0-9]+)?")
 _EMPTY_REPLY_VALUES: Final = frozenset({None, 0, -1, -2, "", "0", "none", "matches", "len"})
 
 
@@ -75,6 +77,8 @@ def renormalize_reply(args: Sequence[Any], observed: Any) -> Any:
 
 def reply_agrees(name: str, expected: Any, observed: Any, slack_ms: int) -> bool:
     """Return whether a reply is the expected one. A TTL or expiry time may be `slack_ms` lower."""
+    if name.startswith(("Z", "BZ")):
+        return _equal_scores(expected, observed)
     if name not in TTL_REPLY_UNITS_MS:
         return bool(expected == observed)
     if name.startswith("H"):
@@ -88,6 +92,21 @@ def reply_agrees(name: str, expected: Any, observed: Any, slack_ms: int) -> bool
                 ttl_matches(name, *pair, slack_ms) for pair in zip(expected, observed, strict=True)
             )
     return ttl_matches(name, expected, observed, slack_ms)
+
+
+def _equal_scores(expected: Any, observed: Any) -> bool:
+    """Compare replies in which a score may have several correct texts.
+
+    Only a skiplist keeps the sign of zero, and fpconv may choose other last digits than Python.
+    """
+    if expected == observed:
+        return True
+    if type(expected) is type(observed) is tuple and len(expected) == len(observed):
+        return all(map(_equal_scores, expected, observed))
+    return all(
+        type(text) is str and (text in ("0", "-0") or _LONG_DOUBLE_TEXT.fullmatch(text))
+        for text in (expected, observed)
+    ) and float(expected) == float(observed)
 
 
 def equal_in_any_order(expected: Any, observed: Any) -> bool:

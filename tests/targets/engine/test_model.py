@@ -159,17 +159,22 @@ def sequential_history(*steps: tuple[int, str, list[str], Any]) -> History:
     return History(ops)
 
 
-def test_before_7_0_a_score_may_be_minus_zero() -> None:
-    for version, seen, accepted in (
-        ((6, 2), "-0", True),
-        ((6, 2), "0", True),
-        ((7, 0), "-0", False),
-    ):
-        model = CommandModel(Version("redis", version))
-        state = model.step(model.init(), "write", (("ZADD", "z", "-0", "a"), 1), True)
-        arguments = ("ZRANGE", "z", "0", "-1", "WITHSCORES")
-        after = model.step(state, "read", (arguments, ("a", seen)), True)
-        assert (after is not INCONSISTENT) is accepted
+@pytest.mark.parametrize(
+    ("server", "score", "seen", "accepted"),
+    [
+        ("redis 6.2", "-0", "-0", True),
+        ("redis 6.2", "-0", "0", True),
+        ("redis 7.0", "-0", "-0", True),  # in a skiplist
+        ("redis 7.0", "1", "1.0", False),
+        ("redis 8.8", "900719925474099.25", "900719925474099.3", True),
+        ("redis 8.8", "900719925474099.25", "900719925474099.4", False),
+    ],
+)
+def test_a_score_may_have_several_texts(server: str, score: str, seen: str, accepted: bool) -> None:
+    model = CommandModel.of(server)
+    state = model.step(model.init(), "write", (("ZADD", "z", score, "a"), 1), True)
+    after = model.step(state, "read", (("ZRANGE", "z", "0", "-1", "WITHSCORES"), ("a", seen)), True)
+    assert (after is not INCONSISTENT) is accepted
 
 
 def test_commands_whose_replies_differ_between_patch_releases_are_unsupported() -> None:
