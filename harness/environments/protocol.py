@@ -604,7 +604,11 @@ class Preloads(Environment, Protocol):
 @runtime_checkable
 class CanWatchFailpoints(Environment, Protocol):
     async def next_point(
-        self, is_chosen: Callable[[int], bool], named: str | None = None
+        self,
+        is_chosen: Callable[[int], bool],
+        named: str | Callable[[str], bool] | None = None,
+        *,
+        holds: bool = False,
     ) -> tuple[str, str]:
         """Wait until a process reaches a failpoint, and return the names of both.
 
@@ -614,7 +618,9 @@ class CanWatchFailpoints(Environment, Protocol):
         Args:
             is_chosen: Decides whether a hit counts, given how often the run reached the failpoint
                 before.
-            named: If set, only this failpoint counts.
+            named: If set, only this failpoint counts, or those whose names satisfy this predicate.
+            holds: Block the links from the process to its peers at the failpoint, until a grudge is
+                next applied. Otherwise the process can send messages before this call returns.
         """
         ...
 

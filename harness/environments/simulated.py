@@ -30,7 +30,7 @@ from harness.host import Address
 from harness.native._core import START_NS
 from harness.points import subscribe_to_marks
 from harness.simulation.disk import FSYNC_NS
-from harness.simulation.failpoints import WatchedPoints
+from harness.simulation.failpoints import NameFilter, WatchedPoints
 from harness.simulation.link import Delays
 from harness.simulation.process import Process
 from harness.simulation.trace import Trace
@@ -297,9 +297,12 @@ class SimulatedEnvironment:
     # --- failpoints
 
     async def next_point(
-        self, is_chosen: Callable[[int], bool], named: str | None = None
+        self, is_chosen: Callable[[int], bool], named: NameFilter = None, *, holds: bool = False
     ) -> tuple[str, str]:
-        return await self._points.next(is_chosen, named)
+        return await self._points.next(is_chosen, named, self._hold_messages if holds else None)
+
+    def _hold_messages(self, process: str) -> None:
+        self.world.network.extend_cut((process, peer) for peer in self.processes)
 
     # --- the trace
 

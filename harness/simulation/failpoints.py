@@ -5,10 +5,20 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable
+from typing import NamedTuple
 
 from harness.simulation.process import PROCESS
 
 HitFilter = Callable[[int], bool]
+NameFilter = str | Callable[[str], bool] | None
+
+
+class _Watch(NamedTuple):
+    """The arguments of a pending call of `WatchedPoints.next`."""
+
+    is_chosen: HitFilter
+    named: NameFilter
+    on_hit: Callable[[str], None] | None
 
 
 class WatchedPoints:
@@ -16,18 +26,21 @@ class WatchedPoints:
 
     def __init__(self) -> None:
         self._counts: Counter[str] = Counter()
-        self._watching: dict[asyncio.Future[tuple[str, str]], tuple[HitFilter, str | None]] = {}
+        self._watching: dict[asyncio.Future[tuple[str, str]], _Watch] = {}
 
-    async def next(self, is_chosen: HitFilter, named: str | None) -> tuple[str, str]:
+    async def next(
+        self, is_chosen: HitFilter, named: NameFilter, on_hit: Callable[[str], None] | None = None
+    ) -> tuple[str, str]:
         """Wait until a simulated process reaches a failpoint. Return the process and the failpoint.
 
         Args:
             is_chosen: Receives the number of earlier hits of a failpoint, and returns whether this
                 hit ends the wait.
-            named: The only failpoint to wait for, or None for any.
+            named: The only failpoint to wait for, a predicate on its name, or None for any.
+            on_hit: Called with the name of the process, before the process continues.
         """
         found: asyncio.Future[tuple[str, str]] = asyncio.get_running_loop().create_future()
-        self._watching[found] = is_chosen, named
+        self._watching[found] = _Watch(is_chosen, named, on_hit)
         try:
             return await found
         finally:
@@ -38,7 +51,10 @@ class WatchedPoints:
         process = PROCESS.get()
         if process is None:
             return
-        for found, (is_chosen, named) in self._watching.items():
-            if named in (None, point) and not found.done() and is_chosen(self._counts[point]):
+        for found, (is_chosen, named, on_hit) in self._watching.items():
+            matches = named(point) if callable(named) else named in (None, point)
+            if matches and not found.done() and is_chosen(self._counts[point]):
                 found.set_result((process.name, point))
+                if on_hit is not None:
+                    on_hit(process.name)
         self._counts[point] += 1

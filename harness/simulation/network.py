@@ -257,6 +257,10 @@ class SimulatedNetwork:
 
     # --- faults
 
+    def extend_cut(self, flows: Iterable[tuple[str, str]]) -> None:
+        """Partition further (source, sink) links, until the next call of `cut`."""
+        self.cut([*self._cuts, *flows])
+
     def cut(self, flows: Iterable[tuple[str, str]]) -> None:
         """Partition exactly these directed links. Heal all others, and send what they held back."""
         self._cuts = frozenset(flows)

@@ -91,6 +91,7 @@ def main(parts: Parts | None = None) -> None:
     gc.set_threshold(GC_THRESHOLD_OBJECTS)
     given = parse_arguments()
     parts = parts or Parts()
+    parts.append_bytes = given.append_bytes
     parts.secret = given.secret.encode(errors="surrogateescape")
     ensure_directory("--dir", given.dir, writes=given.role == "az")  # only an AZ writes there
     if given.snapshots is not None:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from harness.host import Address
 from targets.memorydb_py.log.interface import FIRST_SHARD
+from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX
 from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, format_slot_ranges, parse_slot_ranges
 
@@ -102,6 +103,8 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
         help="address of the object store process, to use instead of --snapshots")
     add("--every", type=int, default=100_000, metavar="ENTRIES",
         help="number of log entries between snapshots [%(default)s]")
+    add("--append-bytes", type=int, default=APPEND_BYTES_MAX, metavar="BYTES",
+        help="size at which a log replica stops adding records to a message [%(default)s]")
     add("--secret-file", type=Path, metavar="FILE",
         help="file with the shared secret that authenticates connections to the transaction log "
         f"and the object store [the environment variable {SECRET_ENV_VAR}]")
@@ -220,6 +223,8 @@ def validate_arguments(given: argparse.Namespace) -> None:
         given.slots = parse_slot_ranges(given.slots)
     except ValueError as e:
         raise ValueError(f"--slots {e}") from e
+    if not 1 <= given.append_bytes <= APPEND_BYTES_MAX:
+        raise ValueError(f"--append-bytes must be from 1 to {APPEND_BYTES_MAX}")
     if given.role == "az" and given.name not in given.azs:
         raise ValueError(
             "--az must list every replica of the transaction log, including the one being started, "

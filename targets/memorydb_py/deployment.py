@@ -23,6 +23,7 @@ from harness.host import Address, Host
 from harness.inputs.search_path import python_command
 from targets.control import ControlPath, parse_info_fields
 from targets.memorydb_py.configuration import Configuration
+from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR, Parts
@@ -170,6 +171,8 @@ class ProcessSpecs:
 
         argv = self._common_argv("az", name, [name, *(az for az in self._azs if az != name)])
         argv += self._shard_args()
+        if self._parts.append_bytes != APPEND_BYTES_MAX:  # earlier releases lack the flag
+            argv += ["--append-bytes", str(self._parts.append_bytes)]
         if create:
             argv.append("--create")
         node = self._env.processes[name]

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from harness.host import Host
 from targets.memorydb_py.log.client import LogClient
 from targets.memorydb_py.log.interface import TransactionLog
+from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX
 from targets.memorydb_py.log.service import AzSettings, serve_az
 
 if TYPE_CHECKING:
@@ -30,10 +31,11 @@ SECRET_ENV_VAR = "HARNESS_LOG_SECRET"  # the shared secret of the log
 class Parts:
     """A factory for a shard's components. Subclass it to use another engine or log.
 
-    `secret` is the shared secret of the log.
+    `secret` is the shared secret of the log. See `AzSettings` for `append_bytes`.
     """
 
     secret = b""
+    append_bytes = APPEND_BYTES_MAX
 
     def engine(self, host: Host) -> Engine:
         """Return a new, empty engine for a node, the snapshotter or the audit."""
@@ -61,7 +63,14 @@ class Parts:
         folder: str = "the disk",
     ) -> None:
         """Run an AZ that hosts `logs`. See `AzSettings` for the arguments."""
-        settings = AzSettings(azs=azs, logs=logs, create=create, secret=self.secret, folder=folder)
+        settings = AzSettings(
+            azs=azs,
+            logs=logs,
+            create=create,
+            secret=self.secret,
+            folder=folder,
+            append_bytes=self.append_bytes,
+        )
         await serve_az(host, settings)
 
     def node(

@@ -118,6 +118,7 @@ class MemoryDB(OperatorCommands):
         self.control = ControlPath(env, options.credentials, keep=True)
         if isinstance(env, CanStart):
             configuration = parse_configuration(options, nodes=len(env.nodes))
+            self.parts.append_bytes = configuration.append_bytes
             if not env.simulated:
                 self.parts.secret = secrets.token_hex(16).encode()
             declare_auxiliary_processes(env, self.azs, snapshots=configuration.snapshots > 0)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from harness.hunting import Hunting, HuntScenario, TimeScale
 
 TWO_SHARDS, THREE_SHARDS = {"shards": "2"}, {"shards": "3"}
@@ -38,6 +40,36 @@ REPLICAS_STAY_AVAILABLE = {**STAYS_AVAILABLE, "write_concern": "wait=2"}
 DIALOGUES, REGISTER, COUNTER = ("dialogues",), ("register",), ("counter",)
 DIALOGUES_AND_REGISTER = (*DIALOGUES, *REGISTER)
 
+# Many recoveries of the log. One node with few clients keeps these long runs cheap.
+MANY_ELECTIONS = {
+    "rate": 20.0,
+    "concurrency": 5,
+    "interval_s": 6.0,
+    "rest_s": 1.5,
+    "time_limit_s": 31.0,
+}
+_log_scenario = partial(HuntScenario, nodes=1, workloads=COUNTER * 4, exclusive=True)
+LOG_RECOVERY = (
+    # Candidates of one term overlap while voters restart, which briefly leaves only one AZ.
+    _log_scenario(
+        nemesis='chase:how=pause:isolate_at=["AZ became"]:restart_at=["granted its vote"]',
+        options=NO_SNAPSHOTS,
+        paced={**MANY_ELECTIONS, "beyond_tolerance": True},
+    ),
+    # Consecutive leaders replicate only a part of their logs.
+    _log_scenario(
+        nemesis='chase:how=partition:isolate_at=["became the leader","quorum"]:restart_at=[]',
+        options={**NO_SNAPSHOTS, "append-bytes": "1"},
+        paced=MANY_ELECTIONS,
+    ),
+    # Between power failures, the log has time to be trimmed and to start a new segment.
+    _log_scenario(
+        nemesis="power-all",
+        options=FREQUENT_SNAPSHOTS,
+        paced={**MANY_ELECTIONS, "interval_s": 0.1, "rest_s": 2.0, "time_limit_s": 20.0},
+    ),
+)
+
 HUNTING = Hunting(
     # Register reads reveal the most bugs. Multi-key reads reveal bugs that single-key reads cannot.
     workloads=(
@@ -56,6 +88,7 @@ HUNTING = Hunting(
     ),
     trials=(
         HuntScenario(nemesis="cut-and-kill"),
+        *LOG_RECOVERY,
         # Slow commits widen the window in which a client could see uncommitted data.
         HuntScenario(
             nemesis="slow-disk",
@@ -295,6 +328,8 @@ HUNTING = Hunting(
     options={"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"},
     lacks=frozenset({"blocking", "differential"}),  # they need DEBUG and several databases
     never_with={"engine-version": ("move-slots", "move-and-kill")},  # old engines refuse migrations
+    # A chase may stop a process that another fault is starting or waiting for.
+    partners={"chase": ("slow", "slow-disk")},
     # Leases guarantee nothing while the primary's clock is frozen, so such a run proves nothing.
     fault_parameters={"clock-freeze": {"victim": "replica 1"}},
     pace=TimeScale(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),

@@ -16,6 +16,8 @@ from targets.memorydb_py.log.raft.leader import Leader
 from targets.memorydb_py.log.serving.feeds import EntryFeed, EntryFeeds
 from targets.memorydb_py.log.serving.requests import ConditionalAppends
 from targets.memorydb_py.log.session.requests import PendingRequests
+from targets.memorydb_py.log.storage.meta import MetaFile
+from targets.memorydb_py.log.storage.segments import Segments
 from targets.memorydb_py.log.store import Store
 
 BUGS = Bugs()
@@ -126,3 +128,29 @@ def damaged_records_forgotten(
     if is_new_enough and not right(terms, vote):
         hit()
     return is_new_enough
+
+
+@BUGS.replaces(MetaFile, "load")
+def vote_forgotten(right: OriginalMethod, hit: Hit, file: MetaFile) -> None:
+    """A log replica forgets its vote when it restarts, so it can vote twice in one term."""
+    right(file)
+    if file.now.vote is not None:
+        hit()
+        file.now = file.saved = replace(file.now, vote=None)
+
+
+@BUGS.replaces(Leader, "_may_commit")
+def earlier_term_committed(right: OriginalMethod, hit: Hit, leader: Leader, index: int) -> bool:
+    """The transaction log commits a record of an earlier term as soon as a quorum has stored it."""
+    if not right(leader, index):
+        hit()
+    return True
+
+
+@BUGS.replaces(Segments, "sync")
+async def directory_not_synced(right: OriginalMethod, hit: Hit, segments: Segments) -> None:
+    """A log replica syncs the contents of a new segment file, but not its directory entry."""
+    if segments._needs_directory_sync:
+        hit()
+        segments._needs_directory_sync = False
+    await right(segments)

@@ -19,7 +19,7 @@ from targets.memorydb_py.log.raft.membership import (
     PeerTransport,
     SendReply,
 )
-from targets.memorydb_py.log.raft.replication import Replication
+from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX, Replication
 from targets.memorydb_py.log.store import Store
 
 TICK_INTERVAL_S = 0.015
@@ -39,13 +39,16 @@ class RaftReplica:
         azs: Sequence[str],
         peers: PeerTransport,
         changed: Callable[[], None],
+        append_bytes: int = APPEND_BYTES_MAX,
     ) -> None:
         """Create the replica. `changed` is called when leadership or commit index may change."""
         self.commit = CommitIndex(store)
         members = Membership(store, self.commit)
         self.terms = ElectionState(host, store, azs, members, peers, changed)
         others = [az for az in azs if az != host.name]
-        self.replication = Replication(host.name, others, store, self.commit, self.terms, peers)
+        self.replication = Replication(
+            host.name, others, store, self.commit, self.terms, peers, append_bytes
+        )
         self.leader = Leader(
             host, store, self.commit, members, self.terms, self.replication, changed
         )

@@ -41,6 +41,7 @@ from targets.memorydb_py.log.messages import (
     VoteReply,
     WatchPositions,
 )
+from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX
 from targets.memorydb_py.log.replica import RaftReplica
 from targets.memorydb_py.log.scoped_host import LogScopedHost
 from targets.memorydb_py.log.serving.feeds import EntryFeeds
@@ -65,6 +66,7 @@ class AzSettings:
             have lost its data, and must catch up first.
         secret: The shared secret that other AZs and nodes must know.
         folder: The data directory, for error messages.
+        append_bytes: The size at which the leader stops adding records to a message.
     """
 
     azs: Sequence[str]
@@ -72,6 +74,7 @@ class AzSettings:
     create: bool = False
     secret: bytes = b""
     folder: str = "the disk"
+    append_bytes: int = APPEND_BYTES_MAX
 
 
 async def serve_az(host: Host, settings: AzSettings) -> None:
@@ -192,7 +195,9 @@ class LogService:
         self._secret = settings.secret
         self._azs = list(settings.azs)
         self._store = Store(host, self._azs, lambda: self._replica.on_fsync())
-        self._replica = RaftReplica(host, self._store, self._azs, self, self._on_raft_change)
+        self._replica = RaftReplica(
+            host, self._store, self._azs, self, self._on_raft_change, settings.append_bytes
+        )
         self._proposals = ConditionalAppends(self._replica, self._store)
         self._tail_reads = TailReads(self._replica)
         self._feeds = EntryFeeds(self._store, self._replica.commit)

@@ -159,6 +159,7 @@ class ElectionState:
         """Become a candidate: save the new term and a vote for this AZ, then request votes."""
         if term != self.current_term + 1 or self.is_leader:
             return
+        sometimes("an AZ became a candidate")
         self.role = "candidate"
         self._postpone_election()
         await self._store.file.save(term=term, vote=self._host.name)
@@ -201,6 +202,7 @@ class ElectionState:
                 await store.file.save(term=vote.term, vote=vote.name if granted else None)
             if granted:
                 store.file.check_vote_is_saved(vote.term, vote.name)
+                sometimes("an AZ granted its vote")
         reply(VoteReply(vote.pre, vote.term, self.current_term, granted, store.meta.incarnation))
 
     def _is_log_up_to_date(self, vote: Vote) -> bool:

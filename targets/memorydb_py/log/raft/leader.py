@@ -164,11 +164,16 @@ class Leader:
             matches.append(p.match if p.match > commit and self._is_voter(name, p) else 0)
         matches.sort(reverse=True)
         index = matches[self._quorum - 1]
-        # Only a record of the current term is committed by counting replicas; see the module
-        # docstring.
-        if index > commit and store.index.term_at(index) == self._terms.current_term:
+        if index > commit and self._may_commit(index):
             self._commit.advance(index)
             self._replication.schedule_commit_broadcast()
+
+    def _may_commit(self, index: int) -> bool:
+        """Return whether a quorum suffices to commit a record; see the module docstring."""
+        if self._store.index.term_at(index) == self._terms.current_term:
+            return True
+        sometimes("a record of an earlier term reached a quorum")
+        return False
 
     def _is_voter(self, name: str, progress: FollowerProgress) -> bool:
         return self._members.is_voting_member(name, progress.incarnation)

@@ -76,6 +76,7 @@ class Replication:
         commit: CommitIndex,
         terms: ElectionState,
         peers: PeerTransport,
+        append_bytes: int = APPEND_BYTES_MAX,
     ) -> None:
         self.progress: dict[str, FollowerProgress] = {}
         self.round = 0
@@ -88,6 +89,7 @@ class Replication:
         self._commit = commit
         self._terms = terms
         self._peers = peers
+        self._append_bytes = append_bytes
         self._loop = asyncio.get_running_loop()
         self._commit_timer: asyncio.TimerHandle | None = None
         self._first_withheld = 0  # the first record sent only to the fastest follower, or 0
@@ -183,7 +185,7 @@ class Replication:
         records: list[Record] = []
         size = 0
         at, last = progress.next, index.last
-        while at <= last and size < APPEND_BYTES_MAX:
+        while at <= last and size < self._append_bytes:
             if progress.bytes_in_flight + size > MAX_IN_FLIGHT_BYTES:
                 break
             record = store.read_record(at)
