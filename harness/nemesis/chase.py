@@ -14,6 +14,7 @@ import random
 from dataclasses import replace
 from typing import Any, Literal
 
+from harness.environments.protocol import CanWatchFailpoints
 from harness.errors import EnvironmentFailed
 from harness.nemesis import grudges
 from harness.nemesis.availability import KILLS, PAUSES
@@ -98,8 +99,8 @@ class ActiveChase:
             rng = stream(self._arguments["seed"], f"{parameter}/{point}")
             return rng.random() < SELECTED_SHARES[parameter]
 
-        process: str
-        process, _ = await self._system.env.next_point(lambda _: True, is_selected, holds=holds)
+        env: CanWatchFailpoints = self._system.env
+        process, _ = await env.next_point(lambda _: True, is_selected, holds=holds)
         self._counts["failpoints"] += 1
         return process
 
