@@ -40,6 +40,8 @@ class HuntScenario(msgspec.Struct, frozen=True, kw_only=True):
         storm: Whether faults start and heal independently instead of in cycles (--storm).
         settings: Values for further `Spec` fields, such as `write_concern` or `fault_parameters`.
         exclusive: Whether the scenario runs only with its `workloads`.
+        repeats: The number of consecutive opening runs with each of its `workloads`, for a
+            scenario that often misses its race. Nothing else is randomized in a repeated scenario.
     """
 
     nemesis: str
@@ -52,6 +54,7 @@ class HuntScenario(msgspec.Struct, frozen=True, kw_only=True):
     storm: bool = False
     settings: Mapping[str, Any] = {}
     exclusive: bool = False
+    repeats: int = 1
 
 
 class Variant(msgspec.Struct, frozen=True, kw_only=True):

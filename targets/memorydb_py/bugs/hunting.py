@@ -48,7 +48,7 @@ MANY_ELECTIONS = {
     "rest_s": 1.5,
     "time_limit_s": 31.0,
 }
-_log_scenario = partial(HuntScenario, nodes=1, workloads=COUNTER * 4, exclusive=True)
+_log_scenario = partial(HuntScenario, nodes=1, workloads=COUNTER, exclusive=True, repeats=5)
 LOG_RECOVERY = (
     # Candidates of one term overlap while voters restart, which briefly leaves only one AZ.
     _log_scenario(
