@@ -127,6 +127,7 @@ class SpecGenerator:
     def next(self) -> Spec:
         """Return the next spec. Raises `UsageError` if none fits the options that the user set."""
         error = UsageError("could not generate a valid test configuration from these options")
+        rejections: Counter[str] = Counter()
         # The predetermined first runs do not wait for the coverage of earlier runs.
         corpus = None if self._opening else self._corpus
         for _ in range(MAX_ATTEMPTS):
@@ -143,7 +144,9 @@ class SpecGenerator:
             except UnknownName:
                 raise  # no other choice can correct a name
             except UsageError as e:
-                error = e
+                # The most frequent error is due to the user's options, not to a random choice.
+                rejections[str(e)] += 1
+                error = e if rejections[str(e)] >= rejections[str(error)] else error
             else:
                 # The time budgets of `harness selftest` rest on the default parameters.
                 if not parts.env.simulated:
@@ -190,6 +193,7 @@ class SpecGenerator:
             {"cycles": OPENING_CYCLES, **_scenario_fields(scenario), "workload": w}
             for scenario, w in pairs
             if w in self._space.workloads or "workload" in self._space.fixed
+            for _ in range(scenario.repeats)
         ]
 
     # --- random specs
@@ -230,7 +234,7 @@ class SpecGenerator:
                 scenario.bounds or scenario.exclusive or self._occurs_with_percent(SUITED_PERCENT)
             ):
                 fields["workload"] = self._rng.choice(scenario.workloads)
-            if scenario.bounds:
+            if scenario.bounds or scenario.repeats > 1:
                 return fields
         elif self._occurs_with_percent(NEMESIS_ALL_PERCENT):
             fields["nemesis"] = ALL

@@ -13,6 +13,7 @@ from harness.campaigns.hunt.generator import RANDOM_RUN_PERIOD, SpecGenerator
 from harness.environments.protocol import ProcessSpec
 from harness.errors import UsageError
 from harness.hunting import hunt_config_of
+from harness.inputs.fault_parameters import parse_nemesis
 from harness.nemesis import catalogue
 from harness.registry import names
 from harness.running.building.assembly import assemble
@@ -20,7 +21,7 @@ from harness.spec import APPLICATION, Spec
 
 SAMPLE_SIZE = 400
 # Enough run specs to include the predefined fault scenarios that a hunt tries before random ones.
-INITIAL_SPEC_COUNT = 140
+INITIAL_SPEC_COUNT = 160
 WORKLOADS = {name for name in names("harness.workloads") if name != APPLICATION}
 
 
@@ -77,7 +78,9 @@ def test_every_workload_is_first_run_under_cut_and_kill() -> None:
     supported = WORKLOADS - hunt_config_of("memorydb").lacks
     assert set(pairs[: len(supported)]) == {(w, "cut-and-kill") for w in supported}
     suited = {
-        (w, trial.nemesis) for trial in hunt_config_of("memorydb").trials for w in trial.workloads
+        (w, parse_nemesis(trial.nemesis)[0])
+        for trial in hunt_config_of("memorydb").trials
+        for w in trial.workloads
     }
     assert suited <= set(pairs)
 
@@ -102,14 +105,15 @@ def test_unavailability_bound_applies_only_to_its_own_scenario() -> None:
 
 @pytest.mark.slow
 def test_default_length_runs_keep_time_scaled_scenarios() -> None:
-    specs = generate_specs("memorydb", 50, require_ok=1)
+    specs = generate_specs("memorydb", 70, require_ok=1)
     assert ("register", "ambush,failover") in {(spec.workload, spec.nemesis) for spec in specs}
     assert {spec.time_limit_s for spec in specs} == {12}
 
 
 @pytest.mark.slow
 def test_simulated_runs_are_short() -> None:
-    specs = sample_specs("memorydb")[:60]
+    # The scenarios for the log's recovery are long, but have one node and little load.
+    specs = [spec for spec in sample_specs("memorydb")[:60] if spec.nodes != 1]
     assert sum(spec.time_limit_s for spec in specs) < 5 * len(specs)
 
 
