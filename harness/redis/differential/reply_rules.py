@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from harness.redis.differential.actions import name_of, quoted
+from harness.redis.generation.arguments import LOWER_CASE_SHARES
 from harness.redis.resp import Command, Tree
 
 # Commands and options, as in `Scope.excluded`, whose results depend on encodings, on the clock or
@@ -51,7 +52,8 @@ def is_error(reply: Tree) -> bool:
 
 def is_specified(command: Command) -> bool:
     """Return whether a command's options leave only one correct result."""
-    name, options = name_of(command), [each for each in command[1:] if each.isupper()]
+    name = name_of(command)
+    options = [a.upper() for a in command[1:] if a.isupper() or a.upper() in LOWER_CASE_SHARES]
     if len(set(options)) < len(options) and not name.startswith(("BITFIELD", "LMOVE", "BLMOVE")):
         return False  # servers reject a repeated option, or use either of its values
     counts = command[2:-1] if command[0] in _SAMPLES else command[6:] * (name == "XAUTOCLAIM")

@@ -32,7 +32,7 @@ _SMALL: Final = pool("1 1 2 2 3 5 10")
 _DESTINATIONS: Final = ("destination", "destkey", "newkey", "dst", "storekey", "storedistkey")
 # The share of the tokens that are sent in lower case. Redis 6.2 accepts units only in lower case.
 # Other tokens stay in upper case, because the harness searches commands for them.
-_LOWER_CASE_SHARES: Final = {
+LOWER_CASE_SHARES: Final = {
     **dict.fromkeys(pool("M KM FT MI"), 0.7),
     **dict.fromkeys(pool("NX XX CH GET KEEPTTL EX PX EXAT PXAT BEFORE AFTER BIT BYTE SAT"), 0.1),
 }
@@ -118,7 +118,7 @@ class Arguments:
         call = [word.encode() for word in self._words]
         for position, part in enumerate(self._shape):
             if isinstance(part, bytes):
-                share = _LOWER_CASE_SHARES.get(part)
+                share = LOWER_CASE_SHARES.get(part)
                 call.append(part.lower() if share and self._random() < share else part)
             elif isinstance(part, int):
                 call.append(b"%d" % part)
