@@ -274,9 +274,10 @@ class CommandsWorkload(KeyedWorkload, UsesCommands):
 
     def state_after(self, known: Any, op: Op) -> Any:
         """Return the model's state for a group of keys after a completed operation."""
-        state = self._group_states[key_of(op)] = self._model.followed(
-            known, op.f, freeze(payload_of(op))
-        )
+        value: Any = freeze(payload_of(op))
+        if op.f == "watched":  # it sets a TTL when it begins, and then waits for the expiry
+            value = (*value[:3], *value[2:3])
+        state = self._group_states[key_of(op)] = self._model.followed(known, op.f, value)
         return state
 
     def full_state_reads(self, group: int, known: Any) -> list[list[Any]]:
