@@ -96,6 +96,7 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         for group, (times, what, again) in zip([None, *state.groups], rows, strict=True):
             echo(f"{times.rjust(widths[0])}  {what.ljust(widths[1])}  {again}")
             if group is not None:
+                _print_rows("", [group.headline] if group.what == group.claim else [])
                 _print_evidence(group, state)
     echo()
     echo(_format_hunt_totals(state))
