@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Final, Protocol
 
 import msgspec
@@ -10,7 +11,7 @@ import msgspec
 from harness.db import TARGETS
 from harness.history.differential_events import MismatchFound
 from harness.history.events import FaultBegan
-from harness.history.logged_errors import logged_errors
+from harness.history.logged_errors import load_errors, logged_errors
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
 from harness.registry import load
@@ -66,8 +67,7 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
     record, events = checked.record, checked.recorded.events
     faults = [each for each in events.of(FaultBegan) if each.happened]
     clues, error = Clues(), ""
-    at_once = (e.what for e in events.of(MismatchFound) if e.what.at == violation.start_ns)
-    found = next((each for each in at_once if violation.reproduction in ([], each.script)), None)
+    found = next((e.what for e in events.of(MismatchFound) if _reports(violation, e.what)), None)
     if found is not None:
         earlier = [each.what.fault for each in faults if each.time < found.at]
         clues = _mismatch_clues(found, earlier)
@@ -75,9 +75,10 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
         error = crash_error(violation.cause)
     elif found is not None:
         error = found.mismatch.logged
+    elif violation.claim == "damage":
+        error = _first_logged(load_errors, checked)
     elif violation.rank == "lost" or (violation.rank == "wrong" and not violation.cause):
-        logs = sorted(checked.run.path.glob("logs/*/*.log"))
-        error = next((e for log in logs for e in logged_errors(log.read_text("latin-1"))), "")
+        error = _first_logged(logged_errors, checked)
     lines = [
         f"check {violation.claim}",
         f"rank {violation.rank}",
@@ -86,11 +87,28 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
         f"faults {' '.join(each.what.fault for each in faults)}",
         f"run {record.command}",
         f"sentence {violation.sentence}",
-        *violation.reproduction,
+        # A script that is not minimized may contain the commands of any bug by chance.
+        *(violation.reproduction if found is not None and found.last_write else ()),
     ]
     catalogue = catalogue_of(record.spec.target)
     bug = catalogue.identify(record.target.version, "\n".join(lines)) if catalogue else ""
-    return msgspec.structs.replace(clues, error=error, bug=bug)
+    # Many bugs need the same event, so a documented bug must not absorb the others.
+    links = () if bug and found is not None and found.event else clues.links
+    return msgspec.structs.replace(clues, error=error, bug=bug, links=links)
+
+
+def _reports(violation: Violation, found: MismatchFound) -> bool:
+    """Return whether a violation reports a mismatch. One comparison may find several."""
+    return (
+        violation.start_ns == found.at
+        and violation.reproduction == (found.script if found.reproduced else [])
+        and [*violation.keys] == ([found.mismatch.key] if found.mismatch.key else [])
+    )
+
+
+def _first_logged(errors_in: Callable[[str], list[str]], checked: CheckedRun) -> str:
+    logs = sorted(checked.run.path.glob("logs/*/*.log"))
+    return next((error for log in logs for error in errors_in(log.read_text("latin-1"))), "")
 
 
 def _mismatch_clues(found: MismatchFound, earlier_faults: list[str]) -> Clues:

@@ -1,4 +1,4 @@
-"""Finds the errors that a server logs when a command from its primary or its AOF fails."""
+"""Finds the errors that a server logs when it cannot apply a command or load a snapshot."""
 
 from __future__ import annotations
 
@@ -10,6 +10,12 @@ from harness.history.crash_reports import normalize_log_line
 _FAILED_COMMAND: Final = re.compile(
     r"is sending an error to its [\w-]+: '-?(.*?)\s*' after processing the command '(.*?)'"
 )
+_FAILED_LOAD: Final = re.compile(r"Internal error in RDB reading.*")
+
+
+def load_errors(log: str) -> list[str]:
+    """Return the reasons for rejected snapshots, in the same form as the causes of crashes."""
+    return [normalize_log_line(line) for line in _FAILED_LOAD.findall(log)]
 
 
 def logged_errors(log: str) -> list[str]:

@@ -28,14 +28,17 @@ SYMPTOMS: Final[Mapping[KnownBug, tuple[str, ...]]] = {
         id="waitaof-before-fsync",
         summary="WAITAOF returns before the fsync",
         reference="redis 13793",
-        versions={"redis": "7.2..8.2"},
+        versions={"redis": "7.2..8.2", "valkey": "7.2..9.2"},
     ): (r"^rank lost$", r"^run (?!.*appendfsync=always).*waitaof=1", r"^faults .*power"),
     KnownBug(
         id="empty-stream-node",
         summary="a stream cannot be loaded after XDEL and trimming by MINID",
         reference="redis 15808",
         versions={"redis": "8.8..8.9"},
-    ): (r"^rank crash$", r"Stream listpack bad entry count|^XDEL(?s:.*)^X(TRIM|ADD) .*MINID"),
+    ): (
+        r"^(rank crash|check damage)$",
+        r"Stream listpack bad entry count|^XDEL(?s:.*)^X(TRIM|ADD) .*MINID",
+    ),
     KnownBug(
         id="vector-set-rewrite",
         summary="an AOF rewrite crashes on vector sets",
@@ -48,6 +51,12 @@ SYMPTOMS: Final[Mapping[KnownBug, tuple[str, ...]]] = {
         reference="docs/findings/redis-vector-sets.md",
         versions={"redis": "8.0..8.9"},
     ): (_COPY, r"^rank wrong$", r"^trigger VADD", r"^VADD (\S+) .*\nVADD \1 "),
+    KnownBug(
+        id="empty-vector-attribute",
+        summary="an empty attribute of a vector is not saved",
+        reference="docs/findings/redis-vector-sets.md",
+        versions={"redis": "8.0..8.9"},
+    ): (_COPY, r"^sentence .*vectorset attributes", r'^VADD .* (?i:SETATTR) ""'),
     KnownBug(
         id="hpersist-after-expiry",
         summary="a copy that applies HPERSIST after the original expiry time loses the field",

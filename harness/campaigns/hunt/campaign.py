@@ -353,18 +353,24 @@ class Hunt:
             is_done = any(g.reproduction or g.shrunk is not None for g in groups)
             if not is_done and self._shrinking.keys().isdisjoint(signatures):
                 queued = [each for each in signatures if each in self._shrink_queue]
+                queued = [each for each in queued if self._shrink_limit_s(each)]
                 found += sorted(queued, key=lambda each: each.type.rank != "lost")[:1]
         return [each for each in found if each.type.rank == "lost"] or found
 
-    def _shrink_budget_s(self, signature: Signature) -> float:
-        """Return the wall-clock time for minimizing a group now, or 0 if the group must wait."""
+    def _shrink_limit_s(self, signature: Signature) -> float:
+        """Return the wall-clock time for minimizing a group, or 0 if the hunt ends too soon."""
         if self._options.simulated:
             return math.inf
         run_s = self._durations[self._groups[signature].number]
-        budget_s = min(SHRINK_RUNS * run_s, (self._options.for_s or math.inf) - self._spent_s())
+        limit_s = min(SHRINK_RUNS * run_s, (self._options.for_s or math.inf) - self._spent_s())
+        return limit_s if limit_s >= MIN_SHRINK_RUNS * run_s else 0
+
+    def _shrink_budget_s(self, signature: Signature) -> float:
+        """Return the wall-clock time for minimizing a group now, or 0 if the group must wait."""
+        budget_s = self._shrink_limit_s(signature)
         total_s = self._state.shrinking_s + sum(self._shrinking.values()) + budget_s
         is_earned = total_s <= SHRINK_SHARE * (total_s + sum(self._durations.values()))
-        return budget_s if is_earned and budget_s >= MIN_SHRINK_RUNS * run_s else 0
+        return budget_s if is_earned or self._options.simulated else 0
 
     def _finish_shrink(self, group: Group, future: Future[Minimized]) -> None:
         result = Minimized()

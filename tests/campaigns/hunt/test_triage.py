@@ -5,11 +5,12 @@ from __future__ import annotations
 import pickle
 import random
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
-from harness.campaigns.clues import Clues, catalogue_of
+from harness.campaigns.clues import Clues, catalogue_of, clues_of
 from harness.campaigns.engine import IN_PROCESS
 from harness.campaigns.hunt import campaign, page
 from harness.campaigns.hunt.avoidance import avoided_in
@@ -20,7 +21,14 @@ from harness.campaigns.journal import read_entries
 from harness.campaigns.outcome import Outcome, RunFailure, Signature
 from harness.cli.output.hunts import print_hunt
 from harness.errors import ChoiceRefused, UsageError
+from harness.history import events
+from harness.history.crash_reports import find_crashes
+from harness.history.differential_events import Mismatch, MismatchFound
 from harness.history.logged_errors import logged_errors
+from harness.history.operations import History
+from harness.history.recorded import Recorded
+from harness.judging.violations import violations
+from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.redis.track_record import SYMPTOMS
 from harness.spec import Spec
 from tests.campaigns.hunt.test_campaign import run_hunt
@@ -160,6 +168,7 @@ def test_occurred_and_avoided_bugs_are_separate(tmp_path: Path, capsys) -> None:
     ("server", "lines", "reference"),
     [
         ("Redis 7.4.0", ["rank lost", "faults power", "run --write-concern waitaof=1,1"], "13793"),
+        ("Valkey 9.1.2", ["rank lost", "faults power", "run waitaof=1,0"], "13793"),
         ("Valkey 9.1.0", ["error 'NOPERM' for EXEC", "run --option 'user=default off'"], "3983"),
         ("Redis 8.8.0", ["rank crash", "XDEL s 2", "XTRIM s MINID 2"], "15808"),
     ],
@@ -189,3 +198,82 @@ def test_an_unknown_reason_continues_after_its_context() -> None:
     headline = "Inconclusive: on the scratch servers: no reply within 10 s; more"
     outcome = Outcome(spec=Spec(), verdict="unknown", headline=headline)
     assert unknown_reason(outcome) == "on the scratch servers: no reply within N s"
+
+
+def redis_8_run(*found: MismatchFound) -> Mock:
+    history = History()
+    for each in found:
+        history += events.operations(each, None, len(history), 0)
+    checked = Mock(recorded=Recorded(history))
+    checked.record.spec, checked.record.target.version = Spec(target="redis"), "Redis 8.8.0"
+    return checked
+
+
+def clues_of_mismatches(*found: MismatchFound) -> dict[str, Clues]:
+    """Return the clues of a run's replica mismatches, by key."""
+    run = redis_8_run(*found)
+    run.results.claims = {"replication": NoMismatches(CHECKS["replication"]).check(run.recorded)}
+    return {v.keys[0]: clues_of(v, run) for v in violations(run.results, run.recorded)}
+
+
+def mismatch_on(type: str, **fields) -> MismatchFound:
+    mismatch = Mismatch(comparison="replica", aspect="value", key=type, type=type)
+    return MismatchFound(mismatch=mismatch, at=1, **fields)
+
+
+def test_simultaneous_mismatches_have_their_own_clues() -> None:
+    minimized = mismatch_on("set", script=["SPOP"], last_write="SPOP", trigger="SPOP", reproduced=1)
+    found = [minimized, mismatch_on("hash"), mismatch_on("list")]
+    alone = {key: clues for each in found for key, clues in clues_of_mismatches(each).items()}
+    assert clues_of_mismatches(*found) == alone
+
+
+@pytest.mark.parametrize("last_write", ["", "XTRIM"])
+def test_only_a_minimized_script_identifies_a_bug(last_write: str) -> None:
+    script = ["XTRIM s MINID ~ 2 DELREF"]
+    found = mismatch_on("stream", script=script, last_write=last_write, reproduced=1)
+    assert bool(clues_of_mismatches(found)["stream"].bug) == bool(last_write)
+
+
+@pytest.mark.parametrize("reason", ["Stream listpack bad entry count", "Duplicate set members"])
+def test_corrupt_data_has_the_error_of_a_failed_start(tmp_path: Path, reason: str) -> None:
+    line = (
+        "1:S 31 Dec 2026 08:59:53.413 # Internal error in RDB reading offset 0, "
+        f"function at rdb.c:3347 -> {reason}"
+    )
+    (tmp_path / "logs/n2").mkdir(parents=True)
+    (tmp_path / "logs/n2/n2.log").write_text(f"Ready to accept connections\n{line}\nChecking RDB")
+    checked = redis_8_run()
+    checked.run.path = tmp_path
+    clues = clues_of(Mock(claim="damage", cause="", reproduction=[]), checked)
+    (crash,) = find_crashes("n2", [line], code=1, exited=True, restarted=True)
+    assert clues.error == crash.cause
+    assert ("15808" in clues.bug) == ("Stream" in reason)
+
+
+def test_data_loss_without_enough_time_blocks_no_minimization(tmp_path: Path, monkeypatch) -> None:
+    found = [(failure("short"), 1), (failure("long", "lost-write"), 1000)]
+    minimized = []
+
+    def isolated(job, *args):
+        if job is campaign.run_job:
+            each, wall_s = found.pop(0)
+            return invalid(args[0], each, wall_s=wall_s), b""
+        minimized.append(args[1].cause)
+        return Minimized()
+
+    monkeypatch.setattr(campaign, "isolated", isolated)
+    monkeypatch.setattr(campaign, "pack", lambda _: b"")
+    asked = campaign.HuntOptions(spec=Spec(), fixed=[], simulated=False, runs=2, for_s=3000)
+    state = campaign.HuntState(asked=asked)
+    campaign.Hunt(state, tmp_path, SeedOnlyGenerator(), RecordingListener()).run(IN_PROCESS)
+    assert minimized == ["short"]
+
+
+def test_a_documented_bug_absorbs_no_other_bug_of_the_same_event() -> None:
+    shared = {"event": "a restart", "trigger": "a restart", "reproduced": 1}
+    clues = clues_of_mismatches(
+        mismatch_on("stream", script=["XTRIM s MINID ~ 2 DELREF"], last_write="XTRIM", **shared),
+        mismatch_on("set", script=["SADD s a"], last_write="SADD", **shared),
+    )
+    assert {*clues["stream"].links}.isdisjoint(clues["set"].links)
