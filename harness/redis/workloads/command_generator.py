@@ -247,7 +247,10 @@ class CommandGenerator:
         """
         fallback = None
         for args, key_kind in self._calls(command, rng, context, kind):
-            if self._model.dry_run(context.known, args, context.time_ms).effect:
+            if self._model.dry_run(context.known, args, context.time_ms).effect and (
+                # Only the deletion of a consumer with pending entries shows in a reply.
+                "DELCONSUMER" not in args or self._model.expected_reply(context.known, args, ())
+            ):
                 return CandidateCall(args, key_kind, effect=True)
             is_empty = not any(map(context.keys.contents_of, context.keys.of(key_kind)))
             if fallback and is_empty and fallback.kind == key_kind:
