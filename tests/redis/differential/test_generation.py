@@ -99,7 +99,7 @@ def test_a_foreign_server_gets_only_transactions_and_commands_on_the_rounds_keys
 
 @pytest.mark.slow
 def test_excluded_commands_and_options_are_never_generated():
-    excluded = frozenset({"SADD", "DEL", "XGROUP CREATE", "XADD MINID", "MULTI", "SELECT"})
+    excluded = frozenset({"SADD", "DEL", "XGROUP CREATE", "XADD NOMKSTREAM", "MULTI", "SELECT"})
 
     def found(scope):
         commands = [command for _, command in generated(grammar_with(), scope, seeds(200))]
