@@ -39,6 +39,7 @@ from harness.inputs.user_errors import describe_exception
 
 T = TypeVar("T")
 CONNECT_TIMEOUT_S = 10
+EXIT_TIMEOUT_S = 10  # for an idle worker process
 SCHEDULER_LOST = "lost the connection to the Dask scheduler; continue with --resume"
 MAX_ATTEMPTS = 3  # attempts of a call whose worker process dies
 # A worker is then replaced, which frees the caches of models and any leak in a user's target.
@@ -253,7 +254,11 @@ class _Worker:
     def close(self) -> None:
         """Close the pipe, which stops the process, and wait for its exit."""
         self._pipe.close()
-        self._process.wait()
+        try:
+            self._process.wait(EXIT_TIMEOUT_S)
+        except subprocess.TimeoutExpired:  # a user's code may have left a thread running
+            self._process.kill()
+            self._process.wait()
 
 
 def _serve_calls(descriptor: str) -> None:
@@ -268,10 +273,12 @@ def _serve_calls(descriptor: str) -> None:
     calls: SimpleQueue[bytes] = SimpleQueue()
     threading.Thread(target=_receive_calls, args=(pipe, calls), daemon=True).start()
     with contextlib.suppress(KeyboardInterrupt, BrokenPipeError):
-        while True:
-            pipe.send_bytes(_execute_pickled_call(calls.get()))
+        while call := calls.get():
+            reply = _execute_pickled_call(call)
             # A run leaves reference cycles in the oldest generation, which is rarely collected.
+            # Collect before replying, because a finalizer would swallow the parent's next SIGINT.
             gc.collect()
+            pipe.send_bytes(reply)
 
 
 def _receive_calls(pipe: Connection[Any, Any], calls: SimpleQueue[bytes]) -> None:
@@ -282,6 +289,7 @@ def _receive_calls(pipe: Connection[Any, Any], calls: SimpleQueue[bytes]) -> Non
     main = threading.main_thread().ident
     assert main is not None
     signal.pthread_kill(main, signal.SIGINT)  # not os.kill: a simulation may replace os.getpid
+    calls.put(b"")  # stops the main thread even if the interrupt is swallowed
 
 
 def _execute_pickled_call(call: bytes) -> bytes:

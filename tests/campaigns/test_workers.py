@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import BrokenExecutor, CancelledError
 from functools import partial
 from pathlib import Path
@@ -185,3 +185,33 @@ def test_a_scheduler_needs_an_address_and_dask(
     err = capsys.readouterr().err
     assert expected_error in err
     assert err.count("\n") == 1
+
+
+class SlowFinalizer:
+    def __del__(self) -> None:
+        time.sleep(0.3)  # Python discards a KeyboardInterrupt that is raised here
+
+
+def leave_finalizer() -> None:
+    garbage = SlowFinalizer()
+    vars(garbage)["itself"] = garbage
+
+
+def leave_thread() -> None:
+    threading.Thread(target=threading.Event().wait).start()
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(("call", "timeout_s"), [(leave_finalizer, None), (leave_thread, 0.1)])
+def test_leftovers_of_a_call_do_not_block_the_replacement_of_its_worker(
+    call: Callable[[], None],
+    timeout_s: float | None,
+    two: Executor,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("harness.campaigns.workers.MAX_CALLS_PER_WORKER", 2)
+    monkeypatch.setattr("harness.campaigns.workers.EXIT_TIMEOUT_S", timeout_s)
+    pid = isolated(os.getpid)
+    isolated(call)
+    with pytest.raises(ProcessLookupError):
+        os.kill(pid, 0)
