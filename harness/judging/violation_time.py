@@ -206,7 +206,7 @@ def loss_window_of(
         presence = value_presence(violation.value, first, removed=violation.id in _REMOVAL_TYPES)
     if _is_final_read_elsewhere(first, exposing, recorded):
         first = _write_of(violation.value, first, recorded) or first
-    return loss_window(presence, first, None if first is exposing else exposing, recorded)
+    return loss_window(presence, first, None if first == exposing else exposing, recorded)
 
 
 def _is_final_read_elsewhere(pair: Pair, exposing: Pair, recorded: Recorded) -> bool:

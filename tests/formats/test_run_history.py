@@ -108,13 +108,16 @@ def test_long_gaps_are_those_between_neighbours() -> None:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("nemesis", ["pause", "partition,failover"])
+@pytest.mark.parametrize(
+    ("target", "nemesis"),
+    [("redis-model", "pause"), ("redis-model", "partition,failover"), ("memorydb", "slow-disk")],
+)
 def test_a_register_run_is_checked_and_reported_without_decoding_it(
-    nemesis: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    target: str, nemesis: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(ScannedRows, "decode_all", lambda _: pytest.fail("decoded every operation"))
     spec = Spec(
-        target="redis-model", environment="simulated", nemesis=nemesis, seed=1, time_limit_s=5,
+        target=target, environment="simulated", nemesis=nemesis, seed=1, time_limit_s=5,
         rate=100,
     )  # fmt: skip
     pipeline.execute(spec, run := Run(tmp_path / "run"))

@@ -8,13 +8,13 @@ from typing import Any, Final, Protocol, runtime_checkable
 
 import msgspec
 
-from harness.checkers.durability.ledger import Effect, Ledger, TraceableWorkload
+from harness.checkers.durability.ledger import Effect, TraceableWorkload
 from harness.checkers.findings import Findings
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.operation_text import action_text, noun_of_key
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
-from harness.history.events import DifferentKey, Digests, LogRead
+from harness.history.events import DifferentKey, Digests, LogEntry, LogRead
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
@@ -45,6 +45,29 @@ class HasAccompanyingEffects(Protocol):
         ...
 
 
+class _LogIndex:
+    """Finds effects in the transaction log.
+
+    Attributes:
+        entry_of: The position of the last entry that has each effect.
+        repeats: How often an effect was logged after its first time.
+    """
+
+    def __init__(self, log: Sequence[LogEntry]) -> None:
+        self._log = log
+        self.entry_of: dict[Effect, int] = {}
+        self.repeats: Counter[Effect] = Counter()
+        for position in range(len(log)):
+            for effect in self.effects_at(position):
+                if effect in self.entry_of:
+                    self.repeats[effect] += 1
+                self.entry_of[effect] = position
+
+    def effects_at(self, position: int) -> list[Effect]:
+        _, commands = self._log[position]
+        return [tuple(command[:EFFECT_ID_LENGTH]) for command in commands]
+
+
 class LogAudit:
     """Checks that the history and all copies of the data agree with the transaction log.
 
@@ -62,6 +85,7 @@ class LogAudit:
 
     def __init__(self, workload: TraceableWorkload) -> None:
         self._workload = workload
+        self._beside = workload.beside if isinstance(workload, HasAccompanyingEffects) else None
 
     def check(self, recorded: Recorded, /) -> Verdict:
         log = [entry for event in recorded.events.of(LogRead) for entry in event.what.entries]
@@ -78,16 +102,9 @@ class LogAudit:
         failed = [digests.error for digests in shards if digests.error is not None]
         if failed:
             return Verdict(valid=UNKNOWN, why=f"the transaction log could not be read: {failed[0]}")
-        entries = [
-            [tuple(str(arg) for arg in effect[:EFFECT_ID_LENGTH]) for effect in effects]
-            for _, effects in log
-        ]
-        logged = Counter(effect for effects in entries for effect in effects)
-        findings = Findings(recorded)
-        ledger = Ledger.by_effects(recorded.pairs, self._workload)
-        examples = self._check_outcomes(findings, recorded, ledger, logged)
-        examples += self._check_atomicity(findings, ledger, entries)
-        self._check_commit_times(findings, recorded, ledger)
+        logged, findings = _LogIndex(log), Findings(recorded)
+        checked, examples = self._check_operations(findings, recorded, logged)
+        self._check_commit_times(findings, recorded)
         problems = findings.summary()
         violation_count = findings.counts.total()
         damaged = {str(began.what.did.get("file")) for began, _ in recorded.events.faults()}
@@ -98,7 +115,7 @@ class LogAudit:
             findings.report(STATE_DIFFERS, difference=each)
         evidence: dict[str, Any] = {
             "entries": sum(digests.entries for digests in shards) or len(log),
-            "effects": sum(logged.values()),
+            "effects": len(logged.entry_of) + logged.repeats.total(),
             "wrong": violation_count,
             "examples": examples[:MAX_EXAMPLES],
             "digests": msgspec.to_builtins(shards),
@@ -119,7 +136,6 @@ class LogAudit:
                     "the replicas of the log agree"
                 )
                 return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
-        checked = sum(bool(self._workload.effects(p.invoke)) for p in recorded.pairs)
         agree = (
             f"the outcomes that clients saw for {format_count(checked, 'write')} agree with the "
             f"{format_count(evidence['entries'], 'entry', 'entries')} of the transaction log"
@@ -134,35 +150,46 @@ class LogAudit:
         why = f"{agree}; replaying the log reproduces the data of {holders}"
         return Verdict(valid=True, why=why, evidence=evidence)
 
-    def _check_outcomes(
-        self, findings: Findings, recorded: Recorded, ledger: Ledger, logged: Counter[Effect]
-    ) -> list[dict[str, Any]]:
-        """Report the operations that disagree with the log; return them as evidence examples."""
-        committed = set(logged)
-        examples = []
-        effects = {write.op.index: write.effects for write in ledger.writes}
-        for p in recorded.pairs:
+    def _check_operations(
+        self, findings: Findings, recorded: Recorded, logged: _LogIndex
+    ) -> tuple[int, list[dict[str, Any]]]:
+        """Report the operations that disagree with the log, in one pass that retains only those.
+
+        Returns the number of attempted writes, and the examples for the evidence.
+        """
+        attempted, examples, torn = 0, [], []
+        workload, committed = self._workload, logged.entry_of
+        for p in recorded.table:
             op = p.outcome
-            for effect in effects.get(op.index, ()):
-                count = logged[effect]
-                if p.type == "ok" and count == 0:
-                    _report_operation(findings, UNLOGGED, p, p, time=recorded.ended_at)
-                    examples.append(_evidence_example(UNLOGGED, op, effect))
-                elif p.type == "fail" and count:
+            attempted += bool(workload.effects(p.invoke))
+            effects = workload.effects(op)
+            for effect in effects:
+                if effect not in committed:
+                    if op.type == "ok":
+                        _report_operation(findings, UNLOGGED, p, p, time=recorded.ended_at)
+                        examples.append(_evidence_example(UNLOGGED, op, effect))
+                elif p.type == "fail":
                     _report_operation(findings, FAILED_WRITE_LOGGED, p)
                     examples.append(_evidence_example(FAILED_WRITE_LOGGED, op, effect))
-                elif count > 1:
+                elif effect in logged.repeats:
                     _report_operation(findings, LOGGED_TWICE, p)
                     examples.append(_evidence_example(LOGGED_TWICE, op, effect))
-            if p.type == "ok" and (p.invoke.node is not None or recorded.on_primary(p)):
-                observed = self._workload.shown(op)
-                for effect in () if committed.issuperset(observed) else observed:
+            if op.type == "ok" and (p.invoke.node is not None or recorded.on_primary(p)):
+                for effect in workload.shown(op):
                     if effect not in committed:
                         _report_operation(findings, UNCOMMITTED, p)
                         examples.append(_evidence_example(UNCOMMITTED, op, effect))
-        return examples
+            together = [*effects, *self._beside(op)] if effects and self._beside else effects
+            if len(together) > 1 and p.type != "fail":
+                entries = {committed[effect] for effect in effects if effect in committed}
+                if entries and all(set(together).difference(logged.effects_at(n)) for n in entries):
+                    torn.append((p, len(entries), [" ".join(effect) for effect in together]))
+        for p, count, commands in torn:
+            _report_operation(findings, TORN_ENTRY, p, entries=count)
+            examples.append(_evidence_example(TORN_ENTRY, p.outcome, commands))
+        return attempted, examples
 
-    def _check_commit_times(self, findings: Findings, recorded: Recorded, ledger: Ledger) -> None:
+    def _check_commit_times(self, findings: Findings, recorded: Recorded) -> None:
         """Report replies that reflect a write and were sent before that write could be durable.
 
         This detects a premature reply even in a run in which no failure loses the write.
@@ -171,11 +198,12 @@ class LogAudit:
         if not syncs.faults:
             return
         durable_at: dict[Effect, tuple[int, Pair]] = {}
-        for p, _, effects in ledger.writes:
-            durable = syncs.earliest_durable_time(p.invoke.time)
-            if durable > p.invoke.time and p.type != "fail":
-                durable_at |= dict.fromkeys(effects, (durable, p))
-        for p in recorded.pairs:
+        candidates = recorded.table.where(lambda p: p.type != "fail")
+        for row, sent in enumerate(candidates.column("began")):
+            if (durable := syncs.earliest_durable_time(sent)) > sent:
+                p = candidates[row]
+                durable_at |= dict.fromkeys(self._workload.effects(p.outcome), (durable, p))
+        for p in candidates:
             if p.type != "ok" or p.done is None:
                 continue
             effects = (*self._workload.effects(p.done), *self._workload.shown(p.done))
@@ -192,27 +220,6 @@ class LogAudit:
                         sync_ms=(durable - write.invoke.time) / 1e6,
                     )
                     break
-
-    def _check_atomicity(
-        self, findings: Findings, ledger: Ledger, entries: Sequence[Sequence[Effect]]
-    ) -> list[dict[str, Any]]:
-        """Report operations whose writes span log entries; return them as evidence examples."""
-        examples = []
-        entry_of = {effect: n for n, effects in enumerate(entries) for effect in effects}
-        members = [set(effects) for effects in entries]
-        atomic = self._workload if isinstance(self._workload, HasAccompanyingEffects) else None
-        for p, op, effects in ledger.writes:
-            entry_indices = {entry_of[effect] for effect in effects if effect in entry_of}
-            if atomic is not None:
-                effects = [*effects, *atomic.beside(op)]
-            if len(effects) < 2 or p.type == "fail":
-                continue
-            if entry_indices and not any(members[n].issuperset(effects) for n in entry_indices):
-                _report_operation(findings, TORN_ENTRY, p, entries=len(entry_indices))
-                examples.append(
-                    _evidence_example(TORN_ENTRY, op, [" ".join(effect) for effect in effects])
-                )
-        return examples
 
     @staticmethod
     def _digest_mismatches(digests: Digests, damaged: Container[str]) -> list[str]:
@@ -262,7 +269,7 @@ def _report_operation(
     findings: Findings, type: ViolationType, pair: Pair, write: Pair | None = None, **fields: Any
 ) -> None:
     """Report a violation. `write` is the operation whose data the reply of `pair` reflects."""
-    pairs = [pair] if write is None or write is pair else [write, pair]
+    pairs = [pair] if write is None or write == pair else [write, pair]
     findings.report(
         type,
         [(each, _describe_operation(each)) for each in pairs],
