@@ -65,7 +65,7 @@ class Operation(msgspec.Struct, frozen=True, kw_only=True):
     at: str
     ending: str
     whole: str
-    values: frozenset[str] = frozenset()
+    values: tuple[str, ...] = ()
     place: str = ""
     parts: tuple[list[str], ...] = ()
     client: str = ""
@@ -156,7 +156,7 @@ def operation(
         at=at,
         ending=ending,
         whole=f"{description}\nvalue {str(pair.value)[:MAX_VALUE_CHARS]}",
-        values=frozenset(_nested_scalars(evidence["value"])),
+        values=tuple(sorted(set(_nested_scalars(evidence["value"])))),
     )
 
 

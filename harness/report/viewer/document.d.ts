@@ -659,7 +659,7 @@ declare namespace data {
     at: string;
     ending: string;
     whole: string;
-    values: any;
+    values: Array<string>;
     place: string;
     parts: Array<Array<string>>;
     client: string;
