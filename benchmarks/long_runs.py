@@ -5,6 +5,7 @@
 FOLDER is a `register` run, which is copied. Without it, a run of redis-server under pauses and
 partitions is recorded first, which takes several minutes. The commands alternate, each as a new
 process with an empty history cache. The table shows medians, and their ratios to the first row.
+`report STALE` has no stored results to reuse, so it checks the run first.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ def compare(run: Path, scratch: Path, rounds: int) -> None:
         "check FILE": [HARNESS, "check", "--model", "cas-register", "--independent", file],
         "check RUN": [HARNESS, "check", run],
         "report RUN": [HARNESS, "report", run],
+        "report STALE": [HARNESS, "report", run],
     }
     os.environ["XDG_CACHE_HOME"] = str(scratch / "cache")
     # This warm-up shows the verdicts, and loads both histories into the page cache.
@@ -49,6 +51,8 @@ def compare(run: Path, scratch: Path, rounds: int) -> None:
     costs: dict[str, list[tuple[float, float]]] = {name: [] for name in commands}
     for name in [*commands] * rounds:
         shutil.rmtree(scratch / "cache", ignore_errors=True)
+        if name == "report STALE":
+            (run / "results.json").unlink()
         costs[name].append(time_process(commands[name], codes[name]))
     file_s, file_mb = medians(costs["check FILE"])
     print(f"{'':12}{'CPU s':>8}{'ratio':>8}{'MB':>8}{'ratio':>8}")

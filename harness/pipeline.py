@@ -8,6 +8,7 @@ The steps communicate through files, so each can be repeated alone.
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
@@ -33,6 +34,7 @@ from harness.judging.judge import judge as judge_recorded
 from harness.judging.principal import with_principal_results
 from harness.report.page import write_report
 from harness.results import Run, history_hash
+from harness.results.fingerprint import PACKAGES, Fingerprint
 from harness.running.building.assembly import assemble
 from harness.running.events import Listener
 from harness.running.execution.progress import Notify
@@ -212,9 +214,21 @@ def _write_hashes(folder: Run, env: CanReplay) -> None:
 
 def judge(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     """Check a stored run and write results.json. Raises `HistoryError`."""
+    fingerprint = Fingerprint(folder)
     checked = _check_stored_run(folder, say)
-    folder.write_results(checked.results)
+    _store_results(checked, fingerprint)
     return checked
+
+
+def _store_results(checked: CheckedRun, fingerprint: Fingerprint) -> None:
+    """Write results.json, and the fingerprint unless the results depend on a user's code."""
+    checked.run.write_results(checked.results)
+    spec = checked.record.spec
+    if spec.is_recorded or ":" in spec.workload:
+        return
+    packages = {each.__module__.partition(".")[0] for each in type(checked.workload).__mro__}
+    if packages <= {*PACKAGES, *sys.stdlib_module_names}:
+        fingerprint.save()
 
 
 def _check_stored_run(folder: Run, notify: Notify) -> CheckedRun:
@@ -244,6 +258,11 @@ def load_checked_run(folder: Run) -> CheckedRun:
     return CheckedRun(folder, record, _load_history(folder, record, workload)[0], results, workload)
 
 
+def load_or_recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
+    """Like `recheck_run`, but reuse the stored results of a long run if they are current."""
+    return load_checked_run(folder) if Fingerprint(folder).matches() else recheck_run(folder, say)
+
+
 def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     """Check a stored run again, even if its folder is read-only.
 
@@ -252,6 +271,7 @@ def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     Raises:
         UsageError: The history is unreadable or does not match the workload.
     """
+    fingerprint = Fingerprint(folder)
     try:
         checked = _check_stored_run(folder, say)
     except HistoryError as e:
@@ -261,7 +281,7 @@ def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     checked = replace(checked, results=_with_stored_client_results(checked))
     checked = replace(checked, results=_with_stored_results(checked))
     try:
-        folder.write_results(checked.results)
+        _store_results(checked, fingerprint)
     except HistoryError as e:
         checked.results.warnings.append(f"the verdict could not be saved: {e}")
     return checked

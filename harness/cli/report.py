@@ -28,10 +28,11 @@ def command(run: Path) -> int:
     """Regenerate the HTML report of a run from its history.
 
     RUN is a run folder. The history is checked again, so this also works for a run that was killed
-    before it wrote a report.
+    before it wrote a report. The stored results of a long run are reused if neither the run nor the
+    harness has changed since its last check.
     """
     with LiveLine() as line:
-        checked_run = pipeline.recheck_run(find_run(run), line)
+        checked_run = pipeline.load_or_recheck_run(find_run(run), line)
         for warning in checked_run.results.warnings:
             line(f"warning: {warning}\n")
         line("writing the report")

@@ -6,6 +6,7 @@
     results.json    the verdict and every check
     report.html     the report, a self-contained page
     logs/<node>/    the output of each process; logs/proxy.log
+    results.crc     of a long run: the checksums that show whether results.json is current
     hashes.json     of a simulated run: the hashes that `harness replay` compares
     trace.log       of a simulated run with --trace: every event, in simulated seconds
 <target>-<workload>-<nemesis>/latest and latest: links to the newest run
@@ -46,6 +47,7 @@ class Run:
         self.history = path / "history.jsonl"
         self.test = path / "test.json"
         self.results = path / "results.json"
+        self.fingerprint = path / "results.crc"
         self.report = path / "report.html"
         self.hashes = path / "hashes.json"
         self.trace = path / "trace.log"
