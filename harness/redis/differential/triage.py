@@ -8,6 +8,8 @@ from collections import Counter, deque
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from harness.history.differential_events import Mismatch, MismatchFound
 from harness.redis.differential.actions import Action, last_write, name_of, script_of
 from harness.redis.differential.connection import Interrupted, NoReply
@@ -144,7 +146,11 @@ class Triage:
             script.insert(0, "# on a server with appendonly yes")
         name = name_of(command) if command else ""
         event = trigger = next((text for each, text in EVENT_NAMES.items() if each in suspects), "")
-        if not event and command and (mismatch.depends_on_command or mismatch.failure):
+        if event and command and await replays.fails_in_rdb(actions):
+            event = trigger = ""  # the event only made a server load a snapshot
+        # Avoiding an event hides all its other bugs, so prefer an option that the script needs.
+        blames_command = command and (not event or _options(command))
+        if command and blames_command and (mismatch.depends_on_command or mismatch.failure):
             trigger = self._trigger(command, actions)
         if mismatch.reference:
             trigger = ""  # a round continues after a wrong reply, and may find further bugs
@@ -160,8 +166,7 @@ class Triage:
         """Return the narrowest form of a shrunk script's last command that is worth avoiding."""
         name = name_of(command)
         # An option that survived shrinking is needed, so the command may be safe without it.
-        arguments = [a for a in command[len(name.split()) :] if a not in REQUIRED_TOKENS]
-        options = [a.decode() for a in arguments if len(a) > 1 and a.isalpha() and a.isupper()]
+        options = _options(command)
         if any({(b"MULTI",), command} <= {*each.commands} for each in actions):
             options.append(IN_MULTI)
         form = " ".join([name, *options[-1:]])
@@ -188,6 +193,11 @@ class Triage:
             self.repeated[found.mismatch.comparison] += 1
 
 
+def _options(command: Command) -> list[str]:
+    arguments = [a for a in command[len(name_of(command).split()) :] if a not in REQUIRED_TOKENS]
+    return [a.decode() for a in arguments if len(a) > 1 and a.isalpha() and a.isupper()]
+
+
 def _needs_faults(found: MismatchFound) -> bool:
     """Return whether the run's nodes had a mismatch that no replay without faults had."""
     return bool(found.nodes and found.trials)
@@ -205,6 +215,13 @@ class _Replays:
     def __init__(self, trials: Trials, mismatch: Mismatch) -> None:
         self._trials, self.mismatch, self.attempts = trials, mismatch, 1
         self.timeout: NoReply | None = None
+
+    async def fails_in_rdb(self, actions: Sequence[Action]) -> bool:
+        """Return whether reloading an RDB causes the same mismatch without any server event."""
+        if "rdb" in self._trials.omitted:
+            return False
+        control = _Replays(self._trials, replace(self.mismatch, comparison="rdb"))
+        return await control.fails([each for each in actions if each not in EVENT_NAMES])
 
     async def fails(self, actions: Sequence[Action], *, pipelined: bool = True) -> bool:
         wanted = self.mismatch

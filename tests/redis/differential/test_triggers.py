@@ -7,7 +7,7 @@ import pytest
 
 from harness.history.differential_events import Mismatch
 from harness.redis.differential.actions import action
-from harness.redis.differential.rounds import EVICTION, Source
+from harness.redis.differential.rounds import EVICTION, FULL_RESYNC, REPLICA_RELOAD, Source
 from harness.redis.differential.triage import Observation, Triage
 
 
@@ -30,3 +30,26 @@ def test_trigger(failing, earlier: str, trigger: str) -> None:
     asyncio.run(triage.shrink_next(Mock(guarded=AsyncMock(return_value=[mismatch]))))
     assert [found.trigger for found in triage.findings()] == [trigger]
     assert trigger in source.avoided or source.avoided_events == [failing]
+
+
+@pytest.mark.parametrize("event", [FULL_RESYNC, REPLICA_RELOAD])
+@pytest.mark.parametrize(
+    ("write", "is_lost_in_rdb", "avoided"),
+    [("SADD k 1", False, set()), ("SADD k 1", True, {"SADD"}), ("SET k 1 PX 9", False, {"SET PX"})],
+)
+def test_an_event_is_avoided_only_if_it_is_the_cause(event, write, is_lost_in_rdb, avoided) -> None:
+    async def replay(actions, comparison, pipelined):
+        fails = is_lost_in_rdb if comparison == "rdb" else event in actions
+        return [Mismatch(comparison=comparison, aspect="value")] * fails
+
+    source = Source(Mock(), ["redis 7.0.15"], 1)
+    triage = Triage(source)
+    mismatch = Mismatch(comparison="replica", aspect="value")
+    triage.add(Observation(mismatch, [action(write), event], 0))
+    triage.deadline = float("-inf")
+    asyncio.run(
+        triage.shrink_next(Mock(omitted={}, replay=replay, guarded=lambda replayed: replayed))
+    )
+    assert source.avoided == avoided
+    assert source.avoided_events == ([] if avoided else [event])
+    assert [bool(found.event) for found in triage.findings()] == [not is_lost_in_rdb]
