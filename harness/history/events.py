@@ -33,6 +33,9 @@ from harness.history.shadowed_faults import kind_of
 
 START, STOP = "start-", "stop-"
 
+# In `FaultEnded.effect`: how long after its injection a fault may act, even if it is healed sooner.
+LINGERS_MS = "lingers_ms"
+
 
 class FaultBegan(msgspec.Struct, frozen=True, kw_only=True):
     """A fault was injected or skipped.

@@ -23,8 +23,8 @@ FAULT_COMMANDS: Final[Mapping[str, str]] = {
     "debug-sleep": "DEBUG|SLEEP",
     "shutdown": "SHUTDOWN",
     "config-set": "CONFIG|GET CONFIG|SET",
-    "rewrite": "BGREWRITEAOF INFO DBSIZE CONFIG|SET",
-    "resync": "DEBUG|CHANGE-REPL-ID CLIENT|KILL INFO DBSIZE CONFIG|SET",
+    "rewrite": "BGREWRITEAOF INFO CONFIG|SET",
+    "resync": "DEBUG|CHANGE-REPL-ID CLIENT|KILL INFO CONFIG|SET",
 }
 
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from harness.checkers.health.outages import long_gaps
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import ProcessEnded, RolesSeen
+from harness.history.events import LINGERS_MS, ProcessEnded, RolesSeen
 from harness.history.observations import StallsSeen
 from harness.history.operations import DRIVER_TIMED_OUT, Op
 from harness.history.recorded import Recorded
@@ -94,12 +94,15 @@ def _verdict_on(hang: Silence) -> Verdict:
 
 
 def _fault_free_until(recorded: Recorded, time: int) -> int:
-    """Return the start of the first fault that had not been healed by `time`."""
-    starts = (
-        began.time
-        for began, healed in recorded.events.faults()
-        if not began.what.skipped and (healed is None or (healed.ended or healed.time) > time)
-    )
+    """Return the start of the first fault that was not over by `time`."""
+    starts = []
+    for began, healed in recorded.events.faults():
+        if healed is not None:
+            lingers_ns = (healed.what.effect or {}).get(LINGERS_MS, 0) * 10**6
+            if max(healed.ended or healed.time, (began.ended or began.time) + lingers_ns) <= time:
+                continue
+        if not began.what.skipped:
+            starts.append(began.time)
     return min(starts, default=recorded.ended_at)
 
 

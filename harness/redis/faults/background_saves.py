@@ -1,7 +1,8 @@
 """Slow background saves, so that the next fault hits a server while its child process is running.
 
 Redis has a debugging setting that makes the child sleep after each key. The child keeps its own
-copy of the setting, so the server's value is restored right after the fork.
+copy of the setting, so the server's value is restored right after the fork. Healing cannot speed
+up the child, so the faults record how long it may run.
 
 Server options select the code path that `resync` tests: `repl-diskless-sync`,
 `repl-diskless-load=swapdb`, and Valkey's `dual-channel-replication-enabled=yes`. A small backlog,
@@ -14,9 +15,11 @@ import asyncio
 import contextlib
 import re
 from collections.abc import AsyncIterator
+from dataclasses import dataclass
 
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
+from harness.history.events import LINGERS_MS
 from harness.nemesis import victims
 from harness.nemesis.availability import STARTS
 from harness.nemesis.definition import (
@@ -54,15 +57,16 @@ class Rewrite(Definition):
     requires = (STARTS, ADMIN_COMMANDS)
     parameters = {"victim": ANY_NODE, "ms": DURATION_PARAMETER}
     records = ("node", "ms")
-    measures = ("node",)
+    measures = ("node", LINGERS_MS)
     effective_if = "a rewrite began"
     sentence = "{node} rewrote its append-only file"
 
     async def inject(self, system: SystemWithCommands, arguments: Arguments) -> CompletedFault:
         node = victims.resolve(arguments["victim"], system)
-        async with _slow_background_saves(system, node, arguments["ms"]):
+        async with _slow_background_saves(system, node, arguments["ms"]) as delay:
             began = "started" in str(await send_admin_command(system, node, "BGREWRITEAOF"))
-        return CompletedFault({"node": node, "ms": arguments["ms"]}, Effect(began, {"node": node}))
+        measured = {"node": node, LINGERS_MS: delay.total_ms}
+        return CompletedFault({"node": node, "ms": arguments["ms"]}, Effect(began, measured))
 
 
 class Resync(Definition):
@@ -74,7 +78,7 @@ class Resync(Definition):
     requires = (STARTS, ADMIN_COMMANDS, REPLICAS)
     parameters = {"victim": PRIMARY, "ms": DURATION_PARAMETER}
     records = ("node", "ms")
-    measures = ("node", "full_syncs")
+    measures = ("node", "full_syncs", LINGERS_MS)
     effective_if = "a full synchronization began"
     sentence = "the replicas of {node} were forced to resynchronize"
 
@@ -83,7 +87,7 @@ class Resync(Definition):
         if not system.target.topology().is_primary(node):
             raise Skipped(f"{node} is not a primary")
         before, _ = await _full_sync_status(system, node)
-        async with _slow_background_saves(system, node, arguments["ms"]):
+        async with _slow_background_saves(system, node, arguments["ms"]) as delay:
             # With a new replication ID, the disconnected replicas cannot resynchronize partially.
             await send_admin_command(system, node, "DEBUG", "CHANGE-REPL-ID")
             await send_admin_command(system, node, "CLIENT", "KILL", "TYPE", "replica")
@@ -91,9 +95,9 @@ class Resync(Definition):
             while not (count > before and forked) and system.env.now() < deadline:
                 await asyncio.sleep(0.02)
                 # Recompute the delay per key, because clients keep adding keys.
-                await _set_save_delay(system, node, arguments["ms"])
+                await delay.adjust()
                 count, forked = await _full_sync_status(system, node)
-        measured = {"node": node, "full_syncs": count - before}
+        measured = {"node": node, "full_syncs": count - before, LINGERS_MS: delay.total_ms}
         return CompletedFault(
             {"node": node, "ms": arguments["ms"]}, Effect(count > before, measured)
         )
@@ -106,22 +110,52 @@ async def _full_sync_status(system: SystemWithCommands, node: str) -> tuple[int,
     return int(found[1]) if found else 0, "rdb_bgsave_in_progress:1" in info
 
 
-async def _set_save_delay(system: SystemWithCommands, node: str, ms: int) -> None:
-    """Set the delay per key so that a background save takes about `ms`."""
-    keys = max(1, int(await send_admin_command(system, node, "DBSIZE")))
-    await send_admin_command(
-        system, node, "CONFIG", "SET", SAVE_DELAY_SETTING, min(ms * 1000 // keys, MAX_KEY_DELAY_US)
-    )
+@dataclass
+class _SaveDelay:
+    """A node's delay per key.
+
+    Attributes:
+        max_key_us: The longest delay so far. The child may have inherited any of the delays.
+        max_keys: The highest number of keys so far.
+    """
+
+    system: SystemWithCommands
+    node: str
+    ms: int
+    max_key_us: int = 0
+    max_keys: int = 0
+
+    @property
+    def total_ms(self) -> int:
+        """The longest time that the child sleeps."""
+        return self.max_key_us * self.max_keys // 1000
+
+    async def count_keys(self) -> int:
+        """Return the number of keys in all databases, and update `max_keys`."""
+        info = str(await send_admin_command(self.system, self.node, "INFO"))
+        keys = sum(map(int, re.findall(r"db\d+:keys=(\d+)", info)))
+        in_child = map(int, re.findall(r"current_save_keys_total:(\d+)", info))
+        self.max_keys = max(self.max_keys, keys, *in_child)
+        return keys
+
+    async def adjust(self) -> None:
+        """Set the delay so that a background save takes about `ms`."""
+        us = min(self.ms * 1000 // max(1, await self.count_keys()), MAX_KEY_DELAY_US)
+        self.max_key_us = max(self.max_key_us, us)
+        await send_admin_command(self.system, self.node, "CONFIG", "SET", SAVE_DELAY_SETTING, us)
 
 
 @contextlib.asynccontextmanager
 async def _slow_background_saves(
     system: SystemWithCommands, node: str, ms: int
-) -> AsyncIterator[None]:
+) -> AsyncIterator[_SaveDelay]:
     """Make each background save that starts inside the block take about `ms`."""
+    delay = _SaveDelay(system, node, ms)
     try:
-        await _set_save_delay(system, node, ms)
-        yield
+        await delay.adjust()
+        yield delay
+        with contextlib.suppress(EnvironmentFailed, Skipped):  # the fault has already taken effect
+            await delay.count_keys()
     finally:
         # A server that has exited has lost the setting anyway.
         with contextlib.suppress(EnvironmentFailed):

@@ -14,8 +14,8 @@ def failures(times, error="timeout", node="n1"):
     return [(time, time + 1, node, error) for time in times]
 
 
-def pause(start, end):
-    return [(start, FaultBegan(fault="pause")), (end, FaultEnded(fault="pause"))]
+def pause(start, end, **effect):
+    return [(start, FaultBegan(fault="pause")), (end, FaultEnded(fault="pause", effect=effect))]
 
 
 HANG = failures(range(3, 10))
@@ -34,6 +34,8 @@ CASES = {
     "during a fault": (HANG, pause(4, 10), True),
     "still recovering": (HANG, pause(2.5, 2.9), True),
     "recovered before": (HANG, pause(1, 1.5), False),
+    "a fault outlasts its healing": (HANG, pause(1, 1.5, lingers_ms=9000), True),
+    "a lingering fault is over": (HANG, pause(1, 1.5, lingers_ms=800), False),
     "before a fault": (HANG, pause(9, 10), False),
     "a stalled harness": (HANG, [(20, stalls((4, 9)))], UNKNOWN),
     "a stall at another time": (HANG, [(20, stalls((11, 19)))], False),
