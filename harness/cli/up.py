@@ -96,7 +96,7 @@ SECRET_VARIABLES = (
     default=None,
     metavar="N|ADDRESSES",
     help="Number of nodes to start, or addresses of running servers. Addresses are "
-    "comma-separated host:port pairs.  [default: 3]",
+    "comma-separated host:port pairs.  [default: 3, but 6 for cluster and 2 for postgres]",
 )
 @ENVIRONMENT_OPTION
 @deployment_options(lambda option: option.help)
