@@ -46,6 +46,7 @@ class KnownBug:
             aspects, its effect resembles any other bug, so fuzzers avoid its trigger instead.
         commands: The names of the commands that can cause the difference; empty for any command.
         trigger: Tests whether such a command, in upper case, can cause the difference in a part.
+        symptom: A regular expression for the start of the wrong reply, as a finding describes it.
     """
 
     id: str
@@ -56,6 +57,7 @@ class KnownBug:
     aspects: tuple[str, ...] = ()
     commands: tuple[str, ...] = ()
     trigger: Callable[[_Strings, _Strings], bool] = lambda command, part: True
+    symptom: str = ""
 
     @property
     def label(self) -> str:
@@ -216,6 +218,7 @@ SORT_AFTER_UNDERFLOW: Final = KnownBug(
         "ZREMRANGEBYSCORE",
     ),
     trigger=lambda command, _: any(_SUBNORMAL.fullmatch(each) for each in command),
+    symptom=r"the error .ERR One or more scores",
 )
 NEGATIVE_LIMIT_OFFSET: Final = KnownBug(
     id="negative-limit-offset",
@@ -239,6 +242,7 @@ XSETID_BELOW_DELETED_ID: Final = KnownBug(
     versions={"redis": "7.0..7.2"},
     comparisons=("aof-rewrite",),
     aspects=("last-generated-id", "entries-added", "max-deleted-entry-id"),
+    symptom=r"the status OK ",
 )
 # The arguments that crash or hang Kvrocks are withheld, so fuzzers avoid the whole commands.
 SORT_CRASH: Final = KnownBug(
@@ -287,6 +291,7 @@ LAG_AFTER_TRIM: Final = _reply_bug(
     reference="redis 13473",
     versions={"redis": "7.0..8.2", "valkey": "..9.2"},
     aspects=("lag",),
+    symptom=r"-?\d+ in lag ",
 )
 LAG_AFTER_DELETE: Final = _reply_bug(
     id="lag-after-delete",
@@ -294,18 +299,21 @@ LAG_AFTER_DELETE: Final = _reply_bug(
     reference="redis 13338",
     versions={"redis": "7.0..8.2", "valkey": "..9.2"},
     aspects=("lag",),
+    symptom=r"-?\d+ in lag ",
 )
 LAST_ENTRY_AFTER_DELETE: Final = _reply_bug(
     id="last-entry-after-delete",
     summary="XREAD with the id + misses the last entry if a later entry was deleted",
     reference="redis 13632",
     versions={"redis": "7.4..8.2", "valkey": "8.0..9.2"},
+    symptom=r"(a )?nil|(the map )?\[",
 )
 LAST_ENTRY_OF_NEW_STREAM: Final = _reply_bug(
     id="last-entry-of-new-stream",
     summary="XREAD with the id + returns an error for a stream that never had an entry",
     reference=_REPLIES_PAGE,
     versions={"redis": "7.4..8.2"},
+    symptom=r"the error .ERR the stream last",
 )
 LARGEST_ID_READS_NEW_ENTRIES: Final = _reply_bug(
     id="largest-id-reads-new-entries",
@@ -314,12 +322,14 @@ LARGEST_ID_READS_NEW_ENTRIES: Final = _reply_bug(
     versions=_UNFIXED,
     commands=("XREADGROUP",),
     trigger=lambda command, _: f"{2**64 - 1}-{2**64 - 1}" in command,
+    symptom=r"(a )?nil|(the map )?\[",
 )
 CLAIM_OF_DELETED_ENTRY: Final = _reply_bug(
     id="claim-of-deleted-entry",
     summary="XCLAIM and XAUTOCLAIM return nil for a deleted entry, which stays pending",
     reference="redis 10227",
     versions={"redis": "..7.0"},
+    symptom=r"\[|\d+ in pel-count ",
 )
 POP_OF_ZERO_ELEMENTS: Final = _reply_bug(
     id="pop-of-zero-elements",
@@ -328,18 +338,21 @@ POP_OF_ZERO_ELEMENTS: Final = _reply_bug(
     versions={"redis": "..7.0"},
     commands=("LPOP", "RPOP"),
     trigger=lambda command, _: command[2:] == ("0",),
+    symptom=r"(a )?nil ",
 )
 POP_OF_ABSENT_LIST: Final = _reply_bug(
     id="pop-of-absent-list",
     summary="LPOP and RPOP with a count return nil instead of a nil array for an absent key",
     reference="redis 10095",
     versions={"redis": "..6.2.7"},
+    symptom=r"nil ",
 )
 POP_OF_NO_MEMBERS: Final = _reply_bug(
     id="pop-of-no-members",
     summary="ZPOPMIN and ZPOPMAX accept a negative count, and with 0 a key of any type",
     reference="redis 9711",
     versions={"redis": "..7.0"},
+    symptom=r"\[\] ",
 )
 LSET_INDEX_OVERFLOW: Final = _reply_bug(
     id="lset-index-overflow",
@@ -348,6 +361,7 @@ LSET_INDEX_OVERFLOW: Final = _reply_bug(
     versions={"redis": "7.2..8.9", "valkey": "..9.2"},
     commands=("LSET",),
     trigger=lambda command, _: _reaches(2**31, command[2:3]),
+    symptom=r"the status OK ",
 )
 LPOS_RANK_OVERFLOW: Final = _reply_bug(
     id="lpos-rank-overflow",
@@ -356,6 +370,7 @@ LPOS_RANK_OVERFLOW: Final = _reply_bug(
     versions={"redis": "..7.2"},
     commands=("LPOS",),
     trigger=lambda command, _: _reaches(2**63, command[3:]),
+    symptom=r"\[?\d",
 )
 DECREMENT_OVERFLOW: Final = _reply_bug(
     id="decrement-overflow",
@@ -364,6 +379,7 @@ DECREMENT_OVERFLOW: Final = _reply_bug(
     versions={"redis": "..7.0"},
     commands=("DECRBY",),
     trigger=lambda command, _: _reaches(2**63, command[2:]),
+    symptom=r"-\d+ ",
 )
 EXPIRY_OVERFLOW: Final = _reply_bug(
     id="expiry-overflow",
@@ -372,6 +388,7 @@ EXPIRY_OVERFLOW: Final = _reply_bug(
     versions={"redis": "..7.0"},
     commands=("EXPIRE", "EXPIREAT", "SET", "SETEX", "GETEX"),
     trigger=lambda command, _: _reaches(2**53, command[3 if command[0] == "SET" else 2 :]),
+    symptom=r"(?!the error)",
 )
 INFINITE_INCREMENT: Final = _reply_bug(
     id="infinite-increment",
@@ -380,11 +397,12 @@ INFINITE_INCREMENT: Final = _reply_bug(
     versions={"redis": "..6.2.12 7.0..7.0.11"},
     commands=("HINCRBYFLOAT",),
     trigger=lambda command, _: command[-1].endswith("INF"),
+    symptom=r"-1 for PTTL ",
 )
 UNCHECKED_FIELDS_KEYWORD: Final = _reply_bug(
     id="unchecked-fields-keyword",
     summary="some commands for hash fields accept any argument in place of FIELDS",
-    reference="observed in Valkey 9.1.0",
+    reference="valkey 4300",
     versions={"valkey": "9.0..9.2"},
     commands=("HGETDEL", "HPERSIST", "HTTL", "HPTTL", "HEXPIRETIME", "HPEXPIRETIME"),
     trigger=lambda command, _: len(command) > 4 and command[2] != "FIELDS",
@@ -394,18 +412,21 @@ UNCHECKED_BIT_RANGE: Final = _reply_bug(
     summary="BITCOUNT and BITPOS accept invalid arguments if the key is absent",
     reference="redis 11734",
     versions={"redis": "..7.4", "valkey": "..8.0"},
+    symptom=r"(0|-1) ",
 )
 RANGE_BEFORE_STRING: Final = _reply_bug(
     id="range-before-string",
     summary="GETRANGE returns the first byte for a range that ends before the string",
     reference="redis 12272",
     versions=_UNFIXED,
+    symptom=r".(\\x..|\\?.). for ",
 )
 EXPIRED_FIELD_COUNTED: Final = _reply_bug(
     id="expired-field-counted",
     summary="HSET and HDEL count a field that has expired but is not deleted yet",
     reference=_REPLIES_PAGE,
     versions={"redis": "7.4..8.9"},
+    symptom=r"\d for H(SET|DEL) ",
 )
 DATE_LINE: Final = KnownBug(
     id="date-line",

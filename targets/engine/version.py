@@ -9,7 +9,7 @@ from harness.redis.version import Version
 
 OLDEST: Final = (6, 2)  # older versions are not modelled
 # The newest versions whose replies the engine has been compared with.
-NEWEST: Final = {"redis": (8, 2), "valkey": (9, 1)}
+NEWEST: Final = {"redis": (8, 8), "valkey": (9, 1)}
 REFERENCE: Final = Version("redis", (7, 0))
 VALKEY_9_0: Final = Version("valkey", (9, 0))
 _VERSION_PATTERN: Final = re.compile(r"(redis|valkey)\D*(\d+)\.(\d+)", re.IGNORECASE)
@@ -29,7 +29,7 @@ def parse_version(text: str) -> Version:
 
 def last_tested(version: Version) -> Version:
     """Return the version whose bugs to imitate: a later server presumably still has them."""
-    return min(version, Version(version.kind, (8, 8) if version.kind == "redis" else (9, 1)))
+    return min(version, Version(version.kind, NEWEST[version.kind]))
 
 
 def names_server_version(text: str) -> bool:

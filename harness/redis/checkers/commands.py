@@ -112,7 +112,7 @@ class LinearizableCommands:
         if occurred:
             verdict.evidence["known_bugs"] = {bug.label: 1 for bug in occurred}
             verdict.why += f", apart from known bugs: {', '.join(bug.label for bug in occurred)}"
-        verdict.evidence["avoided_bugs"] = [bug.label for bug in self._model.avoided_bugs]
+        verdict.evidence["avoided_bugs"] = {bug.label: 1 for bug in self._model.avoided_bugs}
         return verdict
 
     def _needs(self, bug: KnownBug, recorded: Recorded) -> bool:

@@ -95,6 +95,8 @@ class NoMismatches:
             return Verdict(valid=UNKNOWN, judged=False, why="; ".join(notes), evidence=evidence)
         counts = ", ".join(f"{SUBJECTS[each]} {count:,}" for each, count in compared.items())
         why = f"no mismatch in {format_count(totals.commands, 'command')}; comparisons: {counts}"
+        if REPLIES in compared:
+            why = f"no mismatch in the results of {format_count(compared[REPLIES], 'command')}"
         if known := evidence.get("known_bugs"):
             ids = join_with_and(sorted(label.partition(" ")[0] for label in known), MAX_NAMES)
             count = format_count(len(known), "known bug")

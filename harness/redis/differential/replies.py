@@ -37,12 +37,9 @@ from harness.redis.workloads.server_info import loop_ms, model_of
 # Long enough for a TTL of 1 ms to end, and for a repeated TTL to give a later expiry time.
 TICK_S: Final = 0.003
 PIPELINE_SIZE: Final = 100
-# Errors of the server's configuration, and of syntax that only one of two versions has.
 _REFUSED: Final = re.compile(rb"NOPERM|OOM|MISCONF|ERR unknown command|ERR .* denied")
-_UNKNOWN_SYNTAX: Final = re.compile(rb"(?i)ERR (syntax error$|unknown|wrong number)")
-_INVALID: Final = re.compile(rb"ERR (invalid|value is|syntax)")
-_NO_RESULT: Final = (None, b"", b"0", list[Tree]())
-_NOT_SORTABLE: Final = re.compile(rb"ERR One or more scores")
+_UNKNOWN_OPTION: Final = re.compile(rb"(?i)ERR (syntax error$|unknown|wrong number)")
+_NEWER_OPTIONS_SINCE: Final = ((8, 0), (9, 0))  # the model lacks some options of these versions
 # Commands that differ only in these affixes share their code, and therefore their bugs.
 _VARIANTS: Final = (
     (r"^B(?=[LRZ])|_RO$|BYMEMBER|REV|(?<!RE)STORE$|P(?=EXPIRE|TTL|SETEX)|(?<=EXPIRE)AT", ""),
@@ -64,6 +61,7 @@ class _Expectation(NamedTuple):
         cause: The command itself, or the write that it reads back.
         population: The reply to the command's `population_read`.
         bugs: The known bugs that would change the reply.
+        position: The number of commands up to `cause`.
     """
 
     command: Command
@@ -71,6 +69,7 @@ class _Expectation(NamedTuple):
     reply: Tree | None
     population: Tree | None = None
     bugs: Sequence[KnownBug] = ()
+    position: int = 0
 
 
 @dataclass
@@ -78,11 +77,12 @@ class ReplyTotals:
     """The results of comparing some commands.
 
     Attributes:
+        mismatches: For each mismatch, the number of commands up to the responsible command.
         known: How often each known bug occurred, by label.
         skipped: The names of commands with calls that the reference or the server does not support.
     """
 
-    mismatches: list[Mismatch] = field(default_factory=list)
+    mismatches: dict[Mismatch, int] = field(default_factory=dict)
     compared: int = 0
     known: Counter[str] = field(default_factory=Counter)
     skipped: set[str] = field(default_factory=set)
@@ -127,26 +127,35 @@ class Lockstep:
         self._began_ms, self._version, self._is_model = began_ms, version, bugs_met is not None
         self._reference_name = "the model of " * self._is_model + version.capitalize()
         self._bugs_met = [] if bugs_met is None else bugs_met
+        self._position = 0
         self._queued: list[_Expectation] = []
-        self._lapsed: set[bytes] = set()  # hashes that may still store expired fields
+        self._lapsed: dict[bytes, set[bytes]] = {}  # expired fields that may be stored, by key
 
     async def execute(self, command: Command) -> None:
         """Execute a command on the reference, and queue it for the server."""
+        self._position += 1
         if not is_specified(command):
             return
         keys = _keys_of(command)
-        # By design, expired fields count towards a hash's length and existence for a while.
+        # By design, expired fields count towards a hash's length and existence for a while. Two
+        # real servers also delete them at different times.
         ignores_expiry = not command[0].startswith(b"H") or command[0] == b"HLEN"
-        if ignores_expiry and (lapsed := _reaches(command, self._lapsed)):
+        if (ignores_expiry or not self._is_model) and (
+            lapsed := _reaches(command, {*self._lapsed})
+        ):
             await self._delete(lapsed)
         if b"EXPIRE" in command[0] and (b"GT" in command or b"LT" in command):
             await self.flush(TICK_S)
         self._bugs_met.clear()
-        if command[0] in (b"HSET", b"HDEL") and _reaches(command, self._lapsed):
+        is_expired = any(
+            field in self._lapsed.get(key, ()) for key in keys for field in command[2:]
+        )
+        if command[0] in (b"HSET", b"HDEL") and is_expired:
             self._bugs_met.append(EXPIRED_FIELD_COUNTED)
         await self._queue(command, command)
         if command[0].endswith(b"PEXPIRE") and command[2:3] == (b"1",):
-            self._lapsed.update(keys if command[0] == b"HPEXPIRE" else ())
+            if command[0] == b"HPEXPIRE":
+                self._lapsed.setdefault(command[1], set()).update(command[5:])
             await self.flush(TICK_S)  # the next command finds the expired data, not a read-back
         elif COMMANDS.find(command).may_write:
             for key in keys:
@@ -168,7 +177,7 @@ class Lockstep:
         await asyncio.sleep(pause_s)
 
     async def _delete(self, keys: set[bytes]) -> None:
-        self._lapsed -= keys
+        self._lapsed = {key: fields for key, fields in self._lapsed.items() if key not in keys}
         command = b"DEL", *sorted(keys)
         await self._reference.calls(command)
         self._queued.append(_Expectation(command, command, None))
@@ -178,7 +187,9 @@ class Lockstep:
         population = (await self._reference.calls(listing))[0] if listing else None
         (reply,) = await self._reference.calls(command)
         expected = None if command[0] in CONTROL else reply
-        self._queued.append(_Expectation(command, cause, expected, population, (*self._bugs_met,)))
+        self._queued.append(
+            _Expectation(command, cause, expected, population, (*self._bugs_met,), self._position)
+        )
 
     async def _reads_of(self, key: bytes) -> list[Command]:
         """Return the reads that show the whole state which a key should have."""
@@ -207,46 +218,43 @@ class Lockstep:
         if (found := rules.difference(expected, actual)) is None:
             self.totals.compared += not is_read_back
             return is_error(actual) or not (command[0] == b"SPOP" or b"FLOAT" in command[0])
-        if self._is_model and (bug := self._known_bug(each, found)):
+        place = f" in {found.field}" if found.field else ""
+        symptom = f"{describe(found.actual)}{place} for {' '.join(map(quoted, command)):.120}"
+        if self._is_model and (bug := self._known_bug(each, symptom)):
             self.totals.known[bug.label] += 1
-        elif _is_error_like(_REFUSED, actual) or (
-            _is_error_like(_UNKNOWN_SYNTAX, expected) and (self._is_model or is_read_back)
-        ):
+        elif _is_error_like(_REFUSED, actual) or self._lacks(expected, is_read_back=is_read_back):
             self.totals.skipped.add(name_of(command))
             return is_read_back
-        elif self._is_model and _is_error_like(_INVALID, expected) and actual[1] in _NO_RESULT:
-            return True  # a server that has nothing to do need not validate the other arguments
         else:
-            self._report(each, found)
+            self._report(each, found, symptom)
         return False
 
-    def _known_bug(self, each: _Expectation, found: Difference) -> KnownBug | None:
-        bugs = [*each.bugs, *reply_bugs(each.cause, self._version)]
-        if _is_error_like(_NOT_SORTABLE, found.actual):  # an earlier command may have set errno
-            bugs.append(SORT_AFTER_UNDERFLOW)
-        version, is_lag = Version.parse(self._version), found.field == "lag"
-        return next(
-            (b for b in bugs if b.affects(version) and is_lag == ("lag" in b.aspects)), None
-        )
+    def _lacks(self, expected: Tree, *, is_read_back: bool) -> bool:
+        """Return whether the reference's reply shows a gap of its own, and not a difference."""
+        if _is_error_like(_REFUSED, expected):
+            return self._is_model or is_read_back
+        has_newer_options = Version.parse(self._version).since(*_NEWER_OPTIONS_SINCE)
+        return self._is_model and has_newer_options and _is_error_like(_UNKNOWN_OPTION, expected)
 
-    def _report(self, each: _Expectation, found: Difference) -> None:
-        command, read = each.cause, each.command
-        family = name_of(command)
+    def _known_bug(self, each: _Expectation, symptom: str) -> KnownBug | None:
+        # The trigger of the SORT bug may be any earlier command.
+        bugs = *each.bugs, *reply_bugs(each.cause, self._version), SORT_AFTER_UNDERFLOW
+        version = Version.parse(self._version)
+        return next((b for b in bugs if b.affects(version) and re.match(b.symptom, symptom)), None)
+
+    def _report(self, each: _Expectation, found: Difference, symptom: str) -> None:
+        family = name_of(each.cause)
         for pattern, replacement in _VARIANTS:
             family = re.sub(pattern, replacement, family)
-        aspect = f"result of {family}"
-        place = f" in {found.field}" if found.field else ""
-        if read is not command:
-            place += f" for {' '.join(map(quoted, read)):.80}"
-        key = next(iter(_keys_of(read)), b"")
-        self.totals.mismatches.append(
-            Mismatch(
-                comparison=REPLIES, reference=self._reference_name,
-                aspect="lag of a consumer group" if found.field == "lag" else aspect,
-                key=key.decode("latin-1"),
-                expected=describe(found.expected), actual=describe(found.actual) + place,
-            )
-        )  # fmt: skip
+        mismatch = Mismatch(
+            comparison=REPLIES,
+            reference=self._reference_name,
+            aspect="lag of a consumer group" if found.field == "lag" else f"result of {family}",
+            key=next(iter(_keys_of(each.command)), b"").decode("latin-1"),
+            expected=describe(found.expected),
+            actual=symptom,
+        )
+        self.totals.mismatches.setdefault(mismatch, each.position)
 
 
 def _keys_of(command: Command) -> list[bytes]:

@@ -11,6 +11,7 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
+from harness.redis.command_table import WHOLE_KEY_READS
 from harness.redis.differential.actions import name_of, quoted
 from harness.redis.generation.arguments import LOWER_CASE_SHARES
 from harness.redis.resp import Command, Tree
@@ -27,6 +28,7 @@ _SAMPLES: Final = (b"SPOP", b"SRANDMEMBER", b"HRANDFIELD", b"ZRANDMEMBER")
 _UNORDERED: Final = re.compile(r"H?KEYS|HVALS|HGETALL|S(DIFF|INTER|MEMBERS|UNION)|.?SCAN")
 _GEO_SEARCH: Final = re.compile(r"GEO(RADIUS|SEARCH).*")
 _TIMES: Final = re.compile(r"H?(P?)(TTL|EXPIRETIME)")
+_DIGITS: Final = re.compile(rb"[-+ ]?[0-9]+")
 _HAS_FRACTIONS: Final = re.compile(r"B?Z.*|GEO.*|.*FLOAT|INCREX")
 # Fields of XINFO that describe the encoding, or whose meaning has changed between versions.
 _LOCAL_FIELDS: Final = frozenset(
@@ -65,7 +67,10 @@ def is_specified(command: Command) -> bool:
             return not (is_alpha and b"BY" in options)
         return not is_alpha and all(b"*" in each for each in value_of(b"BY", command))
     if name.endswith("SCAN") and _UNORDERED.fullmatch(name):  # other cursors come from replies
-        return command[1 if name == "SCAN" else 2 :][:1] == (b"0",)
+        is_type = all(
+            each.decode("latin-1") in WHOLE_KEY_READS for each in value_of(b"TYPE", command)
+        )
+        return is_type and command[1 if name == "SCAN" else 2 :][:1] == (b"0",)
     if _GEO_SEARCH.fullmatch(name):  # members at equal distances are cut off arbitrarily
         return b"COUNT" not in options
     idle = command[4:5] if name.endswith("CLAIM") else value_of(b"IDLE", command)
@@ -170,11 +175,13 @@ class ReplyRules:
         if not isinstance(one, bytes) or not isinstance(other, bytes):
             return False
         if kind == _INTEGER:
-            return min(int(one), int(other)) >= 0 and abs(int(one) - int(other)) <= tolerance
+            return one.isdigit() and other.isdigit() and abs(int(one) - int(other)) <= tolerance
         return bool(_HAS_FRACTIONS.fullmatch(self._name)) and self._same_number(one, other)
 
     def _same_number(self, one: bytes, other: bytes) -> bool:
         """Allow for notation, and for the rounding of fractions, which depends on the machine."""
+        if _DIGITS.fullmatch(one) and _DIGITS.fullmatch(other):  # perhaps members, and not scores
+            return {one, other} == {b"0", b"-0"}
         try:
             numbers = float(one), float(other)
         except ValueError:

@@ -83,7 +83,7 @@ class ScratchRounds:
         source.compared[REPLIES] += totals.compared
         source.known[REPLIES] += totals.known
         source.not_compared |= totals.skipped
-        return totals.mismatches
+        return list(totals.mismatches)
 
     async def _sweep_signals(self) -> list[Mismatch]:
         """Try every write on the next kinds of data, which random rounds would take long to do."""

@@ -15,7 +15,7 @@ from harness.redis.differential.checker import NODE_FILES, SCRATCH_COMPARISONS
 from harness.redis.differential.connection import Interrupted, NoReply, Rejected
 from harness.redis.differential.rounds import EVENT_NAMES, Source
 from harness.redis.differential.scratch_rounds import SCHEDULE, ScratchRounds
-from harness.redis.differential.scratch_servers import ScratchServers, why_no_scratch_servers
+from harness.redis.differential.scratch_servers import PEER, ScratchServers, why_no_scratch_servers
 from harness.redis.differential.shard_rounds import ShardRounds
 from harness.redis.differential.triage import Observation, Triage
 from harness.redis.differential.trials import Trials
@@ -65,6 +65,11 @@ class Session:
         try:
             await trials.probe()
         except Interrupted as e:
+            if str(e).startswith(PEER):
+                raise UsageError(
+                    f"--workload-option compare-with: {peer} must be a Redis-compatible server "
+                    f"that accepts --bind, --port and --dir ({str(e).strip(': ')})"
+                ) from e
             self._note_problem(e)
             return
         self._omitted = trials.omitted
@@ -91,7 +96,9 @@ class Session:
                     found = await trials.guarded(rounds.run_next())
                     # Wrong replies are independent; other mismatches may follow from the first.
                     for each in [m for m in found if m.comparison == REPLIES] or found[:1]:
-                        self._triage.add(Observation(each, [*trials.actions], self.run.now()))
+                        self._triage.add(
+                            Observation(each, trials.actions_until(each), self.run.now())
+                        )
                 except NoReply as e:
                     await self._diagnose(trials, e)
                     end += now() - began  # the timeouts may outlast the whole time limit

@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.history.differential_events import Mismatch
 from harness.redis import known_bugs
+from harness.redis.client.support import NotSent
 from harness.redis.command_table import DATABASE_WRITES
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of
 from harness.redis.differential.comparisons import Outcome
@@ -57,6 +58,7 @@ for _, field in ipairs(kind == 'hash' and redis.call('HKEYS', key) or {}) do
 end
 local ttl, now = redis.call('PTTL', key), redis.call('TIME')
 return {kind, details, ttl, now[1] * 1000 + now[2] / 1000}"""
+_NO_DIGEST: Final = [b"0" * 40]  # of an absent key
 _TTL_TOLERANCE_MS: Final = 60_000  # far longer than a server may take for a reply
 
 
@@ -99,13 +101,15 @@ class _Probe(NamedTuple):
 
 def _changes(before: Sequence[Any], after: Sequence[Any]) -> set[str]:
     """Return the aspects that differ between two readings of metadata, expiry time and digest."""
+    if isinstance(before[0], NotSent):  # without EVAL, only the digest and the expiry are visible
+        before, after = ([[b"", [], 0, 0], *each[1:]] for each in (before, after))
     for reply in before[0], after[0]:
         if not isinstance(reply, list):
             raise Rejected(f"the state of a watched key could not be read: {reply}")
     old, new = _Metadata(*before[0]), _Metadata(*after[0])
     if old.type == b"hash" and any(ms <= new.now_ms for ms in old.details[1::2]):
         return {"expired field"} if old.details != new.details else set()
-    if old.type != new.type:
+    if old.type != new.type or (before[2] != after[2] and _NO_DIGEST in (before[2], after[2])):
         return {"existence"}
     differs = {
         "value": before[2] != after[2],
@@ -251,10 +255,11 @@ async def _subscribe(writer: Pipeline, subscriber: Pipeline) -> None:
         ("PUBLISH", "absent", ""),
         ("EXISTS", "absent"),
         ("WATCH", "absent"),
-        ("EVAL", _READ_METADATA, 1, "absent"),
         ("MULTI",),
         ("EXEC",),
     )
+    if not isinstance(read := await writer.call("EVAL", _READ_METADATA, 1, "absent"), NotSent):
+        replies.append(read)
     for reply in replies:
         if isinstance(reply, Exception):
             raise Rejected(str(reply))

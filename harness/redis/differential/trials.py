@@ -43,6 +43,7 @@ class Trials:
         self.omitted: dict[str, str] = {}
         self._version, self.prefix = version, prefix
         self._modelled = (answers_as or version).replace("-", " ")
+        self._ends: dict[Mismatch, int] = {}
         self._defaults: dict[str, str] = {}
         self._is_running = False
         self._loading: str | None = None  # the comparison that a crash would belong to
@@ -188,7 +189,13 @@ class Trials:
         self.actions += actions
         if self.servers.peer is not None:
             self._loading = REPLIES  # only this comparison can replay a crash of the peer
-        return await compare_replies(self.primary, self.servers.peer, self._modelled, actions)
+        totals = await compare_replies(self.primary, self.servers.peer, self._modelled, actions)
+        self._ends = totals.mismatches
+        return totals
+
+    def actions_until(self, mismatch: Mismatch) -> list[Action]:
+        """Return the actions that led to a mismatch. A round continues after a wrong reply."""
+        return self.actions[: self._ends.get(mismatch)]
 
     async def compare_replica(self) -> Outcome | None:
         if self.servers.replica is None:
@@ -241,7 +248,7 @@ class Trials:
         if comparison == "aof":
             await self.truncate_aof()
         if comparison == REPLIES:
-            return (await self.compare_replies(actions)).mismatches
+            return list((await self.compare_replies(actions)).mismatches)
         if comparison == "signals":
             return (await self.execute_watched(await self._moved_to_now(actions)))[0].mismatches
         found = []

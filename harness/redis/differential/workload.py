@@ -63,6 +63,7 @@ class Differential(UsesCommands):
     required_commands = "GET SET DEL TYPE TIME INFO KEYS FLUSHALL"
     optional_commands = {
         "reloaded files and lazily expired keys": "DEBUG",
+        "signals of field TTLs and consumer groups": "EVAL",
         "other encodings": "CONFIG",
         "blocked clients": "CLIENT MULTI EXEC",
     }

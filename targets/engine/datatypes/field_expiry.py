@@ -353,13 +353,13 @@ def _hsetex(call: Call, cmd: Command) -> Any:
     counted = _parse_fields(call, cmd[o.at :], NUMFIELDS, args_per_field=2) if valkey else None
     pairs = _parse_redis_hsetex_pairs(cmd, o.at) if counted is None else counted
     stored = call.lookup_typed(cmd[1], Hash)
-    if valkey:
-        expiry_ms = _expiry_from_options(call, o, "hsetex")
     value = lookup_hash(call, cmd[1])
     exists = stored is not None and bool(value)
     names = pairs[::2]
     if (b"NX" in o.conditions and exists) or (b"XX" in o.conditions and not exists):
         return 0
+    if valkey:
+        expiry_ms = _expiry_from_options(call, o, "hsetex")
     if b"FNX" in o.conditions and any(f in value for f in names):
         return 0
     if b"FXX" in o.conditions and not all(f in value for f in names):

@@ -52,7 +52,7 @@ def compare(server, version, commands, *, is_model=True):
 def test_two_correct_servers_agree(seed) -> None:
     actions = reply_round(Source(Grammar(), ["redis 7.0.15"], 1), random.Random(seed), b"", NOW_MS)
     totals = compare(server_of("redis 7.0"), "redis 7.0.15", commands_of(actions))
-    assert (totals.mismatches, totals.known) == ([], {})
+    assert (totals.mismatches, totals.known) == ({}, {})
     assert totals.compared > 100
 
 
@@ -75,6 +75,21 @@ def test_a_defect_is_blamed_on_its_command_only(setup, sent, executed, family) -
     totals = compare(server_of(version, instead={sent: executed}), version, script)
     assert [each.aspect for each in totals.mismatches] == [f"result of {family}"]
     assert not compare(server_of(version), version, script).mismatches
+
+
+@pytest.mark.parametrize(
+    ("setup", "sent", "executed"),
+    [
+        ("SET k text", "INCR k", "EXISTS absent"),
+        ("SET k v", "SET k v NX XX", "SET k v"),
+        ("SET k text", "GETRANGE k 0 -100", "GET k"),
+        ("HSET k a 1 b 2; HPEXPIRE k 1 FIELDS 1 a", "HDEL k c", "EXISTS k"),
+    ],
+)
+def test_no_rule_excuses_an_unrelated_reply(setup, sent, executed) -> None:
+    server = server_of("redis 7.4", instead={sent: executed})
+    totals = compare(server, "redis 7.4.0", f"{setup}; {sent}; DEL k")
+    assert (list(totals.mismatches.values()), totals.known) == ([setup.count(";") + 2], {})
 
 
 STREAM = "XADD k 1 f v; XADD k 2 f v; XADD k 3 f v"
@@ -114,6 +129,7 @@ def test_a_known_bug_is_counted_only_if_it_occurs_in_an_affected_version(bug, ve
         ("HGETALL k", [*words("a 1 b 2")], [*words("b 2 a 1")], [*words("a 2 b 1")]),
         ("ZSCORE k m", b"0.1", b"0.10000000000000001", b"0.1001"),
         ("ZSCORE k m", b"1e+17", b"100000000000000000", b"100000000000000016"),
+        ("ZRANGE k 0 0", [b"7"], [b"7"], [b"007"]),
         ("PTTL k", 5, 0, -1),
         ("TTL k", 100, 99, 90),
         ("XPENDING k g - + 1", [[b"1", b"c", 0, 1]], [[b"1", b"c", 9, 1]], [[b"1", b"c", 0, 2]]),
