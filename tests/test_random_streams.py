@@ -28,6 +28,9 @@ from harness.workloads.register import FIRST_QUIET
 from tests.support.exploration import soak
 
 CLIENTS = 10
+# A request sent just before the last fault ends can block its client until 2.6 s, and a
+# transaction may hold its WATCH for a second. Each client needs time for operations after that.
+TIME_LIMIT_S = 4.0
 # A partition that affects clients, so that replies differ, and a kill.
 GRUDGE = {"c1": ["primary"], "primary": ["c1"]}
 FAULTS = (
@@ -59,7 +62,7 @@ def choices_by_client(
     """Return the random choices of each client until the faults were healed."""
     spec = Spec(
         target="memorydb", environment="simulated", workload=workload, seed=seed,
-        concurrency=clients, time_limit_s=2.0, rate=250.0,
+        concurrency=clients, time_limit_s=TIME_LIMIT_S, rate=250.0,
         keys=20 if workload == "register" else None,
     )  # fmt: skip
     run = plan_run(folder, spec.directory_name)
@@ -124,7 +127,8 @@ def test_each_command_consumes_one_random_number_regardless_of_replies(
     def next(self: RandomCommands, ctx: Context) -> Step:
         state = ctx.rng.getstate()
         step = original_next(self, ctx)
-        if step is not None and isinstance(step[0], Op):
+        # At the end of a key group, a nested call has already recorded the number.
+        if step is not None and isinstance(step[0], Op) and step[0].value[0] == self.group:
             after = ctx.rng.getstate()
             ctx.rng.setstate(state)
             numbers.setdefault(ctx.worker, []).append(ctx.rng.getrandbits(64))
