@@ -11,8 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from harness.host import Address
-from targets.memorydb_py.log.interface import FIRST_SHARD
-from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX
+from targets.memorydb_py.log.interface import APPEND_BYTES_MAX, FIRST_SHARD
 from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, format_slot_ranges, parse_slot_ranges
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from harness.db import TargetOptions
 from harness.errors import UsageError
 from harness.inputs.suggestions import Suggestion
-from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX
+from targets.memorydb_py.log.interface import APPEND_BYTES_MAX
 from targets.memorydb_py.node.settings import BACKOFF_MARGIN_MS, Settings
 from targets.servers.options import describe_options
 

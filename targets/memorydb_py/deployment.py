@@ -23,7 +23,7 @@ from harness.host import Address, Host
 from harness.inputs.search_path import python_command
 from targets.control import ControlPath, parse_info_fields
 from targets.memorydb_py.configuration import Configuration
-from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX
+from targets.memorydb_py.log.interface import APPEND_BYTES_MAX
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR, Parts

@@ -11,8 +11,7 @@ from typing import TYPE_CHECKING
 
 from harness.host import Host
 from targets.memorydb_py.log.client import LogClient
-from targets.memorydb_py.log.interface import TransactionLog
-from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX
+from targets.memorydb_py.log.interface import APPEND_BYTES_MAX, TransactionLog
 from targets.memorydb_py.log.service import AzSettings, serve_az
 
 if TYPE_CHECKING:

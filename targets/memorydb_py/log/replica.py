@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from harness.host import Host
+from targets.memorydb_py.log.interface import APPEND_BYTES_MAX
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Vote, VoteReply
 from targets.memorydb_py.log.raft.election import ELECTION_TIMEOUT_S, ElectionState
 from targets.memorydb_py.log.raft.follower import MAX_TIMEOUT_EXTENSION_MS, RaftFollower
@@ -19,7 +20,7 @@ from targets.memorydb_py.log.raft.membership import (
     PeerTransport,
     SendReply,
 )
-from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX, Replication
+from targets.memorydb_py.log.raft.replication import Replication
 from targets.memorydb_py.log.store import Store
 
 TICK_INTERVAL_S = 0.015

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from harness.host import Host
 from targets.memorydb_py.log.format_upgrade import upgrade_data_directory
-from targets.memorydb_py.log.interface import FIRST_SHARD
+from targets.memorydb_py.log.interface import APPEND_BYTES_MAX, FIRST_SHARD
 from targets.memorydb_py.log.messages import (
     Announce,
     Append,
@@ -41,7 +41,6 @@ from targets.memorydb_py.log.messages import (
     VoteReply,
     WatchPositions,
 )
-from targets.memorydb_py.log.raft.replication import APPEND_BYTES_MAX
 from targets.memorydb_py.log.replica import RaftReplica
 from targets.memorydb_py.log.scoped_host import LogScopedHost
 from targets.memorydb_py.log.serving.feeds import EntryFeeds

@@ -17,13 +17,13 @@ import asyncio
 from collections.abc import Iterable
 
 from harness.points import sometimes
+from targets.memorydb_py.log.interface import APPEND_BYTES_MAX
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Record
 from targets.memorydb_py.log.raft.election import ElectionState
 from targets.memorydb_py.log.raft.follower import MAX_TIMEOUT_EXTENSION_MS
 from targets.memorydb_py.log.raft.membership import CommitIndex, PeerTransport
 from targets.memorydb_py.log.store import Store
 
-APPEND_BYTES_MAX = 1 << 20
 MAX_IN_FLIGHT_BYTES = 8 << 20
 # Records above this size can take longer to replicate than a heartbeat interval.
 LARGE_RECORD_BYTES = 1 << 20
