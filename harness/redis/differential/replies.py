@@ -18,6 +18,7 @@ from typing import Any, Final, NamedTuple, Protocol
 from harness.history.differential_events import REPLIES, Mismatch
 from harness.redis.command_table import COMMANDS, WHOLE_KEY_READS
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of, quoted
+from harness.redis.differential.connection import END_MARK, ExtraReply
 from harness.redis.differential.node import Node
 from harness.redis.differential.reply_rules import (
     Difference,
@@ -52,6 +53,23 @@ class Server(Protocol):
     """A connection or a model that returns replies with their RESP types."""
 
     async def calls(self, *commands: Command) -> list[Any]: ...
+
+
+class _RealServer:
+    """A connection that detects an extra reply, after which every reply would seem wrong."""
+
+    def __init__(self, node: Node) -> None:
+        self._name, self._connection = node.name, node.writer.another(typed=True)
+
+    async def calls(self, *commands: Command) -> list[Tree]:
+        ending = (b"GET", END_MARK), (b"TYPE", END_MARK)  # unlike ECHO, every server has these
+        *replies, value, kind = await self._connection.calls(*commands, *ending)
+        if kind[1] != b"none" and not (is_error(value) and is_error(kind)):
+            raise ExtraReply(f"an extra reply on {self._name}")
+        return replies
+
+    def close(self) -> None:
+        self._connection.close()
 
 
 class _Expectation(NamedTuple):
@@ -93,14 +111,14 @@ async def compare_replies(
 ) -> ReplyTotals:
     """Execute actions on an empty server, and on `peer` or else the model of `version`."""
     with contextlib.ExitStack() as stack:
-        server = stack.enter_context(contextlib.closing(node.writer.another(typed=True)))
+        server = stack.enter_context(contextlib.closing(_RealServer(node)))
         if peer is None:
             began_ms = loop_ms()
             offset_ms = await node.time_ms() - loop_ms()
             model = model_of(version).correct_server(lambda: int(loop_ms() + offset_ms))
             lockstep = Lockstep(server, model, began_ms, version, model.bugs_met)
         else:
-            reference = stack.enter_context(contextlib.closing(peer.writer.another(typed=True)))
+            reference = stack.enter_context(contextlib.closing(_RealServer(peer)))
             lockstep = Lockstep(server, reference, loop_ms(), await peer.reader.version())
         for command in commands_of(actions):
             await lockstep.execute(command)

@@ -2,14 +2,15 @@
 
 import asyncio
 import random
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from harness.redis import known_bugs
 from harness.redis.differential.actions import commands_of
-from harness.redis.differential.connection import _INCOMPLETE, _TreeParser
+from harness.redis.differential.connection import _INCOMPLETE, ExtraReply, _TreeParser
 from harness.redis.differential.generation import Grammar
-from harness.redis.differential.replies import Lockstep
+from harness.redis.differential.replies import Lockstep, _RealServer
 from harness.redis.differential.reply_rules import ReplyRules
 from harness.redis.differential.rounds import Source, reply_round
 from harness.redis.resp import NIL_ARRAY, Error, Members, encode, parse_tree
@@ -139,6 +140,18 @@ def test_only_the_specified_part_of_a_reply_counts(line, expected, same, differe
     rules = ReplyRules(words(line), slack_ms=50)
     assert rules.difference(tree(expected), tree(same)) is None
     assert rules.difference(tree(expected), tree(different)) is not None
+
+
+@pytest.mark.parametrize("extra", [Error("ERR"), None, 1])
+def test_an_extra_reply_is_not_taken_for_wrong_replies(extra) -> None:
+    def call(*replies):
+        node = Mock()
+        node.writer.another().calls = AsyncMock(return_value=list(map(tree, replies)))
+        return asyncio.run(_RealServer(node).calls(words("INCR k")))
+
+    assert call(1, None, b"none") == [tree(1)]
+    with pytest.raises(ExtraReply):
+        call(1, extra, None)
 
 
 def test_a_typed_reply_may_arrive_in_pieces() -> None:
