@@ -225,6 +225,7 @@ NEGATIVE_LIMIT_OFFSET: Final = KnownBug(
     summary="a negative LIMIT offset counts from the end in a skiplist, but not in a listpack",
     reference="redis 14043, valkey 4637",
     versions={"redis": "7.4..8.2", "valkey": "8.0..9.2"},
+    comparisons=(*_PROPAGATION, "model"),
     commands=(
         "ZRANGE",
         "ZRANGESTORE",
@@ -234,6 +235,7 @@ NEGATIVE_LIMIT_OFFSET: Final = KnownBug(
         "ZREVRANGEBYSCORE",
     ),
     trigger=lambda command, _: " LIMIT -" in " ".join(command),
+    symptom=r"\[[^\]]|[1-9]\d* for ZRANGESTORE ",
 )
 XSETID_BELOW_DELETED_ID: Final = KnownBug(
     id="xsetid-below-deleted-id",

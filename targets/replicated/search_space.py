@@ -7,6 +7,7 @@ in their options too, so that the opening runs cover the ways of replicating and
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import cycle
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -65,7 +66,8 @@ WORKLOAD_WEIGHTS: Final = {
     "differential": 10, "dialogues": 4, "blocking": 4, "commands": 3, "register": 1,
 }  # fmt: skip
 FAULT_FREE_S: Final = 8.0
-FAULT_FREE_PERIOD: Final = 4  # scenarios between two further fault-free runs
+REPLIES_S, SIGNALS_S = 30.0, 15.0
+FAULT_FREE_PERIOD: Final = 3  # scenarios between two further fault-free runs
 BLOCKING_S: Final = 20.0  # this workload mostly waits, so a longer run costs little CPU time
 # Faults must last this long for the servers to elect a new primary.
 ELECTION: Final[Mapping[str, Any]] = {"interval_s": 4.5, "rest_s": 1.5}
@@ -116,6 +118,14 @@ def _reconfigured(setting: str, *options: Options, then: str = "") -> HuntScenar
     parameters = {"config-set": {"setting": setting, "victim": "primary"}}
     nemesis = f"config-set,{then}" if then else "config-set"
     return _exclusive(nemesis, "differential", *options, fault_parameters=parameters)
+
+
+def _focused(comparison: str, seconds: float) -> HuntScenario:
+    """Return a fault-free run of one comparison, which needs many commands to meet rare values."""
+    focus = {"focus": comparison}
+    return _exclusive(
+        "none", "differential differential", NO_FSYNC, workload_options=focus, time_limit_s=seconds
+    )
 
 
 def _eviction(policy: str, *options: Options) -> HuntScenario:
@@ -220,8 +230,10 @@ def replication(version: str) -> Hunting:
     # These runs find the most bugs per CPU second, and each avoids the bugs of the previous ones.
     differential = _exclusive("none", "differential differential", EVERYSEC)
     blocking = _exclusive("none", "blocking", EVERYSEC, time_limit_s=BLOCKING_S)
+    replies, signals = _focused("replies", REPLIES_S), _focused("signals", SIGNALS_S)
+    fault_free = cycle((replies, differential, signals, replies, blocking, differential))
     for turn, at in enumerate(range(FAULT_FREE_PERIOD, len(scenarios), FAULT_FREE_PERIOD)):
-        scenarios.insert(at + turn, (differential, differential, blocking)[turn % 3])
+        scenarios.insert(at + turn, next(fault_free))
     variants = (*common.variants, Variant(options=CHAINED), Variant(options=WRITABLE_REPLICAS))
     # WAIT counts only direct replicas, and some workloads expect replicas to reject writes.
     only_with = {

@@ -47,6 +47,8 @@ class ScratchRounds:
     def __init__(self, trials: Trials, source: Source, rng: random.Random, prefix: bytes) -> None:
         self._trials, self._source, self._rng, self._prefix = trials, source, rng, prefix
         self.started = 0
+        # Every check needs evidence, so even a focused run makes each comparison once.
+        self._schedule = chain(SCHEDULE, cycle([(source.focus,)] if source.focus else SCHEDULE))
         kinds = kinds_of(source.grammar.keyed + source.grammar.privileged)
         rng.shuffle(kinds)
         first = [kinds[at::FIRST_SWEEPS] for at in range(FIRST_SWEEPS)]
@@ -55,10 +57,9 @@ class ScratchRounds:
     async def run_next(self) -> list[Mismatch]:
         """Run a round up to its first mismatch. Raises as the methods of `Trials` do."""
         trials = self._trials
-        final = tuple(c for c in SCHEDULE[self.started % len(SCHEDULE)] if c not in trials.omitted)
+        final = tuple(each for each in next(self._schedule) if each not in trials.omitted)
         self.started += 1
-        # A user who names a second binary wants the time to be spent on that comparison.
-        if REPLIES in final or (trials.servers.peer and self.started > len(SCHEDULE)):
+        if REPLIES in final:
             return await self._run_replies()
         plan = RoundPlan(self._source, self._rng, self._prefix, scratch=True)
         await trials.reset()

@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from redis.exceptions import OutOfMemoryError
 
@@ -17,7 +17,7 @@ from harness.db import Database
 from harness.environments.protocol import CanStart
 from harness.errors import UsageError
 from harness.generators import Delay, Generator, On, Repeat
-from harness.history.differential_events import AVOID_OPTION
+from harness.history.differential_events import AVOID_OPTION, REPLIES
 from harness.history.operations import Op
 from harness.redis.binaries import resolve_executable
 from harness.redis.client import RedisConnection
@@ -58,6 +58,7 @@ class Differential(UsesCommands):
     tunables: Mapping[str, Tunable] = {
         AVOID_OPTION: Tunable(str, "commands or events, separated by commas"),
         "compare-with": Tunable(str, "the path of a Redis-compatible server"),
+        "focus": Tunable(Literal["replies", "signals"], "replies or signals"),
     }
     least_timeout_s = 3.0
     required_commands = "GET SET DEL TYPE TIME INFO KEYS FLUSHALL"
@@ -108,7 +109,8 @@ class Differential(UsesCommands):
         can_select = version.startswith(("redis", "valkey")) and "SELECT" not in connection.missing
         databases = DATABASES if can_select else 1
         grammar = await query_grammar(connection)
-        self._source = Source(grammar, [version], databases, connection.missing)
+        focus = self.tuned().get("focus", REPLIES if self._peer() else "")
+        self._source = Source(grammar, [version], databases, connection.missing, focus)
         for trigger in self.tuned().get(AVOID_OPTION, "").split(","):
             self._source.avoid(trigger.strip())
 

@@ -1,6 +1,7 @@
 """Complete differential runs. Lua's `set_repl` and DEBUG make a correct server misbehave."""
 
 import asyncio
+import random
 from pathlib import Path
 
 import pytest
@@ -12,7 +13,8 @@ from harness.redis.differential import scratch_rounds, triage, trials
 from harness.redis.differential.actions import LOCAL_WRITE, Action, action, commands_of, name_of
 from harness.redis.differential.checker import CHECKS
 from harness.redis.differential.connection import Pipeline
-from harness.redis.differential.rounds import RoundPlan
+from harness.redis.differential.generation import Grammar
+from harness.redis.differential.rounds import RoundPlan, Source
 from harness.redis.probes.state_reader import StateReader
 from harness.results import plan_run
 from harness.running.building.assembly import assemble
@@ -58,6 +60,14 @@ def test_a_described_database_is_refused_with_an_alternative(tmp_path: Path) -> 
     spec = Spec(workload="differential", target="custom-redis", database=description)
     with pytest.raises(UsageError, match=r"not support a table \[database\].*--command"):
         assemble(spec, tmp_path)
+
+
+@pytest.mark.parametrize("focus", ["replies", "signals"])
+def test_a_focused_run_makes_every_comparison_first(focus: str) -> None:
+    source = Source(Grammar(), ["redis 7.0.15"], 1, focus=focus)
+    rounds = scratch_rounds.ScratchRounds(None, source, random.Random(0), b"h:")
+    expected = [*scratch_rounds.SCHEDULE, *[(focus,)] * 20]
+    assert [next(rounds._schedule) for _ in expected] == expected
 
 
 @pytest.mark.real
