@@ -61,7 +61,8 @@ def test_a_witness_is_a_violation_and_none_of_its_reads_can_be_removed(name: str
         if outcome.valid is not False:
             continue
         found += 1
-        core = shrink_to_core(entries, model, outcome).entries
+        # Minimality is guaranteed only within the work limit, which open appends can exhaust.
+        core = shrink_to_core(entries, model, outcome, work=10**9).entries
         assert not brute_force(core, model), core
         for e in core:
             if e.f == "read":
