@@ -48,14 +48,15 @@ class Clues(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         bug: The label of the documented bug that the failure matches.
         trigger: The command or event that the minimized counterexample needs.
         links: Further texts that only failures of the same bug are likely to share.
-        symptom: The part of the data that differs. It is used only if there is no better clue.
+        symptoms: The logged error without its command, and the part of the data that differs.
+            A failure that is not minimized is grouped by the first of them.
     """
 
     error: str = ""
     bug: str = ""
     trigger: str = ""
     links: tuple[str, ...] = ()
-    symptom: str = ""
+    symptoms: tuple[str, ...] = ()
 
 
 def crash_error(cause: str) -> str:
@@ -71,6 +72,10 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
     if found is not None:
         earlier = [each.what.fault for each in faults if each.time < found.at]
         clues = _mismatch_clues(found, earlier)
+    elif violation.claim == "copies" and violation.cause:
+        # The key's last write, which the cause also names, may have followed the divergence.
+        type, _, aspect = violation.cause.partition(" after ")[0].partition(" ")
+        clues = Clues(symptoms=(_symptom(_COPIES["replica"], type, aspect),))
     if violation.rank == "crash":
         error = crash_error(violation.cause)
     elif found is not None:
@@ -122,6 +127,11 @@ def _mismatch_clues(found: MismatchFound, earlier_faults: list[str]) -> Clues:
     elif found.nodes and found.trials and earlier_faults and not mismatch.logged:
         # A fault may corrupt whichever key is being written, so the symptoms vary.
         links.append(f"{mismatch.comparison} after the fault {earlier_faults[-1]}")
-    is_generic = mismatch.aspect in ("existence", "expiry", "type")
-    symptom = f"{path} {mismatch.aspect if is_generic or not mismatch.type else mismatch.type}"
-    return Clues(trigger=found.trigger, links=tuple(links), symptom=symptom)
+    # A server blames EXEC for the error of any command in a transaction.
+    logged = [mismatch.logged.rpartition(" for ")[0]] if mismatch.logged else []
+    symptoms = *logged, _symptom(path, mismatch.type, mismatch.aspect)
+    return Clues(trigger=found.trigger, links=tuple(links), symptoms=symptoms)
+
+
+def _symptom(path: str, type: str, aspect: str) -> str:
+    return f"{path} {aspect if aspect in ('existence', 'expiry', 'type') or not type else type}"

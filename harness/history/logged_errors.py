@@ -22,5 +22,5 @@ def logged_errors(log: str) -> list[str]:
     """Return texts such as `'EXEC without MULTI' for EXEC`, without the numbers that vary."""
     return [
         f"'{normalize_log_line(error.partition('. ')[0])}' for {command.upper()}"
-        for error, command in _FAILED_COMMAND.findall(log)
+        for error, command in _FAILED_COMMAND.findall(log.replace("restore-asking", "restore"))
     ]

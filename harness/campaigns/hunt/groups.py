@@ -156,12 +156,16 @@ class FailureGroups:
         links = [clues.error, clues.bug, self._fingerprints.get(group.folder, ""), *clues.links]
         if type_of(group.kind, group.id).rank == "crash":  # earlier releases stored no clues
             links.append(crash_error(group.cause))
-        if clues.symptom and not (clues.trigger or clues.error or clues.bug):
-            for folder, other in self._examples.items():
-                if other.clues.trigger and other.clues.symptom == clues.symptom:
-                    # Only one link, because a symptom must not join two minimized bugs.
-                    return {group.folder, folder}
-            links += [] if group.reproduction else [clues.symptom]
+        if clues.symptoms and not (clues.trigger or clues.bug):
+            similar = [
+                folder
+                for folder, other in self._examples.items()
+                if other.clues.trigger and clues.symptoms[0] in other.clues.symptoms
+            ]
+            if similar:  # only one link, because a symptom must not join two minimized bugs
+                closest = max(similar, key=lambda f: self._examples[f].clues.error == clues.error)
+                return {group.folder, closest}
+            links += [] if group.reproduction else [clues.symptoms[0]]
         return {group.folder, *filter(None, links)}
 
     def add(self, number: int, outcome: Outcome, spent_s: float, files: bytes) -> list[Group]:

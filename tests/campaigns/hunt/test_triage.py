@@ -66,10 +66,12 @@ def test_each_bug_has_one_group_in_any_order(tmp_path: Path, seed: int) -> None:
         failure("a.c:1", "assertion-failed", error="a.c:1"),
         failure("a.c:1", "command-crashed-server", error="a.c:1", trigger="ZADD"),
         failure("a.c:2", "assertion-failed", error="a.c:2"),
-        failure("replica", trigger="XTRIM", links=("XTRIM",), symptom="stream"),
-        failure("aof", trigger="XTRIM", links=("XTRIM",), symptom="stream"),
-        failure("other", trigger="XDEL", links=("XDEL",), symptom="stream"),
-        failure("unminimized", symptom="stream"),
+        failure("replica", trigger="XTRIM", links=("XTRIM",), symptoms=("stream",)),
+        failure("aof", trigger="XTRIM", links=("XTRIM",), symptoms=("stream",)),
+        failure("other", trigger="XDEL", links=("XDEL",), symptoms=("stream",)),
+        failure("unminimized", symptoms=("stream",)),
+        failure("direct", trigger="HSETEX", error="'x' for HSETEX", symptoms=("'x'", "hash")),
+        failure("in a transaction", error="'x' for EXEC", symptoms=("'x'", "stream")),
         failure("", "lost-write", bug="known"),
         failure("", "stale-read", bug="known"),
         failure("", "lost-write"),
@@ -79,7 +81,7 @@ def test_each_bug_has_one_group_in_any_order(tmp_path: Path, seed: int) -> None:
     for number, each in enumerate(failures):
         groups.add(number, invalid(Spec(), each), 0, b"")
     names = ["".join(g.reproduction) or g.bug or g.error for g in groups.distinct()]
-    assert sorted(names) == ["", "XDEL", "XTRIM", "ZADD", "a.c:2", "known"]
+    assert sorted(names) == ["", "HSETEX", "XDEL", "XTRIM", "ZADD", "a.c:2", "known"]
     assert sum(g.times for g in groups.distinct()) == len(failures)
 
 
@@ -226,6 +228,12 @@ def test_simultaneous_mismatches_have_their_own_clues() -> None:
     found = [minimized, mismatch_on("hash"), mismatch_on("list")]
     alone = {key: clues for each in found for key, clues in clues_of_mismatches(each).items()}
     assert clues_of_mismatches(*found) == alone
+
+
+def test_a_divergence_has_the_same_symptom_in_every_workload() -> None:
+    divergence = Mock(claim="copies", cause="hash field-expiry after HPEXPIREAT")
+    mismatch = clues_of_mismatches(mismatch_on("hash"))["hash"]
+    assert clues_of(divergence, redis_8_run()).symptoms == mismatch.symptoms == ("copy hash",)
 
 
 @pytest.mark.parametrize("last_write", ["", "XTRIM"])
