@@ -98,7 +98,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     alone = ("--compose-project", "watched", "--label", "com.docker.compose.service=redis")
     result = harness(tmp_path, *alone, "--target", "sentinel", prefix=engine.prefix, env=engine.env)
     assert result.code == 254
-    assert "select the Sentinels' containers too" in result.err
+    assert "select the Sentinels' containers, pods or hosts too" in result.err
     assert "no Sentinel is running in the selected members" in result.err
 
 
