@@ -124,6 +124,8 @@ def _mismatch_clues(found: MismatchFound, earlier_faults: list[str]) -> Clues:
     if found.trigger:
         is_pop = path == "blocked" and found.last_write.startswith("B")  # all are woken alike
         links.append(f"{path} after {found.event or ('a pop' if is_pop else found.last_write)}")
+        if len(found.script) == 1:  # one faulty command may fail several kinds of comparison
+            links.append(f"only {found.trigger}")
     elif found.nodes and found.trials and earlier_faults and not mismatch.logged:
         # A fault may corrupt whichever key is being written, so the symptoms vary.
         links.append(f"{mismatch.comparison} after the fault {earlier_faults[-1]}")

@@ -165,7 +165,7 @@ class FailureGroups:
             if similar:  # only one link, because a symptom must not join two minimized bugs
                 closest = max(similar, key=lambda f: self._examples[f].clues.error == clues.error)
                 return {group.folder, closest}
-            links += [] if group.reproduction else [clues.symptoms[0]]
+            links.append(clues.symptoms[0])
         return {group.folder, *filter(None, links)}
 
     def add(self, number: int, outcome: Outcome, spent_s: float, files: bytes) -> list[Group]:

@@ -230,6 +230,14 @@ def test_simultaneous_mismatches_have_their_own_clues() -> None:
     assert clues_of_mismatches(*found) == alone
 
 
+@pytest.mark.parametrize("setup", [[], ["SADD s a"]])
+def test_a_script_of_one_command_links_all_comparisons(setup: list[str]) -> None:
+    replica = mismatch_on("set", script=[*setup, "SPOP s"], last_write="SPOP", trigger="SPOP")
+    reads = replace(replica, mismatch=Mismatch(comparison="reads", aspect="reply", key="other"))
+    one, other = ({*clues.links} for clues in clues_of_mismatches(replica, reads).values())
+    assert one.isdisjoint(other) == bool(setup)
+
+
 def test_a_divergence_has_the_same_symptom_in_every_workload() -> None:
     divergence = Mock(claim="copies", cause="hash field-expiry after HPEXPIREAT")
     mismatch = clues_of_mismatches(mismatch_on("hash"))["hash"]
