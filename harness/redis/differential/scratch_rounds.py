@@ -61,6 +61,8 @@ class ScratchRounds:
         self.started += 1
         if REPLIES in final:
             return await self._run_replies()
+        if final == SIGNALS and self.started > len(SCHEDULE) and self._source.focus:
+            return await self._sweep_signals()
         plan = RoundPlan(self._source, self._rng, self._prefix, scratch=True)
         await trials.reset()
         if final == SIGNALS:
@@ -90,8 +92,11 @@ class ScratchRounds:
         """Try every write on the next kinds of data, which random rounds would take long to do."""
         trials, source = self._trials, self._source
         excluded = source.missing.union(source.avoided)
-        scope = Scope(self._prefix, owned=True, databases=source.databases, excluded=excluded)
         for kind in next(self._sweeps):
+            scope = Scope(
+                self._prefix, owned=True, databases=source.databases, excluded=excluded,
+                dense=self._rng.random() < 0.5,
+            )  # fmt: skip
             await trials.reset()
             now_ms, actions = await trials.primary.time_ms(), []
             # Clients block on a second kind of key, which the writes may create or replace.

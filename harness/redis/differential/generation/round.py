@@ -201,7 +201,8 @@ class Round:
         return seeds + [each for each in cases if each is not None]
 
     def _signal_case(self, command: CommandDoc, now_ms: int) -> SignalCase | None:
-        rng, call = self._rng, self._calls.generate(command)
+        # The round's own `Calls` omits some options altogether, but a sweep must try them all.
+        rng, call = self._rng, Calls(self._values, self._dumps).generate(command)
         if b"BLOCK" in call or not self._allows(call):
             return None
         keys = [each for each in call if each in self._kind_of] or [pick(rng, self.keys)]
@@ -216,7 +217,7 @@ class Round:
             # New data can outdate an argument of the call, such as a stream id.
             if _may_block(call) or rng.random() < (0.4 if command in self._typed else 0.8):
                 setup += self._seed(key)
-            elif rng.random() < 0.15:
+            elif rng.random() < (0.5 if self._scope.dense else 0.15):
                 setup.append((b"DEL", key))
         for key in awaited:
             if b"GROUP" in blocked:
@@ -228,6 +229,8 @@ class Round:
             write = [(b"EVAL", scripts.SCRIPTS[0], *scripts.script_arguments(write, self.keys))]
         if (command.group == "databases" or b"DB" in call) and rng.random() < 0.5:
             write[:0] = (b"SELECT", b"%d" % (self._values.databases - 1)), *self._seed(keys[0])
+        if awaited and rng.random() < 0.4:  # replacing a value takes another path than creating it
+            write.insert(0, (b"SET", awaited[0], b"0"))
         if not all(map(self._allows, write)):
             write = [call]
         return SignalCase(tuple(filter(self._allows, setup)), blocked, tuple(write))

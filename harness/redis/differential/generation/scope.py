@@ -19,7 +19,7 @@ class Scope(msgspec.Struct, frozen=True):
         databases: The number of databases to use, if the server is owned and not a cluster.
         excluded: Commands, such as `XGROUP SETID`, and options, such as `BITFIELD FAIL`.
         short_ttls: Whether keys and fields may expire during the round.
-        dense: Whether to favor small values, boundary arguments and reads, to compare replies.
+        dense: Whether to favor small values, boundary arguments, absent keys and reads.
     """
 
     prefix: bytes

@@ -8,7 +8,14 @@ from collections.abc import Sequence
 from typing import Final
 
 from harness.redis.differential.generation.scope import Scope
-from harness.redis.generation.values import VALUE_CLASSES, StreamId, Values, pick
+from harness.redis.generation.values import (
+    INT64_MAX,
+    INT64_MIN,
+    VALUE_CLASSES,
+    StreamId,
+    Values,
+    pick,
+)
 
 # An AOF rewrite splits a value after 64 elements, and a sorted set leaves its listpack after 128.
 _SIZES: Final = (1, 2, 3, 3, 4, 5, 5, 6, 8, 8, 12, 20, 65, 140)
@@ -17,6 +24,8 @@ _LARGE_SIZES: Final = (4096, 8200, 16384, 33000)  # beyond list nodes and I/O bu
 # all scores are equal. `short`: LCS takes quadratic time. `weight`: SORT's patterns match them.
 RESERVED_KINDS: Final = {"sorted-set": "lex", "string": "short", "list": "weight", "set": "weight"}
 _HOUR_MS: Final = 3_600_000
+# Arithmetic fails at these values, whereas most other boundary values only change an encoding.
+_LIMITS: Final = (b"0", INT64_MAX, INT64_MIN)
 
 
 class RoundValues(Values):
@@ -34,6 +43,7 @@ class RoundValues(Values):
         self.prefix = scope.prefix
         self.kinds = kinds
         self.now_ms = 0
+        self._is_dense = scope.dense
         has_databases = scope.owned and not scope.cluster and rng.random() < 0.35
         self.databases = scope.databases if has_databases else 1
         self.short_ttls = scope.short_ttls and rng.random() < 0.4
@@ -60,6 +70,11 @@ class RoundValues(Values):
         rng = self.rng
         classes = rng.sample(VALUE_CLASSES, rng.choice((1, 1, 2, 3)))
         return [rng.choice(rng.choice(classes)) for _ in range(rng.choice((3, 6, 12)))]
+
+    def choose(self, usual: Sequence[bytes], boundary: Sequence[bytes] = ()) -> bytes:
+        if self._is_dense and boundary and self.rng.random() < 0.5:
+            boundary = [each for each in _LIMITS if each in boundary] or boundary
+        return super().choose(usual, boundary)
 
     def key(self, name: str, kind: str, call: Sequence[object], *, is_destination: bool) -> bytes:
         rng = self.rng
