@@ -51,6 +51,8 @@ data:
     protected-mode no
     appendonly yes
     repl-diskless-sync-delay 0
+    # A replica may connect to the address of a deleted pod, and by default waits 60 s for it.
+    repl-timeout 20
     replica-announce-ip $me
     END
     [ $primary = $me ] || echo "replicaof $primary 6379" >> /scratch/redis.conf
