@@ -41,7 +41,8 @@ MAX_FAULT_KINDS: Final = 3
 OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is its cause
 _AT_STALE_PRIMARY: Final = " at the stale primary"
 # Where a long headline may end, best first, with the least length that keeps enough of the reason.
-_CLAUSE_ENDS: Final = (("; ", 0), (r": |, (?=[a-z]{2})", 100))
+# A cut before "but" would state the expected value without the wrong one.
+_CLAUSE_ENDS: Final = (("; ", 0), (r": |, (?!but )(?=[a-z]{2})| \([^()]*\)$", 100))
 
 
 def with_headlines(results: Results, recorded: Recorded) -> Results:

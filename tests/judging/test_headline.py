@@ -20,7 +20,7 @@ from harness.history.events import FaultBegan, FaultEnded, NodeRole, Primaries, 
 from harness.history.operations import wrong_reply
 from harness.history.record import DiscoveredServers, FaultCoverage, NodeCoverage, Results, Scope
 from harness.history.recorded import Recorded
-from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
+from harness.judging.headline import MAX_HEADLINE_CHARS, _first_that_fits, with_headlines
 from harness.judging.impact import summarize_impact
 from harness.judging.violation_time import may_involve_restart
 from harness.models.register import CasRegister
@@ -351,3 +351,10 @@ def test_a_missed_poll_is_a_restart_only_with_a_new_replication_id(id: str, caus
 def test_a_promotion_that_the_node_reports_late_counts_once() -> None:
     roles = [(12, "n2", None, ""), (20, "n2", "primary", "b")]
     assert "after n2 was promoted" in headline_with_roles("n1", "n2", [(15, "n2")], roles)
+
+
+@pytest.mark.parametrize("size", range(1, 100, 7))
+def test_a_shortened_headline_has_both_sides_of_a_contrast_or_neither(size: int) -> None:
+    start = "A mismatch" + " of data" * 13
+    whole = f"{start}: n1 had 0, but n2 had {'1' * size} ({'reproduced ' * 8})"
+    assert _first_that_fits([whole]) in (start, whole.rpartition(" (")[0])
