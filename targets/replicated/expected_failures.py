@@ -13,7 +13,9 @@ from typing import Any, Final
 from harness.hunting import RunFacts, Weakness
 
 # The checks that compare the copies of the data.
-COMPARISONS: Final = frozenset({"copies", "converged", "replication", "persistence", "execution"})
+COMPARISONS: Final = frozenset(
+    {"copies", "converged", "replication", "persistence", "execution", "semantics"}
+)
 # The checks that must pass even if acknowledged writes are lost.
 GUARANTEED_CHECKS: Final = COMPARISONS | {
     "replies", "recovers", "damage", "slots", "routes", "messages", "wakeups", "redirections",
