@@ -48,7 +48,7 @@ class Clues(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         bug: The label of the documented bug that the failure matches.
         trigger: The command or event that the minimized counterexample needs.
         links: Further texts that only failures of the same bug are likely to share.
-        symptoms: The logged error without its command, and the part of the data that differs.
+        symptoms: The logged error, and the part of the data that differs.
             A failure that is not minimized is grouped by the first of them.
     """
 
@@ -57,6 +57,7 @@ class Clues(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     trigger: str = ""
     links: tuple[str, ...] = ()
     symptoms: tuple[str, ...] = ()
+    is_minimized: bool = False
 
 
 def crash_error(cause: str) -> str:
@@ -75,7 +76,7 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
     elif violation.claim == "copies" and violation.cause:
         # The key's last write, which the cause also names, may have followed the divergence.
         type, _, aspect = violation.cause.partition(" after ")[0].partition(" ")
-        clues = Clues(symptoms=(_symptom(_COPIES["replica"], type, aspect),))
+        clues = Clues(symptoms=_data_symptoms(_COPIES["replica"], type, aspect)[-1:])
     if violation.rank == "crash":
         error = crash_error(violation.cause)
     elif found is not None:
@@ -124,16 +125,25 @@ def _mismatch_clues(found: MismatchFound, earlier_faults: list[str]) -> Clues:
     if found.trigger:
         is_pop = path == "blocked" and found.last_write.startswith("B")  # all are woken alike
         links.append(f"{path} after {found.event or ('a pop' if is_pop else found.last_write)}")
-        if len(found.script) == 1:  # one faulty command may fail several kinds of comparison
+        # One faulty command may fail several kinds of comparison. DEBUG only reloads the data.
+        if sum(not line.startswith(("#", "DEBUG")) for line in found.script) == 1:
             links.append(f"only {found.trigger}")
     elif found.nodes and found.trials and earlier_faults and not mismatch.logged:
         # A fault may corrupt whichever key is being written, so the symptoms vary.
         links.append(f"{mismatch.comparison} after the fault {earlier_faults[-1]}")
-    # A server blames EXEC for the error of any command in a transaction.
-    logged = [mismatch.logged.rpartition(" for ")[0]] if mismatch.logged else []
-    symptoms = *logged, _symptom(path, mismatch.type, mismatch.aspect)
-    return Clues(trigger=found.trigger, links=tuple(links), symptoms=symptoms)
+    symptoms = _data_symptoms(path, mismatch.type, mismatch.aspect)
+    if mismatch.logged:  # a server blames EXEC for the error of any command in a transaction
+        symptoms = mismatch.logged, f"{mismatch.logged.rpartition(' for ')[0]} for EXEC", *symptoms
+    return Clues(
+        trigger=found.trigger,
+        links=tuple(links),
+        symptoms=symptoms,
+        is_minimized=bool(found.trigger or found.last_write),
+    )
 
 
-def _symptom(path: str, type: str, aspect: str) -> str:
-    return f"{path} {aspect if aspect in ('existence', 'expiry', 'type') or not type else type}"
+def _data_symptoms(path: str, type: str, aspect: str) -> tuple[str, ...]:
+    """Name the data that differs, first broadly and last precisely."""
+    if aspect in ("existence", "expiry", "type") or not type:
+        return (f"{path} {aspect}",)
+    return f"{path} {type}", f"{path} {type} {aspect}"

@@ -9,6 +9,7 @@ import msgspec
 # The workload option that lists the triggers to avoid from the start, separated by commas.
 AVOID_OPTION: Final = "avoid"
 REPLIES: Final = "replies"  # the comparison with the model or with a second binary
+EXTRA_REPLY: Final = "extra reply"  # the aspect of a mismatch in the number of replies
 
 
 class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

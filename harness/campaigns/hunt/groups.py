@@ -156,15 +156,15 @@ class FailureGroups:
         links = [clues.error, clues.bug, self._fingerprints.get(group.folder, ""), *clues.links]
         if type_of(group.kind, group.id).rank == "crash":  # earlier releases stored no clues
             links.append(crash_error(group.cause))
-        if clues.symptoms and not (clues.trigger or clues.bug):
+        if clues.symptoms and not (clues.is_minimized or clues.bug):
             similar = [
                 folder
                 for folder, other in self._examples.items()
-                if other.clues.trigger and clues.symptoms[0] in other.clues.symptoms
+                if other.clues.is_minimized and clues.symptoms[0] in other.clues.symptoms
             ]
             if similar:  # only one link, because a symptom must not join two minimized bugs
                 closest = max(similar, key=lambda f: self._examples[f].clues.error == clues.error)
-                return {group.folder, closest}
+                return {group.folder, closest, clues.error} - {""}
             links.append(clues.symptoms[0])
         return {group.folder, *filter(None, links)}
 

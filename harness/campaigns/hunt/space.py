@@ -150,6 +150,8 @@ class SearchSpace:
         ]
         merged = {**self._defaults, **fields, "seed": seed, **fixed}
         merged["options"] = {name: text for each in options for name, text in each.items()}
+        if "workload_options" in fields:
+            merged["workload_options"] = fields["workload_options"] | merged["workload_options"]
         cycles, nemesis = merged.pop("cycles", 1), parse_nemesis(merged["nemesis"])[0]
         if fixed.keys() & {"nemesis", "plan"} and "beyond_tolerance" not in fixed:
             # Exceeding the fault tolerance is allowed only for a scenario's own faults, not for the

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.differential_events import REPLIES, MismatchFound, RoundsCompared
+from harness.history.differential_events import EXTRA_REPLY, REPLIES, MismatchFound, RoundsCompared
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 from harness.violations import TYPES
@@ -151,9 +151,11 @@ def _report(findings: Findings, found: MismatchFound) -> None:
     if mismatch.logged:
         replays = f"the replica logged {mismatch.logged}; {replays}"
     trigger = found.event or (found.last_write if mismatch.comparison != "reads" else "")
-    is_crash = mismatch.failure and mismatch.comparison == REPLIES
+    kind = mismatch.comparison
+    if mismatch.failure and kind == REPLIES:  # the second binary may have failed
+        kind = "protocol" if mismatch.aspect == EXTRA_REPLY else "crash"
     findings.report(
-        TYPES[_TYPE_IDS.get("crash" if is_crash else mismatch.comparison, of_file)],
+        TYPES[_TYPE_IDS.get(kind, of_file)],
         key=mismatch.key or None,
         nodes=found.nodes,
         time=found.at,

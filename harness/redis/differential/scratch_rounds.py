@@ -47,8 +47,9 @@ class ScratchRounds:
     def __init__(self, trials: Trials, source: Source, rng: random.Random, prefix: bytes) -> None:
         self._trials, self._source, self._rng, self._prefix = trials, source, rng, prefix
         self.started = 0
+        self._focus = "" if source.focus in trials.omitted else source.focus
         # Every check needs evidence, so even a focused run makes each comparison once.
-        self._schedule = chain(SCHEDULE, cycle([(source.focus,)] if source.focus else SCHEDULE))
+        self._schedule = chain(SCHEDULE, cycle([(self._focus,)] if self._focus else SCHEDULE))
         kinds = kinds_of(source.grammar.keyed + source.grammar.privileged)
         rng.shuffle(kinds)
         first = [kinds[at::FIRST_SWEEPS] for at in range(FIRST_SWEEPS)]
@@ -61,7 +62,7 @@ class ScratchRounds:
         self.started += 1
         if REPLIES in final:
             return await self._run_replies()
-        if final == SIGNALS and self.started > len(SCHEDULE) and self._source.focus:
+        if final == SIGNALS and self.started > len(SCHEDULE) and self._focus:
             return await self._sweep_signals()
         plan = RoundPlan(self._source, self._rng, self._prefix, scratch=True)
         await trials.reset()

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Sequence
 from itertools import groupby
 from typing import Final
 
-from harness.history.differential_events import REPLIES, Mismatch
+from harness.history.differential_events import EXTRA_REPLY, REPLIES, Mismatch
 from harness.redis.differential.actions import LOCAL_WRITE, QUIET, RESTART, Action, moved_to
 from harness.redis.differential.comparisons import Excuses, Outcome, QuietPoint
 from harness.redis.differential.connection import ExtraReply, Interrupted, NoReply, Rejected
@@ -128,9 +128,8 @@ class Trials:
             return task.result()
         except ExtraReply as e:
             self.primary.close()
-            return [
-                Mismatch(comparison="protocol", failure=True, aspect="extra reply", actual=str(e))
-            ]
+            kind = REPLIES if self._loading == REPLIES else "protocol"
+            return [Mismatch(comparison=kind, failure=True, aspect=EXTRA_REPLY, actual=str(e))]
         except (Interrupted, LoadFailed) as e:
             was_running, self._is_running = self._is_running, False
             if isinstance(e, LoadFailed):

@@ -31,6 +31,7 @@ from harness.judging.violations import violations
 from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.redis.track_record import SYMPTOMS
 from harness.spec import Spec
+from targets.replicated.expected_failures import COMPARISONS
 from tests.campaigns.hunt.test_campaign import run_hunt
 from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator, read_page_text
 
@@ -38,7 +39,11 @@ from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator, read_
 def failure(cause: str, id: str = "replica-mismatch", **clues) -> RunFailure:
     script = [clues["trigger"]] if "trigger" in clues else []
     return RunFailure(
-        Signature(claim=id, id=id, kind=id, cause=cause), cause, script, "", Clues(**clues)
+        Signature(claim=id, id=id, kind=id, cause=cause),
+        cause,
+        script,
+        "",
+        Clues(**{"is_minimized": bool(script), **clues}),
     )
 
 
@@ -240,8 +245,22 @@ def test_a_script_of_one_command_links_all_comparisons(setup: list[str]) -> None
 
 def test_a_divergence_has_the_same_symptom_in_every_workload() -> None:
     divergence = Mock(claim="copies", cause="hash field-expiry after HPEXPIREAT")
-    mismatch = clues_of_mismatches(mismatch_on("hash"))["hash"]
-    assert clues_of(divergence, redis_8_run()).symptoms == mismatch.symptoms == ("copy hash",)
+    (symptom,) = clues_of(divergence, redis_8_run()).symptoms
+    for aspect in ("field-expiry", "value"):
+        mismatch = Mismatch(comparison="replica", aspect=aspect, key="k", type="hash")
+        clues = clues_of_mismatches(MismatchFound(mismatch=mismatch, at=1))["k"]
+        assert (symptom in clues.symptoms) == (aspect == "field-expiry")
+
+
+def test_a_symptom_joins_no_minimized_failures(tmp_path: Path) -> None:
+    failures = [failure(cause, symptoms=("rdb stream",), is_minimized=True) for cause in "ab"]
+    groups = FailureGroups(tmp_path)
+    groups.add(0, invalid(Spec(), *failures), 0, b"")
+    assert len(groups.distinct()) == 2
+
+
+def test_no_comparison_fails_by_design() -> None:
+    assert CHECKS.keys() <= COMPARISONS
 
 
 @pytest.mark.parametrize("last_write", ["", "XTRIM"])

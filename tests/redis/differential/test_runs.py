@@ -3,6 +3,7 @@
 import asyncio
 import random
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -63,10 +64,16 @@ def test_a_described_database_is_refused_with_an_alternative(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("focus", ["replies", "signals"])
-def test_a_focused_run_makes_every_comparison_first(focus: str) -> None:
+@pytest.mark.parametrize("is_omitted", [False, True])
+def test_a_focused_run_makes_every_comparison_first(focus: str, is_omitted: bool) -> None:
     source = Source(Grammar(), ["redis 7.0.15"], 1, focus=focus)
-    rounds = scratch_rounds.ScratchRounds(None, source, random.Random(0), b"h:")
-    expected = [*scratch_rounds.SCHEDULE, *[(focus,)] * 20]
+    rounds = scratch_rounds.ScratchRounds(
+        Mock(omitted=[focus] * is_omitted), source, random.Random(0), b"h:"
+    )
+    expected = [
+        *scratch_rounds.SCHEDULE,
+        *(scratch_rounds.SCHEDULE if is_omitted else [(focus,)] * 20),
+    ]
     assert [next(rounds._schedule) for _ in expected] == expected
 
 
