@@ -226,10 +226,13 @@ def _survey(asked: HuntOptions) -> dict[str, str]:
     spec = asked.spec
     if spec.program or spec.database or spec.addresses or spec.without:
         return _unsupported_choices(spec, asked.fixed)
+    has_no_choice = {"workload", "nemesis"} <= {*asked.fixed} and spec.nemesis != ALL
+    if asked.simulated or has_no_choice:
+        return {}
     # A built-in target may start only on remote workers, or only with the hunt's own options.
     # Its runs then report what the server refuses.
     with contextlib.suppress(HarnessError):
-        return {} if asked.simulated else _unsupported_choices(spec, asked.fixed)
+        return _unsupported_choices(spec, asked.fixed)
     return {}
 
 
