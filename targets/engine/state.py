@@ -65,7 +65,7 @@ class State:
     libraries: dict[bytes, Library] = field(default_factory=dict)
     interpreters: list[Any] = field(default_factory=list)
     encodings: Encodings = DEFAULT
-    bugs: ImitatedBugs = field(default_factory=ImitatedBugs)
+    bugs: ImitatedBugs = field(default_factory=ImitatedBugs, kw_only=True)
     # the index for SCAN, built on first use
     _scan_index: SortedKeyList[bytes] | None = None
     # A heap of (expiry time, key). An entry is stale if `expires` no longer agrees with it.

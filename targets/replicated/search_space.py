@@ -167,6 +167,16 @@ def _common(server: _Server) -> Hunting:
     )
 
 
+def _insert_fault_free_runs(scenarios: list[HuntScenario]) -> None:
+    """Add the runs that find the most bugs per CPU second. Each avoids the bugs found before."""
+    differential = _exclusive("none", "differential differential", EVERYSEC)
+    blocking = _exclusive("none", "blocking", EVERYSEC, time_limit_s=BLOCKING_S)
+    replies, signals = _focused("replies", REPLIES_S), _focused("signals", SIGNALS_S)
+    fault_free = cycle((replies, differential, signals, replies, blocking, differential))
+    for turn, at in enumerate(range(FAULT_FREE_PERIOD, len(scenarios), FAULT_FREE_PERIOD)):
+        scenarios.insert(at + turn, next(fault_free))
+
+
 def replication(version: str) -> Hunting:
     """Return the search space for a primary with replicas."""
     server = _Server(version)
@@ -227,13 +237,7 @@ def replication(version: str) -> Hunting:
     if server.acl:
         default_off = _exclusive("restart", "bank", ACL, {"user": "default off"})
         scenarios.insert(len(scenarios) // 2, default_off)
-    # These runs find the most bugs per CPU second, and each avoids the bugs of the previous ones.
-    differential = _exclusive("none", "differential differential", EVERYSEC)
-    blocking = _exclusive("none", "blocking", EVERYSEC, time_limit_s=BLOCKING_S)
-    replies, signals = _focused("replies", REPLIES_S), _focused("signals", SIGNALS_S)
-    fault_free = cycle((replies, differential, signals, replies, blocking, differential))
-    for turn, at in enumerate(range(FAULT_FREE_PERIOD, len(scenarios), FAULT_FREE_PERIOD)):
-        scenarios.insert(at + turn, next(fault_free))
+    _insert_fault_free_runs(scenarios)
     variants = (*common.variants, Variant(options=CHAINED), Variant(options=WRITABLE_REPLICAS))
     # WAIT counts only direct replicas, and some workloads expect replicas to reject writes.
     only_with = {

@@ -6,10 +6,7 @@ It also loses no results.
 from __future__ import annotations
 
 import json
-import random
-import time
-from collections.abc import Callable
-from concurrent.futures import BrokenExecutor, ThreadPoolExecutor
+from concurrent.futures import BrokenExecutor
 from pathlib import Path
 
 import pytest
@@ -20,60 +17,12 @@ from harness.campaigns.hunt.generator import SpecGenerator
 from harness.campaigns.outcome import Outcome, Signature
 from harness.errors import UsageError
 from harness.spec import Spec
-from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator
-
-LOST = ("linearizable", "a write is lost")
-
-
-class ScriptedExecutor(ThreadPoolExecutor):
-    """Returns a scripted outcome for each run after a random delay."""
-
-    def __init__(self, count: int, answer: Callable[[Spec], Outcome], seed: int = 0) -> None:
-        super().__init__(count)
-        self._answer = answer
-        self._rng = random.Random(seed)
-
-    def submit(self, call):
-        _, spec = call.args
-
-        def run() -> tuple[Outcome, bytes]:
-            time.sleep(self._rng.random() / 300)
-            return self._answer(spec), b""
-
-        return super().submit(run)
-
-
-def default_outcome(spec: Spec) -> Outcome:
-    """Return an outcome that is invalid for every third seed of `SeedOnlyGenerator`."""
-    wrong = spec.seed // 1000 % 3 == 0
-    return Outcome(spec=spec, verdict=not wrong, violations=[LOST] if wrong else [], cpu_s=1.0)
-
-
-def run_hunt(
-    folder: Path,
-    count: int = 3,
-    answer=default_outcome,
-    seed: int = 0,
-    found: HuntState | None = None,
-    **options,
-) -> HuntState:
-    """Run a hunt whose runs have scripted outcomes, and return its final state.
-
-    Args:
-        count: The number of workers.
-        answer: Returns the outcome for a spec.
-        seed: The seed of the random delays, which determine the order of completion.
-        found: The state of an earlier hunt to resume.
-        **options: Fields of `HuntOptions` for a new hunt.
-    """
-    if found is None:
-        options = {"runs": 30, "shrinks": False, **options}
-        found = HuntState(asked=HuntOptions(spec=Spec(), fixed=[], simulated=True, **options))
-    folder.mkdir(exist_ok=True)
-    with ScriptedExecutor(count, answer, seed) as executor:
-        return Hunt(found, folder, SeedOnlyGenerator(), RecordingListener()).run(
-            Executor(executor.submit, lambda: count)
-        )
+from tests.support.runs.hunts import (
+    RecordingListener,
+    ScriptedExecutor,
+    default_outcome,
+    run_hunt,
+)
 
 
 def read_seeds_by_run(folder: Path) -> dict[int, int]:

@@ -32,8 +32,7 @@ from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.redis.track_record import SYMPTOMS
 from harness.spec import Spec
 from targets.replicated.expected_failures import COMPARISONS
-from tests.campaigns.hunt.test_campaign import run_hunt
-from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator, read_page_text
+from tests.support.runs.hunts import RecordingListener, SeedOnlyGenerator, read_page_text, run_hunt
 
 
 def failure(cause: str, id: str = "replica-mismatch", **clues) -> RunFailure:
