@@ -36,7 +36,7 @@ class Rejected(Interrupted):
 
 
 class NoReply(Interrupted):
-    """A server did not reply within the timeout."""
+    """A server sent no complete reply within the timeout."""
 
 
 class ExtraReply(Interrupted):
@@ -158,6 +158,8 @@ class Pipeline:
                 parser.feed(_LONG_INTEGER.sub(_in_range, data))
         except TimeoutError as e:
             raise NoReply(f"no reply within {self._timeout_s:g} s") from e
+        except MemoryError as e:  # hiredis allocates an array as soon as it knows the length
+            raise NoReply("a reply announced more elements than fit in memory") from e
         except (OSError, hiredis.ProtocolError) as e:
             raise Interrupted(str(e)) from e
         finally:

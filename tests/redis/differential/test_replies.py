@@ -8,7 +8,13 @@ import pytest
 
 from harness.redis import known_bugs
 from harness.redis.differential.actions import commands_of
-from harness.redis.differential.connection import _INCOMPLETE, ExtraReply, _TreeParser
+from harness.redis.differential.connection import (
+    _INCOMPLETE,
+    ExtraReply,
+    NoReply,
+    Pipeline,
+    _TreeParser,
+)
 from harness.redis.differential.generation import Grammar
 from harness.redis.differential.replies import Lockstep, _RealServer
 from harness.redis.differential.reply_rules import ReplyRules
@@ -152,6 +158,14 @@ def test_an_extra_reply_is_not_taken_for_wrong_replies(extra) -> None:
     assert call(1, None, b"none") == [tree(1)]
     with pytest.raises(ExtraReply):
         call(1, extra, None)
+
+
+def test_an_impossible_array_length_interrupts_only_its_pipeline() -> None:
+    connection = Pipeline(None, None, 1)
+    connection._streams = Mock(), Mock()
+    connection._parser = Mock(gets=Mock(side_effect=MemoryError))
+    with pytest.raises(NoReply, match="more elements"):
+        asyncio.run(connection.receive(1))
 
 
 def test_a_typed_reply_may_arrive_in_pieces() -> None:
