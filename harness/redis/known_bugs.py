@@ -481,6 +481,15 @@ WAKEUP_RESTARTS_TIMEOUT: Final = KnownBug(
     reference="redis 13004",
     versions={"redis": "7.2..7.2.5", "valkey": "..7.2.6"},
 )
+TIMEOUT_ROUNDED_TO_ZERO: Final = KnownBug(
+    id="timeout-rounded-to-zero",
+    summary="a timeout of 0.001 seconds is rounded down to 0, which blocks the client forever",
+    reference="redis 11688",
+    versions={"redis": "..7.2"},
+    comparisons=(),
+    commands=("BLPOP", "BRPOP", "BLMOVE", "BRPOPLPUSH", "BZPOPMIN", "BZPOPMAX"),
+    trigger=lambda command, _: command[-1] == "0.001",
+)
 WOKEN_BY_DELETED_ENTRY: Final = KnownBug(
     id="woken-by-deleted-entry",
     summary="a blocked stream read returns no entries if the new entry was deleted at once",

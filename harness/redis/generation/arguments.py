@@ -128,7 +128,7 @@ class Arguments:
                 call.append(key)
                 self.keys.append(key)
             elif part.token == "BLOCK" or part.name.startswith("timeout"):
-                # Old servers round 0.001 seconds down to 0 ms, which means no timeout.
+                # The fraction avoids the known bug `TIMEOUT_ROUNDED_TO_ZERO`.
                 seconds = (timeout_ms + 0.1) / 1000
                 call.append(b"%g" % (seconds if part.type == "double" else timeout_ms))
             elif isinstance(value := self._value_of(part), bytes):
