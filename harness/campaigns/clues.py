@@ -9,7 +9,7 @@ from typing import Final, Protocol
 import msgspec
 
 from harness.db import TARGETS
-from harness.history.differential_events import MismatchFound
+from harness.history.differential_events import MismatchFound, command_family
 from harness.history.events import FaultBegan
 from harness.history.logged_errors import load_errors, logged_errors
 from harness.judging.violations import Violation
@@ -124,7 +124,8 @@ def _mismatch_clues(found: MismatchFound, earlier_faults: list[str]) -> Clues:
         return Clues(trigger=found.trigger)
     if found.trigger:
         is_pop = path == "blocked" and found.last_write.startswith("B")  # all are woken alike
-        links.append(f"{path} after {found.event or ('a pop' if is_pop else found.last_write)}")
+        write = "a pop" if is_pop else command_family(found.last_write)
+        links.append(f"{path} after {found.event or write}")
         # One faulty command may fail several kinds of comparison. DEBUG only reloads the data.
         if sum(not line.startswith(("#", "DEBUG")) for line in found.script) == 1:
             links.append(f"only {found.trigger}")

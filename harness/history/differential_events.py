@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import ClassVar, Final
 
 import msgspec
@@ -10,6 +11,19 @@ import msgspec
 AVOID_OPTION: Final = "avoid"
 REPLIES: Final = "replies"  # the comparison with the model or with a second binary
 EXTRA_REPLY: Final = "extra reply"  # the aspect of a mismatch in the number of replies
+# Commands that differ only in these affixes share their code, and therefore their bugs.
+_VARIANTS: Final = (
+    (r"^B(?=[LRZ])|_RO$|BYMEMBER|REV|(?<!RE)STORE$|P(?=EXPIRE|TTL|SETEX)|(?<=EXPIRE)AT", ""),
+    (r"^R(?=POP$|PUSH)", "L"), ("POPMAX", "POPMIN"), ("GEORADIUS", "GEOSEARCH"),
+    ("SUBSTR", "GETRANGE"), ("^ZRANGEBY.*", "ZRANGE"),
+)  # fmt: skip
+
+
+def command_family(name: str) -> str:
+    """Return the name that a command shares with its variants, such as EXPIRE for PEXPIREAT."""
+    for pattern, replacement in _VARIANTS:
+        name = re.sub(pattern, replacement, name)
+    return name
 
 
 class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

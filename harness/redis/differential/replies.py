@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
 
-from harness.history.differential_events import REPLIES, Mismatch
+from harness.history.differential_events import REPLIES, Mismatch, command_family
 from harness.redis.command_table import COMMANDS, WHOLE_KEY_READS
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of, quoted
 from harness.redis.differential.connection import END_MARK, ExtraReply
@@ -41,12 +41,6 @@ PIPELINE_SIZE: Final = 100
 _REFUSED: Final = re.compile(rb"NOPERM|OOM|MISCONF|ERR unknown command|ERR .* denied")
 _UNKNOWN_OPTION: Final = re.compile(rb"(?i)ERR (syntax error$|unknown|wrong number)")
 _NEWER_OPTIONS_SINCE: Final = ((8, 0), (9, 0))  # the model lacks some options of these versions
-# Commands that differ only in these affixes share their code, and therefore their bugs.
-_VARIANTS: Final = (
-    (r"^B(?=[LRZ])|_RO$|BYMEMBER|REV|(?<!RE)STORE$|P(?=EXPIRE|TTL|SETEX)|(?<=EXPIRE)AT", ""),
-    (r"^R(?=POP$|PUSH)", "L"), ("POPMAX", "POPMIN"), ("GEORADIUS", "GEOSEARCH"),
-    ("SUBSTR", "GETRANGE"), ("^ZRANGEBY.*", "ZRANGE"),
-)  # fmt: skip
 
 
 class Server(Protocol):
@@ -261,9 +255,7 @@ class Lockstep:
         return next((b for b in bugs if b.affects(version) and re.match(b.symptom, symptom)), None)
 
     def _report(self, each: _Expectation, found: Difference, symptom: str) -> None:
-        family = name_of(each.cause)
-        for pattern, replacement in _VARIANTS:
-            family = re.sub(pattern, replacement, family)
+        family = command_family(name_of(each.cause))
         mismatch = Mismatch(
             comparison=REPLIES,
             reference=self._reference_name,

@@ -258,6 +258,13 @@ def test_a_symptom_joins_no_minimized_failures(tmp_path: Path) -> None:
     assert len(groups.distinct()) == 2
 
 
+@pytest.mark.parametrize("name", ["HPEXPIRE", "HEXPIREAT", "HPERSIST"])
+def test_the_variants_of_a_command_are_linked(name: str) -> None:
+    found = (mismatch_on(each, last_write=each, trigger=each) for each in ("HEXPIRE", name))
+    one, other = clues_of_mismatches(*found).values()
+    assert (one.links == other.links) == ("EXPIRE" in name)
+
+
 def test_no_comparison_fails_by_design() -> None:
     assert CHECKS.keys() <= COMPARISONS
 
