@@ -227,8 +227,8 @@ def require_single_value(
     metavar="N|ADDRESSES",
     help="Number of nodes to start, or addresses of running servers. Addresses are "
     "comma-separated: host:port, redis:// or rediss:// URLs, or paths of Unix sockets. Can be "
-    "repeated.  [default: 3, but 6 for cluster, 2 for postgres and 1 for an embedded database; "
-    "random in a simulation with --nemesis all]",
+    "repeated. The default is 6 for cluster, 2 for postgres and 1 for an embedded database.  "
+    "[default: usually 3; random in a simulation with --nemesis all]",
 )
 @click.option(
     "--concurrency",
