@@ -46,7 +46,9 @@ class KnownBug:
             aspects, its effect resembles any other bug, so fuzzers avoid its trigger instead.
         commands: The names of the commands that can cause the difference; empty for any command.
         trigger: Tests whether such a command, in upper case, can cause the difference in a part.
+            None means that every form of the command can.
         symptom: A regular expression for the start of the wrong reply, as a finding describes it.
+        has_checkable_replies: Whether rounds that compare only replies may send an avoided trigger.
     """
 
     id: str
@@ -56,8 +58,9 @@ class KnownBug:
     comparisons: tuple[Comparison, ...] = _PROPAGATION
     aspects: tuple[str, ...] = ()
     commands: tuple[str, ...] = ()
-    trigger: Callable[[_Strings, _Strings], bool] = lambda command, part: True
+    trigger: Callable[[_Strings, _Strings], bool] | None = None
     symptom: str = ""
+    has_checkable_replies: bool = False
 
     @property
     def label(self) -> str:
@@ -69,6 +72,10 @@ class KnownBug:
             version.is_at_least(first) and not (fixed and version.is_at_least(fixed))
             for first, fixed in ranges
         )
+
+    def is_triggered_by(self, command: _Strings, part: _Strings = ()) -> bool:
+        """Return whether a command, in upper case, is one of `commands` and meets `trigger`."""
+        return command[0] in self.commands and (self.trigger is None or self.trigger(command, part))
 
     def excuses(self, version: Version) -> bool:
         """Like `affects`, but any product may imitate what every version of Redis does."""
@@ -195,6 +202,7 @@ BITFIELD_OVERFLOW_FAIL: Final = KnownBug(
     versions={"redis": "7.0..8.9", "valkey": "..9.2"},
     commands=("BITFIELD",),
     trigger=lambda command, _: "FAIL" in command,
+    has_checkable_replies=True,
 )
 SORT_TIES: Final = KnownBug(
     id="sort-ties",
@@ -236,6 +244,7 @@ NEGATIVE_LIMIT_OFFSET: Final = KnownBug(
     ),
     trigger=lambda command, _: " LIMIT -" in " ".join(command),
     symptom=r"\[[^\]]|[1-9]\d* for ZRANGESTORE ",
+    has_checkable_replies=True,
 )
 XSETID_BELOW_DELETED_ID: Final = KnownBug(
     id="xsetid-below-deleted-id",

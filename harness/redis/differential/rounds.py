@@ -21,7 +21,6 @@ from harness.redis.differential.comparisons import Outcome
 from harness.redis.differential.generation import Command, Grammar, Round, Scope, Step
 from harness.redis.differential.generation.settings import choose_settings
 from harness.redis.differential.reply_rules import UNSPECIFIED
-from harness.redis.known_bugs import BITFIELD_OVERFLOW_FAIL, NEGATIVE_LIMIT_OFFSET
 from harness.redis.probes.known_differences import to_avoid, why_unverified
 from harness.redis.probes.state import FUNCTIONS_DB
 
@@ -75,8 +74,6 @@ HLL_THRESHOLD: Final = "hll-sparse-max-bytes"
 SHORT_TTLS_MS: Final = (b"2", b"20", b"20")
 # Follows the name of a command that is avoided only between MULTI and EXEC.
 IN_MULTI: Final = "IN MULTI"
-# Other rounds avoid these bugs because copies diverge, but `reply_round` compares no copies.
-_SENT_FOR_REPLIES: Final = (BITFIELD_OVERFLOW_FAIL, NEGATIVE_LIMIT_OFFSET)
 
 
 @dataclass
@@ -169,7 +166,7 @@ def reply_round(source: Source, rng: random.Random, prefix: bytes, now_ms: int) 
                 fields = command[2:] or (b"0", b"1")  # as in seed data
                 expire = b"HPEXPIRE", *expire[1:], b"FIELDS", b"%d" % len(fields), *fields
             actions.append(Action((expire,)))
-        if to_avoid(command, source.versions[0]) in _SENT_FOR_REPLIES:
+        if (bug := to_avoid(command, source.versions[0])) and bug.has_checkable_replies:
             source.commands += 1
             actions.append(Action((command,), time_ms=now_ms))
         else:

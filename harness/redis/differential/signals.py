@@ -188,7 +188,7 @@ def _check_signals(
             bug
             for bug, signals in SUPPRESSED.items()
             if signal in signals and _may_have(version, bug)
-            if not bug.commands or any(c[0] in bug.commands and bug.trigger(c, ()) for c in sent)
+            if not bug.commands or any(map(bug.is_triggered_by, sent))
         ]
         for aspect in sorted(aspects):
             bug = next((b for b in bugs if aspect in b.aspects or not b.aspects), None)

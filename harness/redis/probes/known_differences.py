@@ -31,7 +31,7 @@ def _explains(
         return True
     # The command may name another key, because RENAME and COPY carry a difference along.
     part = _upper(part)
-    return any(each[0] in bug.commands and bug.trigger(each, part) for each in sent)
+    return any(bug.is_triggered_by(each, part) for each in sent)
 
 
 def _stream_id(id: str) -> tuple[int, ...]:
@@ -155,7 +155,7 @@ def to_avoid(command: Sequence[Any], version: str) -> KnownBug | None:
     """Return the known bug that a command may trigger, if no narrow excuse covers its effect."""
     name = _name(command[0])
     for known in _known_in(version):
-        if name in known.commands and not known.aspects and known.trigger(_upper(command), ()):
+        if name in known.commands and not known.aspects and known.is_triggered_by(_upper(command)):
             return known
     return None
 
@@ -166,6 +166,5 @@ def reply_bugs(command: Sequence[Any], version: str) -> list[KnownBug]:
     return [
         bug
         for bug in KNOWN_BUGS
-        if "model" in bug.comparisons and words[0] in bug.commands
-        if bug.affects(parsed) and bug.trigger(words, ())
+        if "model" in bug.comparisons and bug.is_triggered_by(words) and bug.affects(parsed)
     ]

@@ -66,8 +66,7 @@ def is_excluded_command(name: str, version: Version) -> bool:
         name in _EXCLUDED_COMMANDS
         # the engine returns Valkey's error messages, not Redis's
         or (name == "MSETEX" and version.kind == "redis")
-        # the default trigger matches every form
-        or any(bug.trigger is KnownBug.trigger for bug in _avoided_in(name, version))
+        or any(bug.trigger is None for bug in _avoided_in(name, version))
     )
 
 
@@ -77,7 +76,7 @@ def depends_on_release(name: str, words: Sequence[Any], fits: bool, version: Ver
     `fits` is whether the command has a valid number of arguments.
     """
     for bug in _avoided_in(name, version):
-        if bug.trigger(tuple(str(word).upper() for word in words), ()):
+        if bug.is_triggered_by(tuple(str(word).upper() for word in words)):
             return True
     if version.number < (7, 0):
         # Redis 6.2 looks up the key and the group before it checks the number of arguments.
