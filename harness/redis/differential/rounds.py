@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import difflib
 import random
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import Final
 
+from harness.errors import UsageError
+from harness.history.differential_events import AVOID_OPTION
+from harness.redis.command_table import COMMANDS
 from harness.redis.differential.actions import (
     LOCAL_WRITE,
     RESTART,
@@ -138,6 +142,26 @@ class Source:
                 self.commands += len(step)
                 actions.append(each)
         return actions
+
+
+def parse_triggers(text: str, grammar: Grammar) -> list[str]:
+    """Split the value of the option `avoid`. Raises `UsageError` for an unknown command or event.
+
+    Commands of other versions are accepted, so that one test file can serve several servers.
+    """
+    triggers = [each.strip() for each in text.split(",") if each.strip()]
+    names = {*COMMANDS, *(name.split()[0] for name in grammar.names)}
+    for trigger in triggers:
+        name = trigger.split()[0].upper()
+        if trigger not in EVENT_NAMES.values() and (name not in names or "|" in name):
+            similar = difflib.get_close_matches(trigger, EVENT_NAMES.values(), 1)
+            similar += difflib.get_close_matches(name, names, 1)
+            hint = f"; did you mean {similar[0].replace('|', ' ')!r}?" if similar else ""
+            raise UsageError(
+                f"--workload-option {AVOID_OPTION}: {trigger!r} is neither a command, such as "
+                f"'XTRIM MINID', nor an event, such as {EVENT_NAMES[EVICTION]!r}{hint}"
+            )
+    return triggers
 
 
 def reply_round(source: Source, rng: random.Random, prefix: bytes, now_ms: int) -> list[Action]:

@@ -24,7 +24,7 @@ from harness.redis.client import RedisConnection
 from harness.redis.differential.checker import CHECKS, NoMismatches
 from harness.redis.differential.connection import Interrupted
 from harness.redis.differential.generation import query_grammar
-from harness.redis.differential.rounds import Source
+from harness.redis.differential.rounds import Source, parse_triggers
 from harness.redis.differential.session import Session
 from harness.redis.probes.state_reader import StateReader
 from harness.redis.requirements import UsesCommands
@@ -111,8 +111,8 @@ class Differential(UsesCommands):
         grammar = await query_grammar(connection)
         focus = self.tuned().get("focus", REPLIES if self._peer() else "")
         self._source = Source(grammar, [version], databases, connection.missing, focus)
-        for trigger in self.tuned().get(AVOID_OPTION, "").split(","):
-            self._source.avoid(trigger.strip())
+        for trigger in parse_triggers(self.tuned().get(AVOID_OPTION, ""), grammar):
+            self._source.avoid(trigger)
 
     def phases(self, spec: Spec) -> Sequence[Phase]:
         phases = list(after(run_final_reads, self._finish))

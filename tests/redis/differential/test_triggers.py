@@ -5,9 +5,17 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from harness.errors import UsageError
 from harness.history.differential_events import Mismatch
 from harness.redis.differential.actions import action
-from harness.redis.differential.rounds import EVICTION, FULL_RESYNC, REPLICA_RELOAD, Source
+from harness.redis.differential.rounds import (
+    EVENT_NAMES,
+    EVICTION,
+    FULL_RESYNC,
+    REPLICA_RELOAD,
+    Source,
+    parse_triggers,
+)
 from harness.redis.differential.triage import Observation, Triage
 
 
@@ -53,3 +61,18 @@ def test_an_event_is_avoided_only_if_it_is_the_cause(event, write, is_lost_in_rd
     assert source.avoided == avoided
     assert source.avoided_events == ([] if avoided else [event])
     assert [bool(found.event) for found in triage.findings()] == [not is_lost_in_rdb]
+
+
+def test_commands_of_any_server_and_events_can_be_avoided() -> None:
+    triggers = ["xtrim minid", "SPOP IN MULTI", "HEXPIRE", "MODULE.ADD", *EVENT_NAMES.values()]
+    assert parse_triggers(", ".join(triggers), Mock(names={"MODULE.ADD"})) == triggers
+    assert parse_triggers("", Mock(names=())) == []
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [("XTRMI MINID", "XTRIM"), ("eviction", "an eviction"), ("XGROUP|SETID", "XGROUP SETID")],
+)
+def test_a_misspelled_trigger_is_refused(typed, meant) -> None:
+    with pytest.raises(UsageError, match=f"did you mean '{meant}'"):
+        parse_triggers(f"SET,{typed}", Mock(names=()))
