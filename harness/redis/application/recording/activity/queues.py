@@ -53,11 +53,14 @@ class Consumers:
         self.attempts = self.first = self.last = self.pause = self.comeback = self.connection = 0
         self._failures: list[Failure] = []
         self._interrupted = 0
+        # This pause counts only if the consumer resumes; otherwise it may be part of a stall.
+        self._pause_before_failure = 0
 
     def progressed(self, name: bytes, call: Call) -> None:
         """Record that a client received an item, or found that none was due."""
         if self._interrupted:
             self.comeback = max(self.comeback, call.called - self._interrupted)
+            self.pause = max(self.pause, self._pause_before_failure)
         elif self.last and call.called - self.last > self.pause:
             self.pause = call.called - self.last
         self.attempts += 1
@@ -68,6 +71,8 @@ class Consumers:
     def failed(self, name: bytes, failure: Failure) -> None:
         self.attempts += 1
         self.command, self.first = name, self.first or failure.called
+        if self.last and not self._interrupted:
+            self._pause_before_failure = failure.called - self.last
         if not self._interrupted or failure.ended - self._failures[-1].called >= FAILURE_STEP_NS:
             self._failures.append(failure)
         self._interrupted = self._interrupted or failure.ended

@@ -14,6 +14,7 @@ from tests.redis.application.checking.symptoms.scenario import (
     JOB,
     NULL,
     ONE,
+    READONLY,
     Scenario,
     every,
     final_read,
@@ -68,6 +69,18 @@ def test_a_consumer_that_comes_back_passes(tmp_path, push, pop):
     run = interrupted(tmp_path, push, pop)
     run.calls(every(0.1, 5, 8), run.connect(5), pop, NULL)
     assert outcome(run.verdicts(8)["stalled"]) == "passed"
+
+
+@pytest.mark.parametrize(("end", "expected"), [(15, "passed"), (25, "failed")])
+def test_a_pause_before_a_failed_attempt_shows_how_long_a_consumer_sleeps(tmp_path, end, expected):
+    run = Scenario(tmp_path)
+    consumer = run.connect(0)
+    run.calls(every(0.1, 0.1, 1), consumer, "LPOP q", NULL)
+    run.call(7, consumer, "LPOP q", READONLY)
+    run.calls(every(0.1, 7.1, 8), consumer, "LPOP q", NULL)
+    run.fault("kill", 8, 9, drops=[consumer])
+    produce(run, every(0.1, 9.05, end), run.connect(9), "RPUSH q job")
+    assert outcome(run.verdicts(end)["stalled"]) == expected
 
 
 def test_a_consumer_that_had_stopped_before_the_fault_passes(tmp_path):
