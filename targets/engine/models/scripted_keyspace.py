@@ -142,7 +142,11 @@ class ScriptedKeyspace(Keyspace):
         if name == "MOVE" and len(words) == 3:
             return self._run_move(argument_bytes(words[1]), seen, known, times)
         if name == "COPY" and "DB" in uppercase_args(words[3:]):
-            return True  # the recorder adds an operation that makes the destination unknown
+            # The recorder adds an operation that makes the destination unknown. That is too late
+            # for the rest of this transaction or script if DB names the current database.
+            if words[1] != words[2] and (seen == 1 or not known):
+                self.forget([argument_bytes(words[2])], "COPY")
+            return True
         if name not in SCRIPTS:
             return super().run(words, seen, known, times)
         command = command_bytes(words)

@@ -135,6 +135,17 @@ def test_positions_decide_whether_a_transfer_was_lost(tmp_path, transfer, lost):
     assert verdicts["linearizable"].valid is True
 
 
+@pytest.mark.parametrize("database", [0, 1])
+@pytest.mark.parametrize("is_source_damaged", [False, True])
+def test_a_transaction_may_use_its_own_copy(tmp_path, database, is_source_damaged):
+    server = MultiDatabaseServer()
+    steps = ["APPEND a 1", [f"COPY a b DB {database}", "GET b", "APPEND b 2"]]
+    if is_source_damaged:
+        steps.append(lambda: server.data[0].update(a="wrong"))
+    verdicts = check_recording(record_steps(tmp_path, server, steps))
+    assert any(each.valid is False for each in verdicts.values()) == is_source_damaged
+
+
 def test_a_move_in_a_transaction_that_watches_another_key_is_no_violation(tmp_path):
     steps = ["APPEND a 1", "WATCH b", ["MOVE a 1"]]
     verdicts = check_recording(record_steps(tmp_path, MultiDatabaseServer(), steps))
