@@ -236,9 +236,11 @@ class EffectTracker:
         without_ttl = [key for key in met if keyspace.until(key) < keyspace.lifetime(key)]
         lifetimes = {key: keyspace.lifetime(key) for key in own}
         keyspace.written.clear()
+        lapsed = keyspace.lapsed
         fits = execute_or_forget(keyspace, op)
         is_known = was_known and keyspace.unknown.isdisjoint(keys)
-        is_known = is_known and all(map(keyspace.lifetime, without_ttl))
+        if without_ttl:  # the operation itself may have recreated the missing key
+            is_known &= keyspace.lapsed == lapsed and all(map(keyspace.lifetime, without_ttl))
         commands = [] if op.is_read else executed_commands(self._model, keyspace, op)
         if met and not is_lost:
             self._meet(op, met, fits=fits, is_known=is_known)

@@ -33,6 +33,7 @@ class Keyspace(Protocol):
         unknown: The keys that may hold any value.
         reasons: For each key, the last command that could not be modelled.
         written: The keys that have changed.
+        lapsed: The number of expired keys.
         used: The keys that scripts used without declaring them in KEYS, with their previous
             contents. The caller of `execute` clears this mapping.
         has_unnamed_keys: Whether keys may exist that no operation has named.
@@ -45,6 +46,7 @@ class Keyspace(Protocol):
     unknown: set[bytes]
     reasons: dict[bytes, str]
     written: set[bytes]
+    lapsed: int
     used: dict[bytes, Any]
     has_unnamed_keys: bool
     unbounded: bool

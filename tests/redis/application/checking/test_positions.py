@@ -60,6 +60,17 @@ def test_offsets_identify_exactly_the_lost_writes(tmp_path, seed):
     assert found["linearizable"].valid is found["judged-keys"].valid is True
 
 
+def test_a_counter_that_is_lost_twice_and_recreated_has_not_expired(tmp_path):
+    shard = Shard(tmp_path)
+    for increments in "12", "34":
+        for increment in increments:
+            shard.send(f"INCRBY k {increment}")
+        shard.replace_primary(lost=2)
+    shard.send("INCRBY k 5")
+    shard.check()
+    assert shard.reported("lost") == [f"INCRBY k {increment}" for increment in "1234"]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("has_aof", [True, False])
 @pytest.mark.parametrize("has_backlog", [True, False])
