@@ -66,6 +66,7 @@ class _DatabaseChange:
 
     Attributes:
         restored: When another connection that is newer than `old` was opened to write in `home`.
+        is_repeated: Whether a further connection wrote outside `home` before that.
     """
 
     old: ClientState
@@ -73,15 +74,23 @@ class _DatabaseChange:
     home: int
     last_write: int
     restored: int | None
+    is_repeated: bool = False
 
     def observe(self, writer: ClientState, database: int, time: int) -> None:
         if writer is self.new:
             self.last_write = self.last_write if database == self.home else time
         elif database == self.home and writer.opened > self.old.last_reply:
             self.restored = self.restored or writer.opened
+        elif database != self.home and self.restored is None:
+            self.is_repeated = True
 
     def has_other_successor(self) -> bool:
-        return self.restored is not None and self.restored <= self.last_write + RECONNECT_SPREAD_NS
+        if self.restored is None:
+            return False
+        # If `new` broke too, then a timeout or an outage may delay the next connection arbitrarily.
+        deadline = self.last_write + RECONNECT_SPREAD_NS
+        was_interrupted = self.new.broken and self.new.last_reply <= deadline
+        return self.restored <= deadline or (was_interrupted and not self.is_repeated)
 
 
 class ContinuityTracker:
