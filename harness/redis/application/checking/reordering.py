@@ -94,10 +94,12 @@ class Reordering:
             if other.connection == op.connection and other.call < op.call:
                 own.insert(0, other)
                 continue
-            if min(other.ret, other.closed) < min(each.call for each in (op, *own)):
-                # `other` completed before the moved operations began, so real time forbids moving
-                # further.
+            # Real time forbids moving an operation before one that completed before it began.
+            completed = min(other.ret, other.closed)
+            if completed < op.call:
                 break
+            while following and completed < following[-1].call:
+                following.pop()
             if other.whole or not all(other.keys.isdisjoint(each.keys) for each in (op, *own)):
                 if min(budget_left, self._state.reexecutions_left) <= 0:
                     break
