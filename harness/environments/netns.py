@@ -9,15 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import fcntl
 import os
 import re
+import shlex
 import subprocess
 import sys
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
 
 from harness.environments.local import LocalProcesses
 from harness.environments.network import delay_line, tcp
@@ -71,12 +70,13 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
     async def open(self) -> None:
         await self.open_helpers()
         await self.delete_data_at_exit()
-        number, self._network_lock = await asyncio.to_thread(_reserve_network)
+        routes = await LocalShell().run("ip -4 route show table all")
+        number, self._network_lock = await asyncio.to_thread(_reserve_network, routes)
         self._network_number = number
         # Register the removal first, so that a partly built network is removed too.
         removal = ["sh", "-c", _removal_script(number)]
         await self.guard.register("namespaces", removal)
-        await asyncio.to_thread(self._create_namespaces)
+        await self._create_namespaces()
         await self.network.detect_delay_support(LocalShell(), sys.executable)
         settings = tcp.settings()
         for process in self.processes:
@@ -90,40 +90,35 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
             await self.link(process)
         await self.install_library()
 
-    def _create_namespaces(self) -> None:
-        """Create the network namespaces, and connect each to the run's bridge."""
-        from pyroute2 import IPRoute, NetlinkError, NetNS, netns
+    async def _create_namespaces(self) -> None:
+        """Create the network namespaces, and connect each to the run's bridge.
 
-        number = self._network_number
-        switch = f"harness{number}-switch"
-        hosts = ["host", *self.processes]
+        This uses the program `ip`, because pyroute2 forks and then terminates a copy of this
+        process, whose inherited signal handlers can make it hang.
+        """
+        number, switch = self._network_number, self._namespace("switch")
+        switch_ip = f"nsenter --net=/run/netns/{switch} ip"
+        script = ["set -e", f"ip netns add {switch}", f"{switch_ip} link add bridge up type bridge"]
+        for i, process in enumerate([None, *self.processes], 1):  # None is this machine
+            inner, outer, address = f"h{number}p{i}", f"h{number}s{i}", f"198.18.{number}.{i}"
+            script += [
+                f"ip link add {inner} type veth peer name {outer} netns {switch}",
+                f"{switch_ip} link set {outer} master bridge up",
+            ]
+            ip = "ip"
+            if process is not None:
+                namespace = shlex.quote(self._namespace(process))
+                ip = shlex.join([*self._prefix(process), "ip"])
+                script += [
+                    f"ip netns add {namespace}",
+                    f"ip link set {inner} netns {namespace}",
+                    f"{ip} link set lo up",
+                ]
+                self._addresses[process] = address
+            script += [f"{ip} address add {address}/24 dev {inner}", f"{ip} link set {inner} up"]
         try:
-            netns.create(switch)
-            with IPRoute() as ip, NetNS(switch) as switch_ns:
-                switch_ns.link("add", ifname="bridge", kind="bridge")
-                bridge = switch_ns.link_lookup(ifname="bridge")[0]
-                switch_ns.link("set", index=bridge, state="up")
-                for i, host in enumerate(hosts, 1):
-                    inner, outer = f"h{number}p{i}", f"h{number}s{i}"
-                    ip.link("add", ifname=inner, kind="veth", peer={"ifname": outer})
-                    ip.link("set", index=ip.link_lookup(ifname=outer)[0], net_ns_fd=switch)
-                    port = switch_ns.link_lookup(ifname=outer)[0]
-                    switch_ns.link("set", index=port, master=bridge)
-                    switch_ns.link("set", index=port, state="up")
-                    address = f"198.18.{number}.{i}"
-                    if host == "host":
-                        _assign_address(ip, inner, address)
-                        continue
-                    namespace = self._namespace(host)
-                    netns.create(namespace)
-                    ip.link("set", index=ip.link_lookup(ifname=inner)[0], net_ns_fd=namespace)
-                    with NetNS(namespace) as process_ns:
-                        process_ns.link(
-                            "set", index=process_ns.link_lookup(ifname="lo")[0], state="up"
-                        )
-                        _assign_address(process_ns, inner, address)
-                    self._addresses[host] = address
-        except (NetlinkError, OSError) as e:
+            await LocalShell().run("\n".join(script))
+        except EnvironmentFailed as e:
             raise EnvironmentFailed(f"cannot create network namespaces: {e}") from e
 
     # --- processes
@@ -137,7 +132,7 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
     async def kill(self, process: str, *, drop_held: bool = False) -> None:
         await self._kill_tree(process)
         # Kill whatever else runs in the namespace, except the process that delays its packets.
-        for pid in await asyncio.to_thread(_pids_in_namespace, self._namespace(process)):
+        for pid in await _pids_in_namespace(self._namespace(process)):
             with contextlib.suppress(ProcessLookupError, FileNotFoundError):
                 if await asyncio.to_thread(_process_name, pid) != delay_line.PROCESS_NAME:
                     os.kill(pid, 9)
@@ -166,12 +161,11 @@ def _check_requirements() -> None:
     require_programs("nft", "nsenter", "ip", "tc")
 
 
-def _reserve_network() -> tuple[int, int]:
-    """Reserve an unused network. Return its number and the file descriptor of its lock."""
-    from pyroute2 import IPRoute
+def _reserve_network(routes: str) -> tuple[int, int]:
+    """Reserve a network that the output of `ip route` lacks.
 
-    with IPRoute() as ip:
-        routes = [route.get_attr("RTA_DST") for route in ip.get_routes(family=2)]
+    Returns its number and the file descriptor of its lock.
+    """
     for number in range(NETWORK_COUNT):
         lock = os.open(_lock_dir() / str(number), os.O_RDWR | os.O_CREAT, 0o600)
         try:
@@ -217,12 +211,6 @@ def _lock_dir() -> Path:
     return folder
 
 
-def _assign_address(ip: Any, device: str, address: str) -> None:
-    index = ip.link_lookup(ifname=device)[0]
-    ip.addr("add", index=index, address=address, prefixlen=24)
-    ip.link("set", index=index, state="up")
-
-
 def _removal_script(number: int) -> str:
     """Return a script that kills the processes in a network's namespaces and removes them."""
     return (
@@ -240,13 +228,8 @@ def _process_name(pid: int) -> str:
     return Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
 
 
-def _pids_in_namespace(namespace: str) -> list[int]:
+async def _pids_in_namespace(namespace: str) -> list[int]:
     """Return the pids in a network namespace; an empty list if the namespace is gone."""
-    from pyroute2 import netns
-
-    try:
-        return list(netns.ns_pids().get(namespace, []))
-    except OSError as e:
-        if e.errno == errno.ENOENT:
-            return []
-        raise
+    name = shlex.quote(namespace)
+    listed = await LocalShell().run(f"[ ! -e /run/netns/{name} ] || ip netns pids {name}")
+    return [int(pid) for pid in listed.split()]
