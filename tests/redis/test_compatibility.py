@@ -77,16 +77,17 @@ def test_workload_is_refused_or_valid_without_any_of_its_commands(
     rng = random_for(workload)
     for seed in seeds(1):
         without = tuple(rng.sample(optional, min(len(optional) // (1 + seed % 3), 30)))
-        if workload in ("commands", "dialogues"):
-            without += ("ROLE",)  # or else replicas are compared, which needs a read of each type
+        # With ROLE, replicas are compared, which is unknown without a read of each type or of TTLs.
+        if workload in ("commands", "dialogues") or {"PTTL", "PEXPIRETIME"} <= {*without}:
+            without += ("ROLE",)
         attempted.clear()
         if workload == "bank" and "EVAL" in without and {"WATCH", "UNWATCH", "MGET"} & {*without}:
             with pytest.raises(UsageError, match="needs EVAL"):
                 simulate(tmp_path / str(seed), without=without, **options)
             continue
         checked = simulate(tmp_path / str(seed), without=without, seed=seed, **options)
-        # The handshake ignores that its PING is withheld.
-        assert attempted & {*without} <= {"PING"}
+        # The handshake and `StateReader` try these commands, and continue if they are withheld.
+        assert attempted & {*without} <= {"PING", "PEXPIRETIME", "HPEXPIRETIME"}
         assert checked.results.valid is True, (without, checked.results.why)
         assert checked.record.target.missing.keys() == {*without}
 
