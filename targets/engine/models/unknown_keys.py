@@ -39,7 +39,10 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: SentCommand) -> bool:
         keyspace.written.update(keys)
         if sent.known and deleted_all_unknown_keys(name, seen, existing_count, len(unknown)):
             keyspace.break_watches(unknown)
-        return keyspace.check(sent._replace(known=False))
+        is_correct = keyspace.check(sent._replace(known=False))
+        if not sent.known and "SET" in name:  # an invalid call, such as SETEX k 0 v, stores nothing
+            keyspace.forget(key for key in unknown if key not in keyspace.state.values)
+        return is_correct
     destination = replaced_key(name, keys, sent.words)
     if destination is not None and keyspace.unknown.intersection(keys) == {destination}:
         return _overwrite_unknown_destination(keyspace, sent, destination)
@@ -85,9 +88,12 @@ def _overwrites_keys(sent: SentCommand) -> bool:
         return False
     if sent.entry.name == "SETNX":
         return bool(sent.known and sent.seen == 1)
-    conditions = _OPTIONS_USING_OLD_VALUE & uppercase_args(sent.words[3:])
+    name, options = sent.entry.name, uppercase_args(sent.words[3:])
+    if not sent.known and (name.startswith("GET") or (name == "SET" and "GET" in options)):
+        return False  # it fails if the key has another type
+    conditions = _OPTIONS_USING_OLD_VALUE & options
     was_absent = conditions == {"NX"} and sent.known and sent.seen == "OK"
-    return sent.entry.name in _OVERWRITING_COMMANDS and (not conditions or was_absent)
+    return name in _OVERWRITING_COMMANDS and (not conditions or was_absent)
 
 
 def _command_to_rebuild_key(

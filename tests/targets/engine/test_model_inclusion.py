@@ -8,6 +8,7 @@ import pytest
 from harness.history.recorded_commands import RecordedCommand
 from harness.models.base import INCONSISTENT
 from targets.engine.models.base import alternatives
+from targets.engine.models.blocking_commands import single_key_variants
 from targets.engine.models.recorded import RecordedCommands
 from targets.engine.models.replies import renormalize_reply
 from targets.engine.models.sequential import TIME_MS, CommandModel
@@ -43,6 +44,8 @@ def compare_models(server: str, rng: random.Random) -> Counter[str]:
             known = offer.returned_ms is not None
             after = strict.step(states[-1], f, offer, known)
             tolerant_after = tolerant.step(tolerant_state, f, offer, known)
+            if not known and single_key_variants(args):  # a search may also skip the operation
+                tolerant_after = tolerant.either(tolerant_state, tolerant_after)
             if after is not INCONSISTENT:
                 assert tolerant_after is not INCONSISTENT, (step, offer)
                 successors.append((after, tolerant_after))
@@ -61,3 +64,13 @@ def test_tolerant_model_accepts_whatever_the_strict_model_accepts(server: str, s
     outcomes = compare_models(server, random.Random(f"{server} {seed}"))
     assert min(outcomes["accepted"], outcomes["rejected"]) > STEPS / 10
     assert outcomes["unanswered"]
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["SET k v", "SETEX k 0 v", "SET k v EX x", "SET k v GET", "GETSET k v", "GETDEL k"],
+)
+def test_an_unanswered_write_that_may_fail_leaves_an_unknown_key_unknown(command):
+    keyspace = RecordedCommands.of("Redis 7.0.15").keyspace([b"k"])
+    keyspace.execute("write", RecordedCommand(tuple(command.split()), None, TIME_MS, None), False)
+    assert (b"k" in keyspace.unknown) == (command != "SET k v")
