@@ -234,6 +234,8 @@ def _check_with_expiring_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
             keyspace.written.add(key)
         key_due = {field for field, end in value.ends.items() if _may_have_expired(end, sent)}
         due |= key_due
+        if name in ("HDEL", "HGETDEL") and not key_due.isdisjoint(sent.command[2:]):
+            value.lapsed = True  # Valkey does not delete a field that has just expired
         if not value:
             keyspace.forget([key], _FIELD_EXPIRY)
         elif len(key_due) == len(value):

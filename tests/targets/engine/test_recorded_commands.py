@@ -354,3 +354,18 @@ def test_an_expired_field_may_outlive_the_last_live_one(delete, exists):
         "write", RecordedCommand(tuple(delete.split()), None, 2000, 2001), False
     )
     assert keyspace.execute("read", RecordedCommand(("EXISTS", "k"), exists, 2002, 2003), True)
+
+
+@pytest.mark.parametrize(("ttl_ms", "deleted", "may_exist"), [(3, 0, True), (9000, 1, False)])
+def test_a_field_that_expires_during_its_deletion_may_keep_its_hash(ttl_ms, deleted, may_exist):
+    keyspace = RecordedCommands.of("Valkey 9.1.0").keyspace([])
+
+    def accepts(command, reply, time_ms):
+        recorded = RecordedCommand(tuple(command.split()), reply, time_ms, time_ms + 2)
+        return keyspace.execute("write", recorded, True)
+
+    assert accepts("HSET k a 1 b 2", 2, 1000)
+    assert accepts(f"HPEXPIRE k {ttl_ms} FIELDS 1 a", (1,), 1010)
+    assert accepts("HDEL k a", deleted, 1013)
+    assert accepts("HDEL k b", 1, 1020)
+    assert accepts("EXISTS k", 1, 1030) is may_exist
