@@ -96,7 +96,9 @@ def test_datasets_with_equal_digests_have_no_differing_keys(seed: int) -> None:
     rng, now = random.Random(seed), 10**12
     shapes, context = RandomCommands(rng, lambda: now), Context(now, rng)
     original = PythonEngine()
-    for _ in range(3000):
+    for step in range(6000):
+        if step >= 3000 and len(original.keys) > 5:  # deletions may have left only a few keys
+            break
         command = tuple(word.encode() for word in shapes.draw())
         if command[0].upper() not in (b"FLUSHALL", b"FLUSHDB"):
             original.execute(command, context)
