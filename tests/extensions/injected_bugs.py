@@ -121,7 +121,7 @@ def a_refused_move_loses_the_element(patch: Patch) -> None:
             call.touch_or_delete_empty(source, value.popleft() and value)
         return original(call, source, target, from_left, to_left)
 
-    patch.setattr(lists, "_run_classic_migration", move)
+    patch.setattr(lists, "_move", move)
 
 
 def an_aborted_transaction_is_executed(patch: Patch) -> None:
