@@ -234,7 +234,7 @@ def _check_with_expiring_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
             keyspace.written.add(key)
         key_due = {field for field, end in value.ends.items() if _may_have_expired(end, sent)}
         due |= key_due
-        if name in ("HDEL", "HGETDEL") and not key_due.isdisjoint(sent.command[2:]):
+        if _may_have_missed_a_field(sent) and not key_due.isdisjoint(sent.command[2:]):
             value.lapsed = True  # Valkey does not delete a field that has just expired
         if not value:
             keyspace.forget([key], _FIELD_EXPIRY)
@@ -257,6 +257,13 @@ def _check_with_expiring_fields(keyspace: Keyspace, sent: SentCommand) -> bool:
     if name not in _MAY_REVIVE:
         return keyspace.check_by_rule(sent)
     return (sent.known and keyspace.check_by_rule(sent)) or keyspace.accept_unchecked(sent)
+
+
+def _may_have_missed_a_field(sent: SentCommand) -> bool:
+    """Return whether a command deletes fields, and its reply does not confirm every deletion."""
+    if sent.entry.name == "HDEL":
+        return bool(sent.seen != len(set(sent.command[2:])))
+    return sent.entry.name == "HGETDEL" and (type(sent.seen) is not tuple or None in sent.seen)
 
 
 def _check_whole_hash_read(keyspace: Keyspace, sent: SentCommand, due: set[bytes]) -> bool:

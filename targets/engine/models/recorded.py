@@ -56,6 +56,7 @@ from targets.engine.models.scripted_keyspace import (
     ScriptedKeyspace,
 )
 from targets.engine.models.stored_values import StoredValues, values_in_reply, values_stored_by
+from targets.engine.models.unknown_keys import replaces_string
 from targets.engine.models.value_diff import Differences, differences
 from targets.engine.state import State
 from targets.engine.table import find, merged
@@ -175,10 +176,12 @@ class RecordedCommands(EngineModel):
         )
 
     def replaced_key(self, args: Sequence[Any], reply: Any) -> bytes | None:
-        """Return the key that a completed command has replaced with data from its other keys."""
+        """Return the key that a completed command has replaced regardless of its value."""
         name = str(args[0]).upper()
         if is_error(reply) or (name == "COPY" and reply != 1):
             return None
+        if replaces_string(name, args):
+            return argument_bytes(args[1])
         return replaced_key(name, self.keys_of("write", args), args)
 
     def begins_with_write(self, text: str, args: Sequence[Any]) -> bool:

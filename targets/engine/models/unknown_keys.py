@@ -82,6 +82,12 @@ def _unknown_reason(keyspace: Keyspace, keys: Sequence[bytes]) -> str:
     return next((reasons[key] for key in keys if key in unknown and key in reasons), "")
 
 
+def replaces_string(name: str, words: Sequence[Any]) -> bool:
+    """Return whether a command that may return a key's old value replaces the key on success."""
+    options = uppercase_args(words[3:])
+    return name in ("SET", "GETSET", "GETDEL") and options.isdisjoint(_OPTIONS_USING_OLD_VALUE)
+
+
 def _overwrites_keys(sent: SentCommand) -> bool:
     """Return whether a command replaced or deleted its keys regardless of their values."""
     if is_error(sent.seen):

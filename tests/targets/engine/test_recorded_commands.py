@@ -356,7 +356,9 @@ def test_an_expired_field_may_outlive_the_last_live_one(delete, exists):
     assert keyspace.execute("read", RecordedCommand(("EXISTS", "k"), exists, 2002, 2003), True)
 
 
-@pytest.mark.parametrize(("ttl_ms", "deleted", "may_exist"), [(3, 0, True), (9000, 1, False)])
+@pytest.mark.parametrize(
+    ("ttl_ms", "deleted", "may_exist"), [(3, 0, True), (3, 1, False), (9000, 1, False)]
+)
 def test_a_field_that_expires_during_its_deletion_may_keep_its_hash(ttl_ms, deleted, may_exist):
     keyspace = RecordedCommands.of("Valkey 9.1.0").keyspace([])
 

@@ -189,8 +189,7 @@ class ServerModel(Model, Protocol):
         ...
 
     def replaced_key(self, words: Sequence[Any], reply: Any) -> bytes | None:
-        """Return the key that a completed command overwrote with data from its other keys, if
-        any."""
+        """Return the key that a completed command has replaced regardless of its value."""
         ...
 
     def trace_of(self, words: Sequence[Any]) -> Sequence[Sequence[Any]] | None:
