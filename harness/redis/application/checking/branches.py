@@ -272,7 +272,7 @@ def replay_branches(
         new_replay = partial(BranchReplay, model, start, forks, lineage.is_after_replacement)
         replay = new_replay()
         replay.run(operations, executed=presumed)
-        if replay.unexplained and replay.overtaken:
+        if replay.late or (replay.unexplained and replay.overtaken):
             # A much later reply may be the first to show that an unanswered write took effect. Find
             # these writes without regard to time, and then execute them at their proper time.
             replay = new_replay()

@@ -267,8 +267,7 @@ class Diagnosis:
         count, lost, wrong = found.count, len(found.lost), len(found.wrong)
         self._search.check(searched, replay.unexplained, unknown, limit)
         if found.count == count:
-            # The replay explained these replies without regard to the order within pipelines, so a
-            # full search must confirm them.
+            # The replay accepted these operations without proof, so a search must confirm them.
             self._search.check(searched, replay.bound, unknown, limit)
         unsure = {
             key

@@ -154,7 +154,9 @@ class Reordering:
                 o for o in in_flight.values() if o.keys <= keys and o.call not in self._state.early
             ]
             related = [o for o in span.done if o.whole or not keys.isdisjoint(o.keys)]
-            if any(o.whole for o in related):
+            # The search omits flushes, so a command could overtake one in its own pipeline.
+            flushing = {o.connection for o in self._state.flushes.values()}
+            if any(o.whole for o in related) or any(o.connection in flushing for o in unexecuted):
                 return False
             if self._reorder_keys(
                 op, span, keys, [*related, *(o for o in unexecuted if o is not op)]

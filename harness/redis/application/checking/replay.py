@@ -16,8 +16,10 @@ may explain it (see `search`).
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 from harness.history.columns import OPEN
 from harness.redis.application.checking.execution import UndoSpan, execute_and_check, try_execute
@@ -53,6 +55,8 @@ class Replay:
             included or omitted.
         miscounts: The DBSIZE operations with a wrong reply.
         overtaken: The number of unanswered operations that were given up as never executed.
+        late: The unanswered operations that were executed after an operation which began when their
+            connection was already closed. Each is a copy with a key that both operations use.
     """
 
     def __init__(
@@ -76,6 +80,11 @@ class Replay:
         self.listing_reads: list[AppOperation] = []
         self.miscounts: list[AppOperation] = []
         self.overtaken = 0
+        self.late: list[AppOperation] = []
+        # The keys that an unexplained reply made unknown, and the multi-key operations whose
+        # replies went unchecked for that reason.
+        self._forgotten: set[bytes] = set()
+        self._unchecked: dict[int, AppOperation] = {}
         self._searches, self._has_positions = searches, False
         self._state = ReplayState(keyspace, independent_keys=independent_keys)
         self._lookahead = Lookahead(self._state)
@@ -117,6 +126,8 @@ class Replay:
                 self._on_invoke(following)
                 self._unnamed.begin(following)  # may add keys, on which it is then in flight
                 state.begin(following)
+                if self._forgotten:
+                    self._note_if_unchecked(following)
                 following = next(calls, None)
             while due and due[-1].closed < op.call:
                 self._lookahead.execute_unanswered(due.pop())
@@ -134,6 +145,14 @@ class Replay:
             if closed:
                 self.overtaken += state.end_closed_before(op)
             self._end_full_span()
+        if closed:
+            self.late = list(_executed_after_close(self.order()))
+
+    def _note_if_unchecked(self, op: AppOperation) -> None:
+        """One unknown key makes the model accept a whole reply, also for the other keys."""
+        if len(op.keys) > 1 and op.keys & self._forgotten & self._state.keyspace.unknown:
+            self._unchecked[op.call] = op
+            self._forgotten |= op.keys
 
     def _end_full_span(self) -> None:
         spans, max_spans = self._state.spans, MAX_SPANS
@@ -153,8 +172,8 @@ class Replay:
 
     @property
     def bound(self) -> list[AppOperation]:
-        """The operations that the linearizability search must check with their pipelines' keys."""
-        return self._reordering.bound
+        """The operations whose keys a search must check together, although their replies fit."""
+        return [*self._reordering.bound, *self._unchecked.values(), *self.late]
 
     @property
     def written(self) -> set[bytes]:
@@ -185,6 +204,11 @@ class Replay:
             # Make the keys unknown, so that one unexplained reply does not cause further
             # mismatches. The operations up to here can no longer be reordered.
             keyspace.forget(op.keys)
+            self._forgotten |= op.keys
+            for key in op.keys:
+                for other in state.in_flight.get(key, {}).values():
+                    if other is not op:
+                        self._note_if_unchecked(other)
             state.spans[-1].done.append(op)
             self._finalize(state.spans)
             state.spans = [UndoSpan(keyspace)]
@@ -254,6 +278,21 @@ class Replay:
     def _finalize(self, spans: Sequence[UndoSpan]) -> None:
         """Record the order of the operations that no search will reorder any more."""
         self._final_order += (op for span in spans for op in span.done)
+
+
+def _executed_after_close(order: Sequence[AppOperation]) -> Iterator[AppOperation]:
+    """Yield the operations for `Replay.late`, whichever strategy has put them in this order."""
+    last_call: dict[bytes, int] = {}
+    last_flush = -1
+    for op in order:
+        if op.closed < OPEN:
+            for key in last_call if op.whole else op.keys:
+                if op.closed < max(last_flush, last_call.get(key, -1)):
+                    yield replace(op, keys=frozenset([key]))
+        if op.whole:
+            last_flush = max(last_flush, op.call)
+        for key in op.keys:
+            last_call[key] = max(last_call.get(key, -1), op.call)
 
 
 def _reply_position(op: AppOperation) -> int:
