@@ -162,9 +162,9 @@ def _check_requirements() -> None:
 
 
 def _reserve_network(routes: str) -> tuple[int, int]:
-    """Reserve a network that the output of `ip route` lacks.
+    """Reserve an unused network. `routes` is the output of `ip route`.
 
-    Returns its number and the file descriptor of its lock.
+    Returns the network's number and the file descriptor of its lock.
     """
     for number in range(NETWORK_COUNT):
         lock = os.open(_lock_dir() / str(number), os.O_RDWR | os.O_CREAT, 0o600)
