@@ -150,6 +150,8 @@ def test_free_addresses_exclude_reserved_and_used_ones(pool: dict, free: int) ->
 @pytest.mark.soak
 def test_containers_return_to_their_addresses(engine: Engine) -> None:
     client, tail = engine.client(), "/usr/bin/tail"
+    # Another test may have cached the placeholders' image, which is removed with them.
+    client.images.remove(image.build_if_missing(client, server_files(Path("/usr/bin/sleep"))))
     services = dict.fromkeys(("setup", "a", "b", "app"), (tail, "-f", "/dev/null"))
     names = engine.compose(image.build_if_missing(client, server_files(Path(tail))), "p", services)
     setup, a, b, app = map(client.containers.get, names)
