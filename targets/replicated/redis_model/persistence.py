@@ -89,14 +89,18 @@ class AppendOnlyFile:
     async def open(self) -> list[Command]:
         """Open or create the file, truncate an incomplete tail, and return the commands.
 
-        Exits, as Redis does, if the file is malformed before its tail.
+        Exits, as Redis does, if the file is unreadable, or malformed before its tail.
         """
         disk = self._host.disk
         if AOF_NAME not in disk.names():
             disk.append(AOF_NAME, b"")
             await disk.fsync(AOF_NAME)
             await disk.fsync_dir()
-        data = disk.read(AOF_NAME)
+        try:
+            data = disk.read(AOF_NAME)
+        except OSError as e:
+            self._host.log(f"cannot read {AOF_NAME}: {e.strerror}")
+            raise SystemExit(1) from e
         units = TransactionGrouper()
         commands: list[Command] = []
         complete_bytes = 0
