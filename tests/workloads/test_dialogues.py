@@ -30,7 +30,7 @@ from harness.redis.workloads.server_info import _measure_clock_offset_ms
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.simulation.worlds import world
-from tests.support.exploration import seeds
+from tests.support.exploration import amount, seeds
 from tests.support.scripted_runs import AZS, fault, operation, partition, simulate
 
 SIMULATED = {"target": "memorydb", "environment": "simulated", "time_limit_s": 3.0,
@@ -101,10 +101,11 @@ def test_generated_dialogues_find_a_bug(
 @pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
 def test_generated_dialogues_are_valid_across_a_failover(tmp_path: Path, seed: int) -> None:
+    """A nightly run outlasts the early scenarios, whose FLUSHALL may leave no keys to compare."""
     results = simulate(
         tmp_path, fault("slow-disk", 0.1, 0.5, fsync_ms=20),
         partition("log", 0.7, 1.4, "primary", AZS), workload="dialogues", concurrency=30,
-        time_limit_s=1.6, options=SIMULATED["options"], seed=seed,
+        time_limit_s=amount(1.6, 4), options=SIMULATED["options"], seed=seed,
     ).results  # fmt: skip
     assert results.valid is True, results.why
     assert results.claims["dialogues"].evidence["replies"] > 500
