@@ -98,7 +98,8 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
         """
         number, switch = self._network_number, self._namespace("switch")
         switch_ip = f"nsenter --net=/run/netns/{switch} ip"
-        script = ["set -e", f"ip netns add {switch}", f"{switch_ip} link add bridge up type bridge"]
+        script = ["set -e", _lock_command(), f"ip netns add {switch}"]
+        script.append(f"{switch_ip} link add bridge up type bridge")
         for i, process in enumerate([None, *self.processes], 1):  # None is this machine
             inner, outer, address = f"h{number}p{i}", f"h{number}s{i}", f"198.18.{number}.{i}"
             script += [
@@ -211,9 +212,15 @@ def _lock_dir() -> Path:
     return folder
 
 
+def _lock_command() -> str:
+    """Return the shell command with which removal waits for the setup script of a killed run."""
+    return f"exec 9>{_lock_dir() / 'scripts'}; flock 9"
+
+
 def _removal_script(number: int) -> str:
     """Return a script that kills the processes in a network's namespaces and removes them."""
     return (
+        f"{_lock_command()}\n"
         f"for file in /run/netns/harness{number}-*; do\n"
         '  [ -e "$file" ] || continue\n'
         "  name=${file##*/}\n"
