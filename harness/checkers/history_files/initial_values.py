@@ -64,6 +64,7 @@ def apparent_initial_values(
     The result is by `key_name`, or has the key None if the history has no keys.
     """
     writes: dict[str | None, list[tuple[Pair, Access]]] = defaultdict(list)
+    first_written: dict[tuple[str | None, Hashable], int] = {}  # by a register's key and value
     reads = []
     for pair in pairs:
         for key, access in _accesses_by_key(subject, pair):
@@ -73,11 +74,17 @@ def apparent_initial_values(
             # single operations often repeat a few values.
             elif not access.read and (pair.type != "fail" or subject.has_transactions):
                 writes[key].append((pair, access))
+                if not access.collection:
+                    first_written.setdefault((key, freeze(access.value)), pair.invoke.index)
     found: dict[str | None, Any] = {}
     tried, timed = Counter[str | None](), subject.form.timed
     for end, key, value in reads:
         tried[key] += 1
-        if key not in found and tried[key] <= MAX_EARLY_READS:
+        if key in found or tried[key] > MAX_EARLY_READS:
+            continue
+        # One write explains nearly every read, which then needs no pass over the key's writes.
+        written_at = first_written.get((key, freeze(value)))
+        if written_at is None or (timed and written_at >= end):
             earlier = [each for p, each in writes[key] if p.invoke.index < end or not timed]
             rest = _unwritten_part(value, earlier)
             if freeze(rest) not in (None, (), initial_of(subject.initial, key)):
