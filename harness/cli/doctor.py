@@ -140,7 +140,7 @@ def _check_netns() -> str:
         raise UsageError("network namespaces require Linux: use --env local")
     if os.geteuid() != 0:
         raise UsageError("creating network namespaces requires root: run the harness as root")
-    require_programs("nft", "nsenter", "ip", "tc")
+    require_programs("nft", "nsenter", "ip", "tc", "flock")
     succeeded, output = _run_probe_command(("unshare", "--net", "true"))
     if not succeeded:
         raise UsageError(f"cannot create network namespaces ({output}): run outside a container")

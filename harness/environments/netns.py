@@ -98,7 +98,7 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
         """
         number, switch = self._network_number, self._namespace("switch")
         switch_ip = f"nsenter --net=/run/netns/{switch} ip"
-        script = ["set -e", _lock_command(), f"ip netns add {switch}"]
+        script = ["set -e", _lock_command(number), f"ip netns add {switch}"]
         script.append(f"{switch_ip} link add bridge up type bridge")
         for i, process in enumerate([None, *self.processes], 1):  # None is this machine
             inner, outer, address = f"h{number}p{i}", f"h{number}s{i}", f"198.18.{number}.{i}"
@@ -159,7 +159,7 @@ def _check_requirements() -> None:
             "--env netns requires root on Linux to create network namespaces; run as root, or use "
             "--env local"
         )
-    require_programs("nft", "nsenter", "ip", "tc")
+    require_programs("nft", "nsenter", "ip", "tc", "flock")
 
 
 def _reserve_network(routes: str) -> tuple[int, int]:
@@ -212,15 +212,15 @@ def _lock_dir() -> Path:
     return folder
 
 
-def _lock_command() -> str:
+def _lock_command(number: int) -> str:
     """Return the shell command with which removal waits for the setup script of a killed run."""
-    return f"exec 9>{_lock_dir() / 'scripts'}; flock 9"
+    return f"exec 9>{_lock_dir()}/scripts-{number}; flock 9"
 
 
 def _removal_script(number: int) -> str:
     """Return a script that kills the processes in a network's namespaces and removes them."""
     return (
-        f"{_lock_command()}\n"
+        f"{_lock_command(number)}\n"
         f"for file in /run/netns/harness{number}-*; do\n"
         '  [ -e "$file" ] || continue\n'
         "  name=${file##*/}\n"

@@ -82,7 +82,13 @@ def root_prefix() -> Sequence[str]:
 
 def require_programs(*tools: str) -> None:
     """Raise `UsageError` if a tool is missing on this machine."""
-    packages = {"nft": "nftables", "ip": "iproute2", "tc": "iproute2", "nsenter": "util-linux"}
+    packages = {
+        "nft": "nftables",
+        "ip": "iproute2",
+        "tc": "iproute2",
+        "nsenter": "util-linux",
+        "flock": "util-linux",
+    }
     for tool in tools:
         if shutil.which(tool) is None:
             raise UsageError(f"{tool} is not on PATH; install the package {packages[tool]}")
