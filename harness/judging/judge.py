@@ -351,7 +351,8 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
     if omitted := sum(omitted_operations(recorded).values()):
         yield (
             f"{omitted:,} operations were checked but not stored, so the report's timeline and "
-            "plots show a sample; pass --keep-values to store all"
+            "plots show a sample, and a pipeline that the server reordered across keys can go "
+            "unnoticed; pass --keep-values to store all"
         )
     if spec.clients == "stubborn":
         yield (
