@@ -77,8 +77,8 @@ HELP_DEFAULTS = {
     "--for",
     "for_s",
     type=Time(least=0.1),
-    help="Stop after this much time. For simulated runs this is CPU time, otherwise wall-clock "
-    "time.  [default: 10min; unlimited with --runs]",
+    help="Start no run after this much time. For simulated runs this is CPU time, otherwise "
+    "wall-clock time.  [default: 10min; unlimited with --runs]",
 )
 @click.option("--until-invalid", is_flag=True, help="Stop at the first failure.")
 @click.option(
