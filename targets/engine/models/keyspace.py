@@ -241,12 +241,20 @@ class Keyspace:
 
     # --- listings
 
-    def listing_mismatches(self, words: Any, seen: Any) -> list[tuple[bytes, bool]]:
-        """Return (key, is listed) for each key that KEYS, SCAN or RANDOMKEY wrongly lists or
-        omits."""
+    def listing_mismatches(
+        self, words: Any, seen: Any, unverified: Collection[bytes] = ()
+    ) -> list[tuple[bytes, bool]]:
+        """Return (key, is listed) for each key that KEYS, SCAN or RANDOMKEY wrongly lists or omits.
+
+        The unknown keys in `unverified` are returned whether they are listed or omitted.
+        """
         if words[0] not in KEY_LISTINGS or is_error(seen):
             return []
-        found = listing_differences(words, seen, self.state.values, self.unknown)
+        ignored = self.unknown.difference(unverified) if unverified else self.unknown
+        found = [*listing_differences(words, seen, self.state.values, ignored)]
+        if unverified:
+            if_present = listing_differences(words, seen, unverified, ())
+            found += [(key, False) for key, is_listed in if_present if not is_listed]
         return [
             (key, is_listed)
             for key, is_listed in found

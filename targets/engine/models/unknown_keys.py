@@ -43,6 +43,8 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: SentCommand) -> bool:
         if not sent.known and "SET" in name:  # an invalid call, such as SETEX k 0 v, stores nothing
             keyspace.forget(key for key in unknown if key not in keyspace.state.values)
         return is_correct
+    if name == "MGET" and sent.known and not is_error(seen):
+        return _read_each_key(keyspace, sent)
     destination = replaced_key(name, keys, sent.words)
     if destination is not None and keyspace.unknown.intersection(keys) == {destination}:
         return _overwrite_unknown_destination(keyspace, sent, destination)
@@ -64,6 +66,20 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: SentCommand) -> bool:
     return True
 
 
+def _read_each_key(keyspace: Keyspace, sent: SentCommand) -> bool:
+    """Check the known keys of an MGET, and then learn the values of the others."""
+    if not isinstance(sent.seen, tuple) or len(sent.seen) != len(sent.keys):
+        return False
+    known, learned = [], []
+    for key, word, value in zip(sent.keys, sent.words[1:], sent.seen, strict=True):
+        if key not in keyspace.unknown:
+            known.append((("MGET", word), (value,)))
+        elif value is not None:  # MGET also returns nil for a key of another type
+            learned.append((("GET", word), value))
+    times = (sent.called, sent.returned)
+    return all(keyspace.run(words, reply, True, times) for words, reply in (*known, *learned))
+
+
 def _overwrite_unknown_destination(keyspace: Keyspace, sent: SentCommand, key: bytes) -> bool:
     """Execute a command that replaces an unknown key with a result computed from known keys."""
     # Stop checking the key's WATCHes: the key may have been absent, and may stay absent.
@@ -83,7 +99,7 @@ def _unknown_reason(keyspace: Keyspace, keys: Sequence[bytes]) -> str:
 
 
 def replaces_string(name: str, words: Sequence[Any]) -> bool:
-    """Return whether a command that may return a key's old value replaces the key on success."""
+    """Return whether a command is a SET, GETSET or GETDEL whose effect ignores the old value."""
     options = uppercase_args(words[3:])
     return name in ("SET", "GETSET", "GETDEL") and options.isdisjoint(_OPTIONS_USING_OLD_VALUE)
 

@@ -26,7 +26,7 @@ from harness.redis.application.checking.loss_effects import EffectTracker
 from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, key_groups
-from harness.redis.application.checking.search import Search
+from harness.redis.application.checking.search import Search, bound_by_flushes
 from harness.redis.application.checking.unnamed_keys import first_unanswered_scripts
 
 # After a lost write, the search for wrong replies is limited to groups of this many operations.
@@ -107,8 +107,11 @@ class Diagnosis:
         # write survived, as every write must, then the reply is a violation nonetheless.
         is_strict = not self._policy.allows_loss and guessed.isdisjoint(assignment.abandoned)
         replay.unexplained = [op for op in replay.unexplained if op not in disputed]
+        count = self.found.count
         for branch, each in chain([(surviving, replay)], replays):
             self._search_branch(branch, branches, each, unknown, guessed, is_strict=is_strict)
+        if not (guessed or disputed) and self.found.count == count:
+            self.found.wrong += replay.later_miscounts
         return replay
 
     def _is_accounted_for(self, write: AppOperation) -> bool:
@@ -268,7 +271,9 @@ class Diagnosis:
         self._search.check(searched, replay.unexplained, unknown, limit)
         if found.count == count:
             # The replay accepted these operations without proof, so a search must confirm them.
-            self._search.check(searched, replay.bound, unknown, limit)
+            bound = replay.bound
+            bound += bound_by_flushes(searched, [*replay.unexplained, *bound], self._model)
+            self._search.check(searched, bound, unknown, limit)
         unsure = {
             key
             for group in key_groups([*searched, *guessed])

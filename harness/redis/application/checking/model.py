@@ -86,12 +86,15 @@ class Keyspace(Protocol):
         """Mark the values of the keys as unknown."""
         ...
 
-    def listing_mismatches(self, words: Any, seen: Any) -> Sequence[tuple[bytes, bool]]:
+    def listing_mismatches(
+        self, words: Any, seen: Any, unverified: Collection[bytes] = ()
+    ) -> Sequence[tuple[bytes, bool]]:
         """Return (key, is listed) for each key that a listing unexpectedly includes or omits.
 
         Args:
             words: The listing command, such as KEYS or SCAN, with its arguments.
             seen: The recorded reply.
+            unverified: Unknown keys to return in either case.
         """
         ...
 

@@ -54,9 +54,10 @@ class Replay:
         listing_reads: A synthetic EXISTS for each key that a listing, such as KEYS, unexpectedly
             included or omitted.
         miscounts: The DBSIZE operations with a wrong reply.
+        later_miscounts: Those that follow an unexplained reply, and may have the same cause.
         overtaken: The number of unanswered operations that were given up as never executed.
-        late: The unanswered operations that were executed after an operation which began when their
-            connection was already closed. Each is a copy with a key that both operations use.
+        late: The unanswered operations that the replay executed after the close of their
+            connection. Each is a copy whose only key shows the delay.
     """
 
     def __init__(
@@ -79,6 +80,7 @@ class Replay:
         self.unexplained: list[AppOperation] = []
         self.listing_reads: list[AppOperation] = []
         self.miscounts: list[AppOperation] = []
+        self.later_miscounts: list[AppOperation] = []
         self.overtaken = 0
         self.late: list[AppOperation] = []
         # The keys that an unexplained reply made unknown, and the multi-key operations whose
@@ -135,10 +137,13 @@ class Replay:
                 execute_in_measured_order(state, op)
             if op.call in state.early:
                 state.early.discard(op.call)
+                self._track_contended_keys(op, in_flight=state.is_contended(op.keys))
             else:
                 self._on_reply(op)
                 if not op.keys:
                     self._check_listing(op)
+            if op.whole:  # The writes in flight may have preceded or followed the flush.
+                self._contended.update(dict.fromkeys(state.in_flight, op.ret))
             self._unnamed.end(op)
             self._after_reply(op)
             state.end(op)
@@ -149,7 +154,10 @@ class Replay:
             self.late = list(_executed_after_close(self.order()))
 
     def _note_if_unchecked(self, op: AppOperation) -> None:
-        """One unknown key makes the model accept a whole reply, also for the other keys."""
+        """Leave a multi-key operation to the search if the replay has forgotten one of its keys.
+
+        One unknown key can make the model accept a whole reply.
+        """
         if len(op.keys) > 1 and op.keys & self._forgotten & self._state.keyspace.unknown:
             self._unchecked[op.call] = op
             self._forgotten |= op.keys
@@ -233,14 +241,16 @@ class Replay:
     def _check_listing(self, listing: AppOperation) -> None:
         """Check a reply to KEYS, SCAN, RANDOMKEY or DBSIZE.
 
-        Each key that is unexpectedly present or missing is checked as a synthetic EXISTS.
+        Each key that is unexpectedly present or missing is checked as a synthetic EXISTS. So is
+        each forgotten key, because the search sees a listing only in that form.
         """
         if listing.value.name == "DBSIZE":
-            if not self.unexplained and not self._is_possible_count(listing):
-                self.miscounts.append(listing)
+            if not self._is_possible_count(listing):
+                (self.later_miscounts if self.unexplained else self.miscounts).append(listing)
             return
-        for key, exists in self._state.keyspace.listing_mismatches(
-            listing.value.args, listing.value.reply
+        keyspace = self._state.keyspace
+        for key, exists in keyspace.listing_mismatches(
+            listing.value.args, listing.value.reply, sorted(self._forgotten & keyspace.unknown)
         ):
             if listing.call in self._state.in_flight.get(key, ()):
                 continue  # A synthetic EXISTS for this key and listing is already in flight.
@@ -255,7 +265,7 @@ class Replay:
 
     def _is_possible_count(self, listing: AppOperation) -> bool:
         """Return whether the reply to DBSIZE is possible."""
-        last = [op for span in self._state.spans for op in span.done]
+        last = [*self._final_order[-1:], *(op for span in self._state.spans for op in span.done)]
         concurrent = [op for op in last if op.ret > listing.call]
         # Accept any count if unidentified keys may be changing: a script is in flight, or all
         # remembered operations overlap the DBSIZE, so that older operations may overlap it too.

@@ -104,6 +104,41 @@ def connected_key_components(
         yield frozenset(keys), [*_restrict_to_keys(by_group[group], frozenset(keys), model)]
 
 
+def bound_by_flushes(
+    operations: Sequence[AppOperation], suspects: Sequence[AppOperation], model: ServerModel
+) -> list[AppOperation]:
+    """Return copies of the first suspect, each with keys that must agree on the time of a flush.
+
+    Separate searches could place one flush differently for each key, or skip an unanswered flush
+    for only some keys.
+    """
+    if not (by_flush := _keys_constraining_flushes(operations)):
+        return []
+    groups = connected_key_components(operations, {k for op in suspects for k in op.keys}, model)
+    searched = {key for keys, _ in groups for key in keys}
+    first = min(suspects, key=lambda op: op.ret)
+    return [replace(first, keys=frozenset(keys)) for keys in by_flush if keys & searched]
+
+
+def _keys_constraining_flushes(operations: Sequence[AppOperation]) -> list[set[bytes]]:
+    """Return for each flush the keys whose operations can show when, or whether, it ran."""
+    if any(op.whole and not op.known for op in operations):
+        return [{key for op in operations for key in op.keys}]
+    keys: dict[AppOperation, set[bytes]] = {}
+    earlier: list[AppOperation] = []
+    flushes: list[AppOperation] = []
+    for op in operations:
+        flushes = [each for each in flushes if each.ret > op.call]
+        for flush in flushes:
+            keys[flush] |= op.keys
+        if op.whole:
+            earlier = [each for each in earlier if min(each.ret, each.closed) > op.call]
+            keys[op] = {key for each in earlier for key in each.keys}
+            flushes.append(op)
+        earlier.append(op)
+    return list(keys.values())
+
+
 def _restrict_to_keys(
     operations: Iterable[AppOperation], keys: frozenset[bytes], model: ServerModel
 ) -> Iterator[AppOperation]:

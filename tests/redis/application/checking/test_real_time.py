@@ -5,6 +5,8 @@ from dataclasses import dataclass
 
 import pytest
 
+from harness.redis.application.checking import search
+from harness.redis.application.checking.reordering import Reordering
 from harness.redis.resp import encode
 from tests.redis.application.recording.recording_builder import Tape, bulk
 from tests.support.application.recordings import check_recording
@@ -89,8 +91,7 @@ def tape(tmp_path):
     return tape
 
 
-@pytest.mark.parametrize("y", [b"old", b"new"])
-def test_a_key_that_the_replay_forgot_hides_no_stale_read_of_another(tape, y):
+def make_the_replay_forget_x(tape):
     tape.request("SET x a", 1)
     tape.request("SET x b", 2)
     tape.reply(OK, 1)
@@ -98,9 +99,60 @@ def test_a_key_that_the_replay_forgot_hides_no_stale_read_of_another(tape, y):
     for _ in range(600):  # more than the replay can reorder
         tape.exchange("SET other 1")
     tape.exchange("GET x", bulk(b"a"))
+
+
+@pytest.mark.parametrize("is_wrong", [False, True])
+@pytest.mark.parametrize(
+    ("command", "right", "wrong"),
+    [
+        ("MGET x y", [b"a", b"new"], [b"a", b"old"]),
+        ("MGET x y", [b"a", b"new"], [b"b", b"new"]),
+        ("EXISTS x y", 2, 0),
+        ("KEYS ?", [b"x", b"y"], [b"y"]),
+        ("KEYS y", [b"y"], []),
+        ("DBSIZE", 3, 99),
+    ],
+)
+def test_a_key_that_the_replay_forgot_hides_no_wrong_reply(tape, command, right, wrong, is_wrong):
     tape.exchange("SET y new")
-    tape.exchange("MGET x y", encode([b"a", y]), 2)
-    assert is_invalid(tape) == (y == b"old")
+    make_the_replay_forget_x(tape)
+    tape.exchange(command, encode(wrong if is_wrong else right), 2)
+    assert is_invalid(tape) == is_wrong
+
+
+def test_reading_a_forgotten_key_with_many_others_needs_few_searches(tape, monkeypatch):
+    monkeypatch.setattr(search, "MAX_CONFIGURATIONS", 2_000)
+    make_the_replay_forget_x(tape)
+    for user in range(200):
+        tape.exchange(f"SET u{user} 1")
+        tape.exchange(f"MGET x u{user}", encode([b"a", b"1"]))
+    assert check_recording(tape)["linearizable"].valid is True
+
+
+@pytest.mark.parametrize("x", [b"old", None])
+@pytest.mark.parametrize("y", [b"old", None])
+def test_a_flush_is_atomic(tape, x, y):
+    tape.exchange("SET x old")
+    tape.request("FLUSHDB")
+    tape.exchange("GET y", encode(y), 2)
+    tape.exchange("GET x", encode(x), 2)
+    tape.reply(OK)
+    assert is_invalid(tape) == (y is None and x is not None)
+
+
+@pytest.mark.parametrize("deleted", ["x", "y", "x y", "neither"])
+def test_an_unanswered_flush_deletes_every_key_or_none(tmp_path, deleted):
+    shard = Shard(tmp_path)
+    shard.send("SET x old")
+    shard.send("SET y old")
+    shard.send("GET y")  # without a read that returns data, the verdict is unknown
+    shard.abandon("FLUSHDB")
+    shard.tape.time += 10**10
+    shard.primary.execute(f"DEL {deleted}")
+    shard.send("GET x")
+    shard.send("GET y")
+    shard.check()
+    assert shard.verdict is (deleted in ("x y", "neither"))
 
 
 @pytest.mark.parametrize("y", [b"old", None])
@@ -125,3 +177,52 @@ def test_a_command_takes_effect_before_its_connection_closes(tmp_path, unanswere
     shard.send("GET x")
     shard.check()
     assert (shard.verdict is False) == is_late
+
+
+def execute(data, command):
+    match command.split():
+        case ["SET", key, value]:
+            data[key] = value.encode()
+        case ["FLUSHDB"]:
+            data.clear()
+        case ["DEL", key]:
+            return encode(int(data.pop(key, None) is not None))
+        case ["MGET", *keys]:
+            return encode([data.get(key) for key in keys])
+        case ["KEYS", "*"]:
+            return encode([key.encode() for key in data])
+        case ["DBSIZE"]:
+            return encode(len(data))
+    return OK
+
+
+def record_correct_server(tape, rng):
+    """Record three connections, whose commands each take effect between request and reply."""
+    data, sent, replies = {}, {}, {}
+    for connection in (1, 2, 3):
+        tape.open(connection)
+    for step in range(90):
+        connection, (key, other) = rng.randint(1, 3), rng.sample("xyz", 2)
+        if connection in replies:
+            tape.reply(replies.pop(connection), connection)
+        elif connection in sent:
+            replies[connection] = execute(data, sent.pop(connection))
+        else:
+            frequent = [f"SET {key} {step}", f"SET {other} {step}", f"MGET {key} {other}"]
+            rare = [f"DEL {key}", "KEYS *", "DBSIZE", "FLUSHDB"]
+            sent[connection] = rng.choice(2 * frequent + rare)
+            tape.request(sent[connection], connection)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("can_reorder", [False, True])
+def test_listings_and_flushes_of_a_correct_server_pass(tmp_path, monkeypatch, can_reorder):
+    for strategy in () if can_reorder else ("move_earlier", "search"):
+        monkeypatch.setattr(Reordering, strategy, lambda *_: False)
+    wrong = []
+    for seed in seeds(100):
+        tape = Tape(tmp_path / f"{seed}.bin")
+        record_correct_server(tape, random.Random(seed))
+        if is_invalid(tape):
+            wrong.append(seed)
+    assert not wrong
