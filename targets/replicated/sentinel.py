@@ -73,8 +73,10 @@ ELECTION_MS = 2000
 SENTINEL_TARGET_OPTIONS: Mapping[str, str] = {
     "sentinels": "number of Sentinels; they are assigned to the nodes' hosts round-robin [3]",
     "quorum": "number of Sentinels that must agree that the primary is down [2]",
+    # A Sentinel reconnects at most once a second. With a timeout of 1000 ms, it can thus consider
+    # a new primary down before it has connected to it, and start a needless second failover.
     "down-after-milliseconds": "time without a reply, in ms, after which a Sentinel considers a "
-    "server down [1000]",
+    "server down [1300]",
     "failover-timeout": "time limit of a failover in ms; a retry waits twice as long [6000]",
 }
 
