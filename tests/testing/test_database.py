@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -43,9 +44,10 @@ def test_errors_from_the_daemon_keep_their_exception_class(nothing_left: Path) -
 
 def test_the_database_stops_when_the_tests_are_killed(nothing_left: Path) -> None:
     # The daemon inherits standard error, so this returns only after the daemon has exited.
+    # In a shared TMPDIR, it would clean up after other tests' killed runs, and say so.
     result = subprocess.run(
         [sys.executable, "-c", KILLED_DURING_A_FAULT], cwd=nothing_left, capture_output=True,
-        text=True, check=False,
+        text=True, check=False, env={**os.environ, "TMPDIR": str(nothing_left)},
     )  # fmt: skip
     assert (result.returncode, result.stderr) == (-9, "")
     assert (nothing_left / "run" / "logs").exists()
