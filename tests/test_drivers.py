@@ -135,6 +135,7 @@ def test_external_servers_keep_only_their_original_data(nothing_left: Path) -> N
         assert send_command(port, "KEYS", "*") == ["theirs"]
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_driver_finds_the_new_primary_after_a_failover(nothing_left: Path) -> None:
     kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=8.0)

@@ -89,6 +89,7 @@ def test_all_shop_commands_are_checked_and_valid(tmp_path: Path, monkeypatch) ->
     assert results.tested.operations["exec"] > 50
 
 
+@pytest.mark.soak
 def test_sentinel_loses_orders_and_the_verdict_names_them(tmp_path: Path, monkeypatch) -> None:
     verdict = check_run_with_lost_orders(tmp_path, monkeypatch)
     assert verdict.valid is False, verdict.why
@@ -97,6 +98,7 @@ def test_sentinel_loses_orders_and_the_verdict_names_them(tmp_path: Path, monkey
     )
 
 
+@pytest.mark.soak
 def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
     """The shop itself may fail by selling an item twice.
 

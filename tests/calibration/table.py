@@ -243,7 +243,5 @@ SAMPLE = {
     "frozen-follower",
     "read-only-store",
     "truncated-log",
-    "partial-reads",
     "refused-write-executed",
-    "redis-no-persistence",
 }

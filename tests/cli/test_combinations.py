@@ -23,6 +23,7 @@ from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from harness.verdicts import USAGE
 from tests.conftest import require_server_binary
+from tests.support.exploration import soak
 from tests.support.external_servers import send_command
 from tests.support.live_redis import redis_server
 
@@ -62,6 +63,11 @@ Harness = Callable[..., tuple[int, str]]
 
 def options_with_outcome(command: str, *cells: str) -> list[str]:
     return [option for option in TABLE if EXPECTED[command, option] in cells]
+
+
+def working_options(command: str, *sample: str) -> list[object]:
+    """Return the options that a command accepts. Those outside `sample` are tested nightly."""
+    return [each if each in sample else soak(each) for each in options_with_outcome(command, WORKS)]
 
 
 @pytest.fixture
@@ -205,7 +211,7 @@ def test_hunt_uses_the_selected_system(option: str, system: System, harness: Har
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_with_outcome("hunt", WORKS))
+@pytest.mark.parametrize("option", working_options("hunt", "--command"))
 def test_a_hunt_generates_runs_that_suit_the_system(
     option: str, system: System, harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -243,7 +249,7 @@ def test_matrix_uses_the_selected_system(option: str, system: System, harness: H
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_with_outcome("up", WORKS))
+@pytest.mark.parametrize("option", working_options("up", "--nodes"))
 def test_up_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     # `up` needs its own process, because it exits and leaves the database running.
     up = [sys.executable, "-m", "harness", "up", *system.arguments, "--json"]

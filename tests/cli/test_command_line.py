@@ -144,6 +144,7 @@ def test_demo_shows_both_systems_and_exits_0(nothing_left: Path, harness: Harnes
         assert harness("check", folder)[0] == 0
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_runs_and_the_demo_say_when_valkey_stands_in_for_redis(nothing_left, harness, monkeypatch):
     valkey = require_server_binary("valkey-9.1")

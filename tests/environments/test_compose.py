@@ -33,7 +33,6 @@ from tests.support.environments.compose import (
     server_command,
     start_sentinel_project,
 )
-from tests.support.exploration import soak
 from tests.support.external_servers import certificate
 from tests.support.leftovers import differences, snapshot
 from tests.support.manual_examples import documented_commands
@@ -102,7 +101,8 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     assert "no Sentinel is running in the selected members" in result.err
 
 
-@pytest.mark.parametrize("tls", [soak(False), True], ids=["plain", "tls"])
+@pytest.mark.soak
+@pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
 def test_a_failover_of_a_compose_project_loses_orders_of_an_application(
     engine: Engine, tmp_path: Path, tls: bool
 ) -> None:

@@ -68,6 +68,7 @@ def test_redis_loses_what_wait_confirmed(engine: Engine, tmp_path: Path) -> None
     assert result.results["claims"]["linearizable"]["valid"] is False
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("clean")
 def test_an_image_may_be_a_tar_file_and_containers_lose_their_network(
     engine: Engine, tmp_path: Path
@@ -141,6 +142,7 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     assert role.stdout.startswith("master"), role.stdout
 
 
+@pytest.mark.soak
 def test_a_replica_that_rejects_the_login_is_an_error(engine: Engine, tmp_path: Path) -> None:
     """Skipping the replica would silently test less than the user asked for."""
     binary = find_server("redis")

@@ -18,12 +18,17 @@ from tests.environments.plans import sequential_fault_options
 from tests.support.conditions import closed_port
 from tests.support.environments.replicated_redis import Servers
 from tests.support.environments.replicated_redis import servers as servers
+from tests.support.exploration import soak
 
 
 @pytest.mark.real
 @pytest.mark.parametrize(
     "fault",
-    ["partition-client", "reset", "server-failover", "client-pause", "debug-sleep", "config-set"],
+    [
+        "partition-client",
+        "config-set",
+        *map(soak, ["reset", "server-failover", "client-pause", "debug-sleep"]),
+    ],
 )
 def test_fault_has_an_effect_and_is_undone(fault: str, servers: Servers, tmp_path: Path) -> None:
     settings = [client.config_get("*") for client in servers.clients]

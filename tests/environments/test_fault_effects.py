@@ -31,6 +31,7 @@ from tests.support.environments.ssh_services import services  # noqa: F401
 
 pytestmark = pytest.mark.real
 EXCLUSIVE_MACHINE = pytest.mark.xdist_group(MACHINE)
+NIGHTLY = EXCLUSIVE_MACHINE, pytest.mark.soak
 TARGET_OPTIONS = {
     "redis": ("--target", "redis", *DURABLE),
     "cluster": ("--target", "cluster", *DURABLE),
@@ -179,8 +180,8 @@ def faults_without_effect(
         ("local", "slow-disk,clock-jump,slow,half-open,full-disk,power"),
         pytest.param("netns", "half-open,garble", marks=EXCLUSIVE_MACHINE),
         pytest.param("docker", "slow-disk,power", marks=EXCLUSIVE_MACHINE),
-        pytest.param("docker-attached", "clock-jump,slow,full-disk", marks=EXCLUSIVE_MACHINE),
-        pytest.param("ssh", "slow-disk,slow,power", marks=EXCLUSIVE_MACHINE),
+        pytest.param("docker-attached", "clock-jump,slow,full-disk", marks=NIGHTLY),
+        pytest.param("ssh", "slow-disk,slow,power", marks=NIGHTLY),
     ],
 )
 def test_disks_clocks_and_packets_have_an_effect(

@@ -100,6 +100,7 @@ def test_disks_clocks_and_links_of_containers_are_restored(engine: Engine, tmp_p
     kill_during(KillScenario(options, observe, engine.prefix, engine.env), faults, tmp_path)
 
 
+@pytest.mark.soak
 def test_the_delay_line_and_preload_library_are_removed_from_hosts(
     ssh: SshHosts, tmp_path: Path
 ) -> None:

@@ -110,6 +110,7 @@ def test_up_on_ssh_hosts(tmp_path: Path, ssh) -> None:
     check_up(tmp_path, *ssh.options)
 
 
+@pytest.mark.soak
 def test_an_image_runs_whatever_its_entry_point(tmp_path: Path, engine) -> None:
     files = {}
     for program in map(Path, map(shutil.which, ("etcd", "etcdctl"))):

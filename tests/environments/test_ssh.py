@@ -76,6 +76,7 @@ def test_redis_loses_what_wait_confirmed(ssh: SshHosts, tmp_path: Path) -> None:
     assert result.results["claims"]["linearizable"]["valid"] is False
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("clean")
 def test_a_server_may_be_uploaded_with_its_libraries_and_accepts_debug(
     ssh: SshHosts, tmp_path: Path

@@ -116,7 +116,7 @@ def test_server_addresses_in_replies_are_rewritten_to_proxy_addresses(
     ],
     ids=["cluster", "sentinel"],
 )
-@pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
+@pytest.mark.parametrize("tls", [soak(False), True], ids=["plain", "tls"])
 def test_external_servers_redirect_applications_to_the_recording_proxies(
     tmp_path: Path,
     servers: Callable,

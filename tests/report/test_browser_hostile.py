@@ -7,7 +7,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 import pytest
-from hypothesis import Phase, given, settings
+from hypothesis import Phase, example, given, settings
 
 from harness.cli import run_command
 from harness.printing import escape_unprintable
@@ -17,6 +17,7 @@ from harness.results.listing import entries
 from tests.report.conftest import serving
 from tests.support import hostile
 from tests.support.browsing import Page
+from tests.support.exploration import EXPLORING
 from tests.support.redis_plugin.bench_results import sample_results as benchmarks
 from tests.support.runs.hunts import write_hunt
 
@@ -52,7 +53,8 @@ def assert_text_is_escaped(page: Page, address: Path | str, text: str) -> None:
 
 
 @given(hostile.texts)
-@settings(max_examples=3, phases=[Phase.generate])
+@example("".join(hostile.MARKUP + hostile.CHARACTERS))
+@settings(max_examples=3, phases=[Phase.generate if EXPLORING else Phase.explicit])
 def test_untrusted_text_is_shown_and_never_executed(
     page: Page, run: Path, tmp_path_factory: pytest.TempPathFactory, text: str
 ) -> None:

@@ -311,7 +311,7 @@ def blocks_with_expected_results(page: str) -> set[str]:
 
 
 # Running every page would take CI beyond its 30 minutes.
-NIGHTLY_PAGES = ("docs/reference/", "docs/guides/hunting", "docs/guides/tour")
+CI_PAGES = ("README.md", "docs/guides/ci.md", "docs/guides/my-files.md")
 
 
 def page_test_cases() -> Iterator[object]:
@@ -319,7 +319,7 @@ def page_test_cases() -> Iterator[object]:
     for page in PAGES:
         shell = [b for b in shell_blocks(page) if any(map(b.is_run, b.commands()))]
         if shell:
-            marks = [pytest.mark.soak] if page.startswith(NIGHTLY_PAGES) else []
+            marks = [] if page in CI_PAGES else [pytest.mark.soak]
             yield pytest.param(page, set(), id=page, marks=marks)
         in_full = {
             block.where for block in shell if block.values("time limit") not in ([], ["full"])

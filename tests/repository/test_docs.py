@@ -182,6 +182,7 @@ def test_an_application_is_recorded_as_the_documents_show(
     assert len(history) == 4
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_the_tests_of_an_application_pass_as_the_documents_show_them(tmp_path: Path) -> None:
     require_server_binary("redis-7.0")

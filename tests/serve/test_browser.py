@@ -82,6 +82,7 @@ def test_ticked_runs_are_compared(browser: webdriver.Chrome, address: str) -> No
     assert "1 invalid; set now fails" in wait_for_rows(browser, 2)[1]
 
 
+@pytest.mark.soak
 def test_the_list_updates_while_a_run_is_in_progress(
     browser: webdriver.Chrome, address: str, results: Path
 ) -> None:

@@ -113,6 +113,7 @@ def test_promoting_a_synchronous_standby_loses_nothing(installed, tmp_path, node
     assert results["tested"]["faults"]["failover"]["effective"] == 2
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_commits_survive_process_faults_and_a_pause_stops_all_backends(installed, tmp_path):
     plan = [

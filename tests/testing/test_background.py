@@ -64,6 +64,7 @@ def test_killed_primary_restarts_empty_and_the_lost_write_is_reported(harness: H
     assert "no database is running" in harness("down").stderr
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_documented_example_that_kills_a_primary_passes(
     harness: Harness, nothing_left: Path
@@ -165,6 +166,7 @@ def test_concurrent_commands_share_the_startup(harness: Harness) -> None:
     assert len({up.stdout for up in ups}) == 1
 
 
+@pytest.mark.soak
 @pytest.mark.real
 def test_up_names_the_results_of_a_database_that_stopped_without_down(
     harness: Harness, nothing_left: Path
