@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import json
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -33,7 +34,9 @@ UNUSED_BY_LIST = {"aetcd", "docker", "networkx", "paramiko", "psycopg"}
 
 def imported_by(*arguments: str) -> set[str]:
     command = [sys.executable, "-c", LIST_MODULES_AT_EXIT, *arguments]
-    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    # The nightly measurement of coverage would import modules of its own.
+    env = {name: value for name, value in os.environ.items() if not name.startswith("COVERAGE_")}
+    done = subprocess.run(command, capture_output=True, text=True, check=True, env=env)
     assert "nanobind" not in done.stderr  # it can report the objects that remain at exit as leaks
     return set(done.stdout.splitlines()[-1].split())
 
