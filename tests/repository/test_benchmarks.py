@@ -104,7 +104,6 @@ def test_every_benchmark_starts() -> None:
     assert done.stdout.count("usage: ") == len(scripts)
 
 
-@pytest.mark.soak
 @pytest.mark.real
 @pytest.mark.parametrize(
     "script", [each if each in SAMPLE else soak(each) for each in documented_scripts()]
