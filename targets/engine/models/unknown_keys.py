@@ -67,17 +67,20 @@ def run_on_unknown_keys(keyspace: Keyspace, sent: SentCommand) -> bool:
 
 
 def _read_each_key(keyspace: Keyspace, sent: SentCommand) -> bool:
-    """Check the known keys of an MGET, and then learn the values of the others."""
+    """Learn the values that an MGET shows of unknown keys, and check its other values."""
     if not isinstance(sent.seen, tuple) or len(sent.seen) != len(sent.keys):
         return False
-    known, learned = [], []
+    unknown = keyspace.unknown.intersection(sent.keys)
+    checked = []
     for key, word, value in zip(sent.keys, sent.words[1:], sent.seen, strict=True):
-        if key not in keyspace.unknown:
-            known.append((("MGET", word), (value,)))
-        elif value is not None:  # MGET also returns nil for a key of another type
-            learned.append((("GET", word), value))
-    times = (sent.called, sent.returned)
-    return all(keyspace.run(words, reply, True, times) for words, reply in (*known, *learned))
+        # A nil reveals nothing, because MGET also returns it for a key of another type.
+        if key in keyspace.unknown and value is not None:
+            keyspace.run(("GET", word), value, True, (sent.called, sent.returned))
+        checked.append(None if key in keyspace.unknown else value)  # the engine lacks such keys
+    is_correct = keyspace.check(sent._replace(seen=tuple(checked)))
+    if not is_correct:
+        keyspace.forget(unknown - keyspace.unknown)
+    return is_correct
 
 
 def _overwrite_unknown_destination(keyspace: Keyspace, sent: SentCommand, key: bytes) -> bool:

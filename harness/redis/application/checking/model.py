@@ -94,7 +94,7 @@ class Keyspace(Protocol):
         Args:
             words: The listing command, such as KEYS or SCAN, with its arguments.
             seen: The recorded reply.
-            unverified: Unknown keys to return in either case.
+            unverified: Unknown keys to return whether they are listed or omitted.
         """
         ...
 

@@ -52,12 +52,12 @@ class Replay:
     Attributes:
         unexplained: The operations whose replies the replay could not explain.
         listing_reads: A synthetic EXISTS for each key that a listing, such as KEYS, unexpectedly
-            included or omitted.
+            included or omitted, or that the replay had forgotten.
         miscounts: The DBSIZE operations with a wrong reply.
-        later_miscounts: Those that follow an unexplained reply, and may have the same cause.
+        later_miscounts: The miscounts after an unexplained reply, which may have the same cause.
         overtaken: The number of unanswered operations that were given up as never executed.
         late: The unanswered operations that the replay executed after the close of their
-            connection. Each is a copy whose only key shows the delay.
+            connection. There is a copy for each key that was used between those two moments.
     """
 
     def __init__(
@@ -95,6 +95,8 @@ class Replay:
         # The keys whose existence may depend on the order of concurrent writes, each with the
         # history index of the last such write's reply.
         self._contended: dict[bytes, int] = {}
+        # The keys that may have a TTL if concurrent writes ran in another order.
+        self._contended_ttls: set[bytes] = set()
         self._final_order: list[AppOperation] = []
 
     def run(
@@ -231,6 +233,7 @@ class Replay:
             last = self._contended.get(key, -1)
             if not op.is_read and (in_flight or op.call < last):
                 self._contended[key] = max(op.ret, last)
+                self._contended_ttls.update(self._state.keyspace.maybe_expired_keys([key], 0, None))
             elif (
                 op.call > last >= 0
                 and not in_flight
@@ -276,6 +279,8 @@ class Replay:
         unsure = set(self._contended).union(
             self._state.in_flight, *(op.keys for op in concurrent if not op.is_read)
         )
+        # Reads do not show whether these keys have a TTL, or have expired but still count.
+        unsure |= self._forgotten | self._contended_ttls
         count = listing.value.reply
         return type(count) is int and self._state.keyspace.is_possible_key_count(count, unsure)
 

@@ -8,6 +8,7 @@ explains is wrong, unless an order exists without one acknowledged write, which 
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Any, Final
 
@@ -110,30 +111,35 @@ def bound_by_flushes(
     """Return copies of the first suspect, each with keys that must agree on the time of a flush.
 
     Separate searches could place one flush differently for each key, or skip an unanswered flush
-    for only some keys.
+    for only some keys. The suspects' keys are joined with one other key at a time, because a search
+    of all keys is exponential in the number of concurrent writes.
     """
     if not (by_flush := _keys_constraining_flushes(operations)):
         return []
     groups = connected_key_components(operations, {k for op in suspects for k in op.keys}, model)
     searched = {key for keys, _ in groups for key in keys}
     first = min(suspects, key=lambda op: op.ret)
-    return [replace(first, keys=frozenset(keys)) for keys in by_flush if keys & searched]
+    return [
+        replace(first, keys=suspected | {key})
+        for keys in by_flush
+        if (suspected := frozenset(keys & searched))
+        for key in sorted(keys - suspected) or [min(suspected)]
+    ]
 
 
 def _keys_constraining_flushes(operations: Sequence[AppOperation]) -> list[set[bytes]]:
     """Return for each flush the keys whose operations can show when, or whether, it ran."""
-    if any(op.whole and not op.known for op in operations):
-        return [{key for op in operations for key in op.keys}]
     keys: dict[AppOperation, set[bytes]] = {}
     earlier: list[AppOperation] = []
     flushes: list[AppOperation] = []
     for op in operations:
-        flushes = [each for each in flushes if each.ret > op.call]
+        flushes = [each for each in flushes if min(each.ret, each.closed) > op.call]
         for flush in flushes:
             keys[flush] |= op.keys
         if op.whole:
             earlier = [each for each in earlier if min(each.ret, each.closed) > op.call]
-            keys[op] = {key for each in earlier for key in each.keys}
+            before = earlier if op.known else (o for o in operations if o.call < op.call)
+            keys[op] = {key for each in before for key in each.keys}
             flushes.append(op)
         earlier.append(op)
     return list(keys.values())
@@ -191,14 +197,19 @@ class Search:
             elif not self._check_group(keys, subset, unknown):
                 invalid_groups.add(keys)
         joined: set[frozenset[bytes]] = set()
+        indexes: dict[bytes | None, list[int]] = defaultdict(list)  # by key; None has the flushes
+        for i, op in enumerate(operations):
+            for key in (None,) if op.whole else op.keys:
+                indexes[key].append(i)
         for suspect in unexplained:  # Key groups that are each valid alone may be invalid together.
             groups = {group_of[key] for key in suspect.keys}
             together = frozenset().union(*groups)
             if len(groups) > 1 and not groups & invalid_groups and together not in joined:
                 joined.add(together)
-                self._check_group(
-                    together, [*_restrict_to_keys(operations, together, self._model)], unknown
-                )
+                used = sorted({i for key in (None, *together) for i in indexes[key]})
+                subset = [*_restrict_to_keys((operations[i] for i in used), together, self._model)]
+                if not self._check_group(together, subset, unknown):
+                    invalid_groups |= groups
 
     def refutes(
         self,

@@ -91,9 +91,9 @@ def tape(tmp_path):
     return tape
 
 
-def make_the_replay_forget_x(tape):
-    tape.request("SET x a", 1)
-    tape.request("SET x b", 2)
+def make_the_replay_forget_x(tape, options=""):
+    tape.request(f"SET x a{options}", 1)
+    tape.request(f"SET x b{options}", 2)
     tape.reply(OK, 1)
     tape.reply(OK, 2)
     for _ in range(600):  # more than the replay can reorder
@@ -126,6 +126,42 @@ def test_reading_a_forgotten_key_with_many_others_needs_few_searches(tape, monke
     for user in range(200):
         tape.exchange(f"SET u{user} 1")
         tape.exchange(f"MGET x u{user}", encode([b"a", b"1"]))
+    assert check_recording(tape)["linearizable"].valid is True
+
+
+def test_a_forgotten_key_may_count_after_it_has_expired(tape):
+    make_the_replay_forget_x(tape, " PX 3000")
+    tape.time += 4 * 10**9
+    tape.exchange("KEYS x", encode([]))
+    tape.exchange("DBSIZE", encode(3))
+    assert not is_invalid(tape)
+
+
+@pytest.mark.parametrize("options", ["", " PX 100"])
+def test_a_key_may_expire_if_a_concurrent_write_had_a_ttl(tape, options):
+    tape.request(f"SET x a{options}", 1)
+    tape.request("SET x a", 2)
+    tape.reply(OK, 1)
+    tape.reply(OK, 2)
+    tape.exchange("GET x", bulk(b"a"))
+    tape.time += 4 * 10**9
+    tape.exchange("DBSIZE", encode(1))
+    assert is_invalid(tape) == (not options)
+
+
+def test_a_flush_among_many_writes_needs_few_configurations(tape, monkeypatch):
+    monkeypatch.setattr(search, "MAX_CONFIGURATIONS", 2_000)
+    make_the_replay_forget_x(tape)
+    writers = range(3, 19)
+    for each in writers:
+        tape.open(each)
+        tape.request(f"SET k{each} 1", each)
+    tape.request("FLUSHDB")
+    tape.exchange("GET x", bulk(b"a"), 2)
+    for each in (*writers[:8], 1, *writers[8:]):
+        tape.reply(OK, each)
+    for each in writers:
+        tape.exchange(f"GET k{each}", encode(b"1" if each in writers[8:] else None))
     assert check_recording(tape)["linearizable"].valid is True
 
 
