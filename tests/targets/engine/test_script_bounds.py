@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import sys
 import time
 from typing import Any
 
@@ -125,8 +126,8 @@ def test_a_script_stops_within_its_limits(
     assert isinstance(reply, Error), reply
     assert any(text in str(reply) for text in LIMIT_ERROR_MESSAGES), reply
     # Some scripts stop at a size limit, which this test does not reduce, so allow the full time
-    # limit.
-    assert time.process_time() - began < MAX_SECONDS + 1
+    # limit. The time is meaningless while the nightly run traces each line for coverage.
+    assert sys.gettrace() or time.process_time() - began < MAX_SECONDS + 1
     monkeypatch.undo()
     # The failed script's garbage must not count against the next script's memory limit.
     assert eval_script(engine, "local t={} for i=1,1e5 do t[i]={i} end return #t") == 100_000
