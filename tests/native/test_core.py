@@ -44,10 +44,10 @@ def runner(tmp_path_factory: pytest.TempPathFactory) -> Path:
     [
         ("test_core.cpp", "address,undefined", (), "*"),
         soak("test_core.cpp", "thread", (), "*several threads*"),
-        ("test_choices.cpp", "address,undefined", (), "*"),
+        soak("test_choices.cpp", "address,undefined", (), "*"),
         ("test_interceptor.cpp", "address,undefined", (), "*"),
         # HARNESS_POLL selects the poll(2) fallback, as on systems without epoll.
-        ("test_links.cpp", "address,undefined", ("-DHARNESS_POLL",), "*"),
+        soak("test_links.cpp", "address,undefined", ("-DHARNESS_POLL",), "*"),
         soak("test_links.cpp", "thread", (), "faults lose and reorder nothing*"),
     ],
 )

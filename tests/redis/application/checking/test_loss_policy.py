@@ -375,7 +375,7 @@ def test_the_policy_tolerates_exactly_the_writes_that_an_oracle_tolerates(
     tmp_path, streamed, measured
 ):
     results = []
-    for seed in seeds(150):
+    for seed in seeds(60, 750):
         rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin", measured=measured)
         choices = [
             WAIT, rng.choice([CACHE, CACHE, {"may_lose": ("*",)}]), {"must_keep": ("order:*",)},
@@ -494,7 +494,7 @@ def repetitive_history(run, rng, results_after_partition):
 
 @pytest.mark.slow
 def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path, measured):
-    for seed in seeds(150):
+    for seed in seeds(60, 750):
         rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin", measured=measured)
         history = repetitive_history(run, rng, [0, 0, 0, None])
         for _ in range(rng.randint(0, 4)):

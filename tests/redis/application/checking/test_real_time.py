@@ -101,6 +101,7 @@ def make_the_replay_forget_x(tape, options=""):
     tape.exchange("GET x", bulk(b"a"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_wrong", [False, True])
 @pytest.mark.parametrize(
     ("command", "right", "wrong"),
@@ -120,6 +121,7 @@ def test_a_key_that_the_replay_forgot_hides_no_wrong_reply(tape, command, right,
     assert is_invalid(tape) == is_wrong
 
 
+@pytest.mark.slow
 def test_reading_a_forgotten_key_with_many_others_needs_few_searches(tape, monkeypatch):
     monkeypatch.setattr(search, "MAX_CONFIGURATIONS", 2_000)
     make_the_replay_forget_x(tape)
