@@ -97,6 +97,7 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
         process, whose inherited signal handlers can make it hang.
         """
         number, switch = self._network_number, self._namespace("switch")
+        assert number is not None, "the network is reserved first"
         switch_ip = f"nsenter --net=/run/netns/{switch} ip"
         script = ["set -e", _lock_command(number), f"ip netns add {switch}"]
         script.append(f"{switch_ip} link add bridge up type bridge")
