@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple, Protocol
 
@@ -66,6 +66,26 @@ class _RealServer:
         self._connection.close()
 
 
+class ServerClock:
+    """Observes a server's wall clock, which can jump, as when a virtual machine resumes."""
+
+    def __init__(self, time_ms: Callable[[], Awaitable[int]]) -> None:
+        self._time_ms, self._began_ms = time_ms, loop_ms()
+        self._offsets_ms: list[float] = []
+
+    async def measure(self) -> None:
+        self._offsets_ms.append(await self._time_ms() - loop_ms())
+
+    def now_ms(self) -> int:
+        """Return the server's time, as if it had not jumped since the first measurement."""
+        return int(loop_ms() + self._offsets_ms[0])
+
+    def slack_ms(self) -> int:
+        """Return the most by which the times of two executions of a command can have differed."""
+        jumped_ms = max(self._offsets_ms) - min(self._offsets_ms)
+        return int(loop_ms() - self._began_ms + jumped_ms) + 2
+
+
 class _Expectation(NamedTuple):
     """The reference's reply to a command; None if the reply is not compared.
 
@@ -106,14 +126,14 @@ async def compare_replies(
     """Execute actions on an empty server, and on `peer` or else the model of `version`."""
     with contextlib.ExitStack() as stack:
         server = stack.enter_context(contextlib.closing(_RealServer(node)))
+        clock = ServerClock(node.time_ms)
+        await clock.measure()
         if peer is None:
-            began_ms = loop_ms()
-            offset_ms = await node.time_ms() - loop_ms()
-            model = model_of(version).correct_server(lambda: int(loop_ms() + offset_ms))
-            lockstep = Lockstep(server, model, began_ms, version, model.bugs_met)
+            model = model_of(version).correct_server(clock.now_ms)
+            lockstep = Lockstep(server, model, clock, version, model.bugs_met)
         else:
             reference = stack.enter_context(contextlib.closing(_RealServer(peer)))
-            lockstep = Lockstep(server, reference, loop_ms(), await peer.reader.version())
+            lockstep = Lockstep(server, reference, clock, await peer.reader.version())
         for command in commands_of(actions):
             await lockstep.execute(command)
         await lockstep.flush()
@@ -124,19 +144,19 @@ class Lockstep:
     """Keeps a server and a reference in the same state.
 
     Args:
-        began_ms: The event loop's time before the first command.
+        clock: The server's clock, measured before the first command.
         version: The reference's version.
         bugs_met: The list to which the model adds the known bugs that would change a result.
             It is None if the reference is a real server, whose differences are never excused.
     """
 
     def __init__(
-        self, server: Server, reference: Server, began_ms: float, version: str,
+        self, server: Server, reference: Server, clock: ServerClock, version: str,
         bugs_met: list[KnownBug] | None = None,
     ) -> None:  # fmt: skip
         self.totals = ReplyTotals()
         self._server, self._reference = server, reference
-        self._began_ms, self._version, self._is_model = began_ms, version, bugs_met is not None
+        self._clock, self._version, self._is_model = clock, version, bugs_met is not None
         self._reference_name = "the model of " * self._is_model + version.capitalize()
         self._bugs_met = [] if bugs_met is None else bugs_met
         self._position = 0
@@ -180,6 +200,7 @@ class Lockstep:
         """Send the queued commands to the server, and compare its replies."""
         queued, self._queued = self._queued, []
         replies = await self._server.calls(*(each.command for each in queued))
+        await self._clock.measure()
         diverged: set[bytes] = set()
         for each, actual in zip(queued, replies, strict=True):
             if _reaches(each.cause, diverged) or not self._compare(each, actual):
@@ -226,7 +247,7 @@ class Lockstep:
         if expected == actual:
             self.totals.compared += not is_read_back
             return True
-        rules = ReplyRules(command, int(loop_ms() - self._began_ms) + 2, each.population)
+        rules = ReplyRules(command, self._clock.slack_ms(), each.population)
         if (found := rules.difference(expected, actual)) is None:
             self.totals.compared += not is_read_back
             return is_error(actual) or not (command[0] == b"SPOP" or b"FLOAT" in command[0])

@@ -16,7 +16,7 @@ from harness.redis.differential.connection import (
     _TreeParser,
 )
 from harness.redis.differential.generation import Grammar
-from harness.redis.differential.replies import Lockstep, _RealServer
+from harness.redis.differential.replies import Lockstep, ServerClock, _RealServer
 from harness.redis.differential.reply_rules import ReplyRules
 from harness.redis.differential.rounds import Source, reply_round
 from harness.redis.resp import NIL_ARRAY, Error, Members, encode, parse_tree
@@ -43,10 +43,16 @@ def server_of(version, *, with_bugs=False, instead=None):
     return server
 
 
-def compare(server, version, commands, *, is_model=True):
+def compare(server, version, commands, *, is_model=True, jumps=()):
+    jumps = iter((0, *jumps))
+
+    async def time_ms():
+        return NOW_MS + int(loop_ms()) + next(jumps, 0)
+
     async def run():
-        model = server_of(version)
-        lockstep = Lockstep(server, model, loop_ms(), version, model.bugs_met if is_model else None)
+        model, clock = server_of(version), ServerClock(time_ms)
+        await clock.measure()
+        lockstep = Lockstep(server, model, clock, version, model.bugs_met if is_model else None)
         for each in map(words, commands.split(";")) if isinstance(commands, str) else commands:
             await lockstep.execute(each)
         await lockstep.flush()
@@ -174,3 +180,10 @@ def test_a_typed_reply_may_arrive_in_pieces() -> None:
         assert parser.gets() is _INCOMPLETE
         parser.feed(bytes([byte]))
     assert parser.gets() == tree(reply)
+
+
+@pytest.mark.parametrize("jump_ms", [0, 600_000])
+def test_only_a_jump_of_the_clock_explains_a_short_ttl(jump_ms):
+    version, command = "redis 7.0.15", "SET k v EX 1000"
+    server = server_of(version, instead={command: "SET k v EX 400"})
+    assert bool(compare(server, version, command, jumps=[jump_ms]).mismatches) == (not jump_ms)
