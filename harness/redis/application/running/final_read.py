@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 import socket
 import time
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Container, Generator, Iterator, Sequence
 from typing import Final
 
 from harness.environments.protocol import CanStart
@@ -38,10 +38,11 @@ def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> It
     run.note(FinalBegan())
     numbers = itertools.count(number)
     unread = dict.fromkeys(written, "")
+    moved: set[Key] = set()
     for attempt in range(MAX_READ_ATTEMPTS):
         if attempt and unread:
             time.sleep(RETRY_DELAY_S)
-        unread = yield from _read_keys_once(run, list(unread), numbers)
+        unread = yield from _read_keys_once(run, list(unread), moved, numbers)
     if unread:
         unread_keys_text = f"{len(unread)} of the {len(written)} keys that the application wrote"
         run.note(
@@ -55,26 +56,32 @@ def read_final_state(run: RunContext, written: Sequence[Key], number: int) -> It
 
 
 def _read_keys_once(
-    run: RunContext, keys_to_read: Sequence[Key], numbers: Iterator[int]
+    run: RunContext, keys_to_read: Sequence[Key], moved: set[Key], numbers: Iterator[int]
 ) -> Generator[Batch, None, dict[Key, str]]:
-    """Try once to read keys, yielding the traffic; return the unread keys, each with the reason."""
+    """Try once to read keys, yielding the traffic; return the unread keys, each with the reason.
+
+    Keys that a node redirects are added to `moved`. The known topology is outdated for these keys,
+    so every primary is asked for them, and only their owner answers.
+    """
     credentials = credentials_of(run.target)
     missing = getattr(run.target, "missing_commands", ())
-    by_node, unread = _group_keys_by_primary(run, keys_to_read)
+    by_node, unread = _group_keys_by_primary(run, keys_to_read, moved)
+    found: set[Key] = set()
     for node, keys in by_node.items():
+        asked = [(database, key) for database, names in keys.items() for key in names]
         try:
             with open_authenticated_socket(run.env.control_address(node), credentials) as server:
                 refused = yield from read_all(server, node, keys, next(numbers), missing)
                 unread.update({key: f"{node} replied {error}" for key, error in refused.items()})
+                moved.update(key for key, error in refused.items() if error.startswith("MOVED"))
+                found |= moved.intersection(asked) - refused.keys()
         except (OSError, EnvironmentFailed) as e:
-            unread.update(
-                {(db, key): f"{node}: {e}" for db, names in keys.items() for key in names}
-            )
-    return unread
+            unread.update(dict.fromkeys(asked, f"{node}: {e}"))
+    return {key: reason for key, reason in unread.items() if key not in found}
 
 
 def _group_keys_by_primary(
-    run: RunContext, keys: Sequence[Key]
+    run: RunContext, keys: Sequence[Key], moved: Container[Key]
 ) -> tuple[dict[str, dict[int, list[bytes]]], dict[Key, str]]:
     """Return the keys grouped by primary and database, and the keys that have no primary."""
     by_primary: dict[str, dict[int, list[bytes]]] = {}
@@ -87,7 +94,7 @@ def _group_keys_by_primary(
             # Skip KEYS on a server that the run did not start: it may have millions of unrelated
             # keys.
             continue
-        if key in (ANY, FUNCTIONS):
+        if key in (ANY, FUNCTIONS) or ((database, key) in moved and topology.primaries):
             for node in topology.primaries:
                 by_primary.setdefault(node, {}).setdefault(database, []).append(key)
             continue

@@ -298,6 +298,28 @@ def test_unreadable_keys_are_reported_as_a_reason_for_an_unknown_verdict(
     assert reason.startswith("2 of the 3 keys that the application wrote could not be read")
 
 
+@pytest.mark.parametrize("owner", ["n3", None])
+def test_a_key_whose_slot_has_moved_is_read_from_its_new_owner(monkeypatch, owner):
+    def read_all(_server, node, *_):
+        yield node
+        return {} if node == owner else {(0, b"k"): "MOVED 7629 127.0.0.1:1"}
+
+    monkeypatch.setattr(final_read, "read_all", read_all)
+    monkeypatch.setattr(final_read, "open_authenticated_socket", lambda *_: socket.socket())
+    monkeypatch.setattr(final_read, "RETRY_DELAY_S", 0)
+    ranges = {"n1": (2, SLOTS - 1), "n2": (0, 0), "n3": (1, 1)}
+    shards = [Shard(name=n, nodes=[n], primary=n, slots=(each,)) for n, each in ranges.items()]
+    notes = []
+    run = SimpleNamespace(
+        now=lambda: 0,
+        note=notes.append,
+        target=SimpleNamespace(topology=lambda: Topology(shards), leaderless=False),
+        env=SimpleNamespace(control_address=lambda _: None),
+    )
+    assert [*final_read.read_final_state(run, [(0, b"k")], 5)][:4] == ["n1", "n1", "n2", "n3"]
+    assert any(isinstance(each, BlindSpot) for each in notes) == (owner is None)
+
+
 def test_nothing_is_read_after_a_recording_that_ended_early(tmp_path: Path) -> None:
     """A final read could return values whose writes are missing from the recording."""
     tape = Tape(tmp_path / TRAFFIC)
