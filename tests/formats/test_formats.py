@@ -285,6 +285,7 @@ def test_native_edn_parser_matches_python_or_declines() -> None:
     assert declined > 1000
 
 
+@pytest.mark.slow
 def test_native_and_python_edn_parsers_return_the_same_histories(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

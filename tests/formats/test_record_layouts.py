@@ -53,6 +53,7 @@ def test_used_and_ignored_fields_are_listed_on_stderr(tmp_path, capsys):
     assert json.loads(printed.out)["notes"] == [note]
 
 
+@pytest.mark.slow
 def test_a_field_that_appears_late_in_a_large_file_is_not_missed(check):
     pair = [event("invoke", 0, "write", 1), event("ok", 0, "write", 1)]
     late = [event("invoke", 0, "write", 2), event("ok", 0, "write", 2, success=False)]

@@ -66,6 +66,7 @@ def mutated_causal_example(seed: int) -> History:
     return keyed_history(*operations)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [exploration.seeds(1000, 10000)], ids=["seeds"])
 def test_causal_models_agree_with_the_brute_force_oracle(seeds: range) -> None:
     models = "causal-convergence", "causal-memory", "causal"

@@ -268,6 +268,7 @@ def longest_outage_ms(
     return longest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steady", [True, False])
 def test_outages_match_an_oracle_on_generated_histories(steady: bool) -> None:
     verdicts = set()

@@ -42,6 +42,7 @@ def contended_pipelines(model, rng):
     return operations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 @pytest.mark.parametrize("has_stale_read", [False, True])
 def test_positions_explain_exactly_the_correct_replies(seed, has_stale_read):

@@ -131,6 +131,7 @@ def test_reading_a_forgotten_key_with_many_others_needs_few_searches(tape, monke
     assert check_recording(tape)["linearizable"].valid is True
 
 
+@pytest.mark.slow
 def test_a_forgotten_key_may_count_after_it_has_expired(tape):
     make_the_replay_forget_x(tape, " PX 3000")
     tape.time += 4 * 10**9
@@ -151,6 +152,7 @@ def test_a_key_may_expire_if_a_concurrent_write_had_a_ttl(tape, options):
     assert is_invalid(tape) == (not options)
 
 
+@pytest.mark.slow
 def test_a_flush_among_many_writes_needs_few_configurations(tape, monkeypatch):
     monkeypatch.setattr(search, "MAX_CONFIGURATIONS", 2_000)
     make_the_replay_forget_x(tape)

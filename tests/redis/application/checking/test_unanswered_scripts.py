@@ -38,6 +38,7 @@ def kill_with_backlog(folder, rng, scripts, reads, source=UNBOUNDED, skipped=0):
     return shard
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(amount(10)))
 @pytest.mark.parametrize("source", [INTERPRETED, UNBOUNDED])
 def test_any_prefix_of_the_scripts_may_take_effect(tmp_path, seed, source):

@@ -91,6 +91,7 @@ class Simulation:
         return final_read({("ZRANGE" if self.kind == "zset" else "LRANGE") + " q 0 -1": self.queue})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["list", "equal", "zset", "stream"])
 @pytest.mark.parametrize("seed", seeds(10))
 def test_the_ledger_agrees_with_a_simulated_queue(tmp_path, kind, seed):
