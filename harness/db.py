@@ -81,6 +81,9 @@ class TargetOptions:
         answers_as: The product and version that the server imitates (--answers-as).
         description: The table `[database]` of the test file, for the targets that it configures.
         new_driver: Creates a process of the --driver program for administrative requests.
+        key_prefix: The text that precedes the unique prefix of the run (--key-prefix).
+        probe_prefix: The prefix of the keys and channels that probes use. On existing servers, it
+            is the run's own prefix.
     """
 
     binary: str | None = None
@@ -94,6 +97,8 @@ class TargetOptions:
     answers_as: str | None = None
     description: Description | None = None
     new_driver: Callable[[], AdminDriver] | None = None
+    key_prefix: str | None = None
+    probe_prefix: str = "harness:"
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -14,9 +14,28 @@ Incorrect behaviour of the system under test is reported as a verdict, never as 
 
 from __future__ import annotations
 
+import re
+
+# A password may contain an unescaped @ or slash, so it extends to the last @ of the word. It may
+# contain spaces too. A URL that was taken for a path has one slash. A login without a colon is a
+# password to redis-cli. `re` compiles the pattern on first use.
+URL_PASSWORD = (
+    r"(?i)(://?[^\s:/\[]*:)(?:\S+|(?!\d+\b)[^\n@]+)(?=@)"
+    r"|((?:redis|valkey)s?://?)[^\s:]+(?=@)"
+    r"|([?&]password=)[^\s&]+"
+)
+
+
+def hide_url_passwords(text: str) -> str:
+    """Replace the password of each URL in a text with `(redacted)`."""
+    return re.sub(URL_PASSWORD, r"\1\2\3(redacted)", text) if ":/" in text else text
+
 
 class HarnessError(Exception):
     """Base of every error that reaches the user as one line, without a traceback."""
+
+    def __str__(self) -> str:
+        return hide_url_passwords(super().__str__())  # messages quote the user's input
 
 
 class UsageError(HarnessError):

@@ -20,6 +20,8 @@ from typing import Any, Final, NamedTuple
 import click
 import msgspec
 
+from harness.errors import hide_url_passwords
+
 COLOUR: Final = {"valid": "green", "invalid": "red", "unknown": "yellow"}  # by verdict
 
 # The two patterns are slow to compile and rarely needed, so `re` compiles them on first use.
@@ -92,7 +94,8 @@ def _quote_shell_arg(arg: str) -> str:
 
 def echo(*parts: str | Styled, err: bool = False) -> None:
     """Print one line from plain and styled parts, with unsafe characters escaped."""
-    click.echo(format_safe_line(*parts), err=err)
+    line = format_safe_line(*parts)
+    click.echo(hide_url_passwords(line) if err else line, err=err)
 
 
 def echo_data(line: str) -> None:

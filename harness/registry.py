@@ -67,6 +67,11 @@ def load(group: str, name: str, others: Iterable[str] = ()) -> Any:
             raise UsageError(
                 f"cannot load the {kind} {name!r}: {locate_user_error(e) or describe_exception(e)}"
             ) from e
+    if "://" in name:
+        raise UsageError(
+            f"expected the name of the {kind}, not a URL; to test a running server, pass its URL "
+            "with --nodes"
+        )
     if ":" in name[1:]:  # a leading colon marks a Clojure keyword
         module, _, attribute = name.partition(":")
         if module.endswith(".py"):

@@ -12,7 +12,7 @@ from typing import Any, Literal
 import msgspec
 
 from harness.errors import UsageError
-from harness.inputs.addresses import PORT, parse_server_addresses
+from harness.inputs.addresses import PORT, parse_server_addresses, refuse_misplaced_url
 from harness.inputs.credentials import merge_credentials
 from harness.inputs.deployment_options import Place as Place  # re-exported for compatibility
 from harness.inputs.deployment_options import environment_of as environment_of
@@ -31,6 +31,8 @@ APPLICATION_TIME_LIMIT_S = 600.0
 DEFAULT_DRIVER_WORKLOAD = "counter"
 VALUE_SIZE_MAX = 10**7
 KEYS_MAX = 10**6
+# The prefix also appears unescaped in glob patterns and in the names of clients.
+KEY_PREFIX_PATTERN = r"[A-Za-z0-9_:./@#=+|{}-]{0,100}"
 MAX_CLIENT_PROCESSES = 64
 MAX_FAULTS_IN_NAME_CHARS = 100
 # The repeatable NAME=VALUE options. The name of the field of `Spec` is the plural.
@@ -54,6 +56,8 @@ FLAGS = {
     "expect": "expect",
     "tls_ca": "tls-ca",
     "tls_cert": "tls-cert",
+    "tls_key": "tls-key",
+    "key_prefix": "key-prefix",
     "plan": "plan",
     "bug": "bug",
     "write_concern": "write-concern",
@@ -171,6 +175,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         overtime_s: How long the run may continue after `time_limit_s` if it has tested too little.
         dns_ttl_s: How long the application may cache the address of its endpoint, which is then a
             host name; None for an IP address.
+        key_prefix: The text before the run's unique prefix in the names of keys and channels.
     """
 
     target: str = DEFAULT_TARGET
@@ -234,8 +239,14 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     fail_on: tuple[str, ...] = ()
     application_services: tuple[str, ...] = ()
     workload_options: dict[str, str] = {}
+    tls_key: str | None = None
+    key_prefix: str | None = None
 
     def __post_init__(self) -> None:
+        for name in self.__struct_fields__:
+            value = getattr(self, name)
+            if isinstance(value, str) and name not in ("nodes", "addresses"):
+                refuse_misplaced_url(f"--{FLAGS.get(name, name)}", value)
         if self.application is None:
             self._overwrite_fields(application=services_label(self.application_services))
         if self.database is not None:
@@ -364,6 +375,11 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 "--max-recovery must be between 0 and 600 seconds",
             ),
             *self._application_checks(),
+            (
+                re.fullmatch(KEY_PREFIX_PATTERN, self.key_prefix or "") is not None,
+                "--key-prefix takes up to 100 ASCII letters, digits and characters of "
+                "_:./@#=+|{}-, and no wildcards: for the ACL rule ~app:*, pass --key-prefix app:",
+            ),
             (
                 self.first_port is None or 0 < self.first_port <= 65535 - self.node_count,
                 "--port must be between 1 and 65535 minus the number of nodes",

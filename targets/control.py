@@ -31,10 +31,18 @@ class ControlPath:
 
     missing: frozenset[str] = frozenset()
 
-    def __init__(self, env: Environment, credentials: Credentials, *, keep: bool = False) -> None:
+    def __init__(
+        self,
+        env: Environment,
+        credentials: Credentials,
+        *,
+        keep: bool = False,
+        probe_prefix: str = "harness:",
+    ) -> None:
         self._env = env
         self._keep = keep or getattr(env, "uses_tunnels", False)  # a tunnel is slow to open
         self._credentials = credentials
+        self._probe_prefix = probe_prefix
         self._connections: dict[str, RedisConnection] = {}
         self._last_errors: dict[str, str] = {}  # Each node's latest error, until a query succeeds.
 
@@ -175,14 +183,15 @@ class ControlPath:
         try:
             async with asyncio.timeout(2.0):
                 await connection.open(handshake=False)
-                await connection.call("GET", "harness:absent")
+                await connection.call("GET", f"{self._probe_prefix}absent")
         except (ConnectFailed, rx.RedisError, OSError, TimeoutError) as e:
             cause = e.__cause__ if isinstance(e, ConnectFailed) else e
             if isinstance(cause, rx.AuthenticationError):
                 raise LoginRefused.from_error(node, cause) from e
             why = rejection_text(e) or str(e) or "no reply"
             self._last_errors[node] = why if isinstance(e, ConnectFailed) else f"GET: {why}"
-            return or_error and isinstance(e, rx.ResponseError)
+            # Waiting cannot fix a missing permission. The probe of the commands reports it.
+            return isinstance(e, rx.ResponseError if or_error else rx.NoPermissionError)
         finally:
             await connection.close()
         return True

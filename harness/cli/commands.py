@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import itertools
 import os
 import sys
 from collections.abc import Callable, Mapping
@@ -12,7 +13,7 @@ import click
 
 from harness.cli.help import GroupedHelp, Row
 from harness.cli.output.screen import PipeSafeStdout, echo_prose
-from harness.errors import HarnessError, Interrupted, Unreachable, UsageError
+from harness.errors import HarnessError, Interrupted, Unreachable, UsageError, hide_url_passwords
 from harness.inputs import user_errors as users_code
 from harness.inputs.unknown_names import nearest_names
 from harness.manual import with_installed_pages
@@ -51,6 +52,19 @@ GROUPS: Mapping[str, str] = {
     "Results": "shrink replay report compare serve export",
     "Batches and benchmarks": "matrix selftest bench",
 }
+# The options whose value may be a URL with a password.
+URL_OPTIONS = ("--nodes", "--scheduler", "--password", "--sentinel-password")
+
+
+def _refuse_misplaced_urls(args: list[str]) -> None:
+    for flag, value in itertools.pairwise(["", *args]):
+        if value.startswith("--"):
+            flag, _, value = value.partition("=")
+        if "://" in value and flag not in URL_OPTIONS:
+            from harness.inputs.addresses import refuse_misplaced_url  # not needed for the help
+
+            is_flag = flag.startswith("--") and flag != "--" and "=" not in flag
+            refuse_misplaced_url(f"the argument after {flag}" if is_flag else "an argument", value)
 
 
 def _import_command(name: str) -> Any:
@@ -135,6 +149,7 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
     original_stdout = sys.stdout
     sys.stdout = PipeSafeStdout(original_stdout)
     try:
+        _refuse_misplaced_urls(args)
         code = cli.main(args=args, prog_name="harness", standalone_mode=False, obj=after_imports)
         return code if isinstance(code, int) else 0
     except click.UsageError as e:
@@ -159,7 +174,7 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
             return _report_error(USAGE, user_code_error)
         import traceback
 
-        traceback.print_exc()
+        sys.stderr.write(hide_url_passwords(traceback.format_exc()))
         what = users_code.describe_exception(e)
         return _report_error(
             CRASH, f"this is a bug in the harness itself; please report it: {what}"
@@ -169,6 +184,7 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
 
 
 def _report_error(code: int, message: str) -> int:
+    message = hide_url_passwords(message)  # before wrapping can split a URL
     # An interruption message ends with the command to resume. It is not wrapped, so that the
     # command can be copied.
     (echo if code == INTERRUPTED else echo_prose)(

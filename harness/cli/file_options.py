@@ -80,6 +80,7 @@ PASSWORD_KEY: Final = re.compile(
 )
 PASSWORD_IN_TEXT: Final = re.compile(
     r"://[^/@\s]*:[^@\s{$][^@\s/]*@|[?&]password=[^{$]|^--(sentinel-)?password\b"
+    r"|^(redis|valkey)s?://([^:{$]+|[^:]*:[^@{$].*)@"
 )
 PASSWORD_ADVICE: Final = (
     "a test file must not contain a password: set the environment variable HARNESS_PASSWORD "

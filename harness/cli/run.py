@@ -36,6 +36,7 @@ from harness.cli.server_options import (
     DATABASE_OPTION,
     ENVIRONMENT_OPTION,
     FAULT_COMMAND_OPTION,
+    KEY_PREFIX_OPTION,
     PASSWORD_OPTION,
     SENTINEL_PASSWORD_OPTION,
     SENTINEL_USER_OPTION,
@@ -43,6 +44,7 @@ from harness.cli.server_options import (
     SERVER_GROUPS,
     TLS_CA_OPTION,
     TLS_CERT_OPTION,
+    TLS_KEY_OPTION,
     TLS_OPTION,
     USER_OPTION,
     WITHOUT_OPTION,
@@ -372,6 +374,8 @@ def require_single_value(
 @TLS_OPTION
 @TLS_CA_OPTION
 @TLS_CERT_OPTION
+@TLS_KEY_OPTION
+@KEY_PREFIX_OPTION
 @click.option(
     "--expect",
     type=click.Choice(["valid", "invalid"]),

@@ -17,7 +17,7 @@ from harness.inputs.env_options import Option
 SERVER_GROUPS = {
     "Servers": "--option --binary --command --database --without --answers-as --port --bug",
     "Authentication and TLS": "--user --password --sentinel-user --sentinel-password --tls "
-    "--tls-ca --tls-cert",
+    "--tls-ca --tls-cert --tls-key --key-prefix",
     "Environments": " ".join(
         ["--env", *(option.flag for option in DECLARED_OPTIONS), "--env-option"]
     ),
@@ -129,7 +129,21 @@ TLS_CERT_OPTION = click.option(
     "--tls-cert",
     default=None,
     metavar="FILE",
-    help="PEM file with both the client certificate and its private key, for mutual TLS.",
+    help="PEM file with the client certificate, for mutual TLS.",
+)
+TLS_KEY_OPTION = click.option(
+    "--tls-key",
+    default=None,
+    metavar="FILE",
+    help="PEM file with the private key of the client certificate, without a passphrase.  "
+    "[default: read from --tls-cert]",
+)
+KEY_PREFIX_OPTION = click.option(
+    "--key-prefix",
+    default=None,
+    metavar="TEXT",
+    help="Begin the harness's own keys and channels on running servers with this text, such as "
+    "app: for an ACL user limited to ~app:*. The run's unique prefix follows it.",
 )
 
 

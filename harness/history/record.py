@@ -89,6 +89,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         min_lease_ms: The shortest TTL that the database grants for a lock.
         missing: The commands that the server lacks or that --without excludes, each with what was
             not checked as a result. Only the commands that the run could use are probed.
+        denied: The ACL rule that the user lacks, for each missing command that was only denied.
         answers_as: The product and version whose replies are expected; empty for `version`.
         stand_in: A notice that another product ran because the requested one is not installed.
     """
@@ -102,6 +103,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     min_lease_ms: int = 0
     missing: dict[str, list[str]] = {}
     answers_as: str = ""
+    denied: dict[str, str] = {}
     stand_in: str = ""
 
 
@@ -242,8 +244,15 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     def omissions(self) -> list[str]:
         """The warnings about commands that were left out, and about what was not checked."""
         missing, warnings = self.target.missing, []
-        for excluded, why in enumerate(("the server does not support", "--without excludes")):
-            if names := [name for name in missing if (name in self.spec.without) == excluded]:
+        denied, excluded = self.target.denied, self.spec.without
+        rules = " ".join(dict.fromkeys(denied.values()))
+        names_by_reason = {
+            "the server does not support": [n for n in missing if n not in (*denied, *excluded)],
+            f"the ACL user lacks {rules} and may not send": [n for n in missing if n in denied],
+            "--without excludes": [n for n in missing if n in excluded],
+        }
+        for why, names in names_by_reason.items():
+            if names:
                 unchecked = "; ".join(dict.fromkeys(w for name in names for w in missing[name]))
                 result = f". Not checked as a result: {unchecked}" if unchecked else ""
                 warnings.append(f"{why} {', '.join(names)}{result}")

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl, quote, unquote
 
-from harness.errors import UsageError
+from harness.errors import UsageError, hide_url_passwords
 
 if TYPE_CHECKING:  # importing asyncio takes longer than checking most history files
     from harness.host import Address
@@ -84,6 +84,19 @@ def parse_server_addresses(
         quoted = "an address" if "@" in text or "://" in text else repr(e.piece)
         raise UsageError(f"{what}: {quoted} {e.why}") from None
     return _merge_addresses(found, what)
+
+
+def refuse_misplaced_url(what: str, text: str) -> None:
+    """Raise `UsageError` if a value that cannot be an address is a URL with a password.
+
+    A parser could split the password, and quote a piece that is no longer recognizable. A URL
+    inside a command or after `NAME=` is accepted.
+    """
+    if re.match(r"[^\s=]*://", text) and hide_url_passwords(text) != text:
+        raise UsageError(
+            f"{what} cannot be a URL with a password; to test a running server, pass its URL with "
+            "--nodes"
+        )
 
 
 class _InvalidAddress(Exception):

@@ -25,7 +25,8 @@ class Credentials:
 
     Attributes:
         tls_ca: A file with the CAs to trust instead of the system's.
-        tls_cert: A file with the client certificate and its private key.
+        tls_cert: A file with the client certificate.
+        tls_key: A file with the certificate's private key, if `tls_cert` does not contain it.
         any_name: Skip host name verification, for servers whose addresses are not known in advance.
         sentinel_username, sentinel_password: The login of Sentinels that have their own.
     """
@@ -38,6 +39,7 @@ class Credentials:
     any_name: bool = False
     sentinel_username: str | None = None
     sentinel_password: str | None = field(default=None, repr=False)
+    tls_key: str | None = None
 
     def sentinel_logins(self) -> list[Credentials]:
         """Return the logins to try at a Sentinel: its own, that of the servers, and none."""
@@ -55,7 +57,8 @@ class Credentials:
         context = ssl.create_default_context(cafile=self.tls_ca)
         context.check_hostname = not self.any_name
         if self.tls_cert is not None:
-            context.load_cert_chain(self.tls_cert)
+            # Without a password, OpenSSL would prompt for a passphrase at every connection.
+            context.load_cert_chain(self.tls_cert, self.tls_key, password="")
         return context
 
     def of_redis_py(self) -> dict[str, Any]:

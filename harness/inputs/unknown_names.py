@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from harness.errors import UsageError
+from harness.errors import UsageError, hide_url_passwords
 
 MAX_SUGGESTIONS: Final = 3
 MAX_LISTED: Final = 10  # a longer catalogue is left to `harness list`
@@ -72,7 +72,7 @@ class UnknownName(UsageError):
         super().__init__(kind, name, self.known, target)  # for pickling
 
     def __str__(self) -> str:
-        text = f"unknown {self.kind} {self.name!r}"
+        text = f"unknown {self.kind} {hide_url_passwords(self.name)!r}"
         suited = f" for target {self.target}" if self.target else ""
         if near := nearest_names(self.name, self.known, self.kind):
             text += f" (did you mean {near[0]!r}?)"

@@ -5,14 +5,14 @@ from __future__ import annotations
 import asyncio
 import difflib
 import re
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
 import msgspec
 import redis.exceptions as rx
 
-from harness.db import ProbeContext, TargetOptions
+from harness.db import MovesSlots, ProbeContext, TargetOptions
 from harness.environments.protocol import CanStart, Environment
 from harness.errors import UsageError
 from harness.history.record import TargetInfo
@@ -106,6 +106,7 @@ class Compatibility:
                 _validate_exclusions(options.without)
             except UsageError:  # COMMAND is sent only if needed, as it may crash a young server
                 _validate_exclusions(options.without, await self._listed_commands())
+        self._require_untagged_prefix(prefix)
         declaring = [each for each in workloads if isinstance(each, UsesCommands)]
         self._uses = self._uses_of_probes(faults)
         cleanup = "" if isinstance(self._run.env, CanStart) else "UNLINK DEL"
@@ -118,6 +119,29 @@ class Compatibility:
             await self._detect(commands, prefix)
             self.adapt(workload)
 
+    @property
+    def denied_commands(self) -> Mapping[str, str]:
+        return dict(sorted(self._database.denials.rules.items()))
+
+    def require_key_access(self, workload: Workload) -> None:
+        denials = self._database.denials
+        if denials.keys and isinstance(workload, UsesCommands):
+            raise UsageError(
+                f"the ACL user may not read and write the keys {denials.pattern} on "
+                f"{self._node()}; grant ~{denials.pattern}, or pass a permitted prefix, such as "
+                "--key-prefix app: for the rule ~app:*"
+            )
+
+    def _require_untagged_prefix(self, prefix: str) -> None:
+        database = self._database
+        if re.search("[{}]", prefix) and (
+            isinstance(database, MovesSlots) or len(database.topology().shards) > 1
+        ):
+            raise UsageError(
+                "--key-prefix cannot contain braces on a cluster, because a hash tag would put "
+                "all keys into one slot; use a prefix without braces"
+            )
+
     def _node(self) -> str:
         return str(next(iter(self._database.topology().primaries), self._run.env.nodes[0]))
 
@@ -129,7 +153,7 @@ class Compatibility:
         # A target's own imitation of a connection knows only the commands of its workloads.
         if not self._run.env.simulated and isinstance(self._connect(), RedisConnection):
             await self._database.detect_commands(
-                self._connect, names_in(" ".join(commands)), prefix, self._node()
+                self._connect, " ".join(commands).split(), prefix, self._node()
             )
 
     async def _listed_commands(self) -> list[str]:
@@ -187,7 +211,9 @@ class Compatibility:
         for what, commands in self._uses.items():
             for name in missing_among(commands, lacking):
                 missing[name].append(what)
-        return msgspec.structs.replace(info, missing=missing, answers_as=self._answers_as)
+        return msgspec.structs.replace(
+            info, missing=missing, answers_as=self._answers_as, denied=self.denied_commands
+        )
 
     def adapt(self, workload: Workload) -> None:
         if isinstance(workload, UsesCommands):

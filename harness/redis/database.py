@@ -9,7 +9,7 @@ import re
 from abc import abstractmethod
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Final
 
 import msgspec
@@ -41,6 +41,7 @@ from harness.redis.probes.cluster_topology import check_reported_topology
 from harness.redis.probes.command_usage import CommandUsage
 from harness.redis.probes.commands import CommandProbe
 from harness.redis.probes.existing_data import ExistingData
+from harness.redis.probes.permissions import Denials, probe_by_queueing
 from harness.redis.probes.recovery import await_write
 from harness.redis.probes.replica_data import Scope, compare
 from harness.redis.probes.replica_monitor import ReplicaMonitor
@@ -73,6 +74,12 @@ class _FeaturesFromAttributes:
         return Features(**known)
 
 
+def options_of(database: object) -> TargetOptions:
+    """Return a database's options, or the defaults for a target of old releases that has none."""
+    options = getattr(database, "options", None)
+    return options if isinstance(options, TargetOptions) else TargetOptions()
+
+
 class RedisDatabase(Database):
     """A database that speaks RESP. It supports all workloads, and needs no `clients`.
 
@@ -82,7 +89,7 @@ class RedisDatabase(Database):
 
     Attributes:
         missing_commands: The commands that --without excludes, and those that the server was found
-            to lack. A run probes the server after `start`.
+            to lack or to deny. A run probes the server after `start`.
         fault_commands: The commands that each fault sends.
     """
 
@@ -102,20 +109,37 @@ class RedisDatabase(Database):
         self.missing_commands = self.missing_commands.union(names)
         if "PING" in self.missing_commands:
             self.missing_commands -= {PING_ECHO}
-            self.ping_request = b"*2\r\n$3\r\nGET\r\n$12\r\nharness:ping\r\n"
+            key = f"{options_of(self).probe_prefix}ping".encode()
+            self.ping_request = b"*2\r\n$3\r\nGET\r\n$%d\r\n%b\r\n" % (len(key), key)
+
+    @cached_property
+    def denials(self) -> Denials:
+        """The permissions that the user of existing servers was found to lack."""
+        return Denials(f"{options_of(self).key_prefix or ''}harness:*")
 
     async def detect_commands(
         self,
         connect: Callable[[], RedisConnection],
         names: Iterable[str],
-        prefix: str = "harness:",
+        prefix: str = "",
         node: str = "the server",
     ) -> None:
         """Probe PING and other commands on the node behind `connect`; update `missing_commands`."""
-        probe = CommandProbe(lambda: configured_for(self, connect()), f"{prefix}absent", node)
-        wanted = dict.fromkeys(("PING", PING_ECHO, *names))
+        options, names = options_of(self), list(names)
+        key = f"{prefix or options.probe_prefix}absent"
+        denials = None if isinstance(self.env, CanStart) else self.denials
+        probe = CommandProbe(lambda: configured_for(self, connect()), key, node, denials)
+        wanted = dict.fromkeys(("PING", PING_ECHO, *(name.partition("|")[0] for name in names)))
         unknown = [n for n in wanted if not is_missing(n.split(), self.missing_commands)]
         self._add_missing(await probe.find_missing(unknown))
+        if denials is None:
+            return
+        # Without a sign of an ACL, a server that may lack transactions is spared this probe.
+        if options.credentials.username or options.key_prefix or denials.rules:
+            forms = [name.replace("|", " ") for name in names]
+            connection = configured_for(self, connect())
+            await probe_by_queueing(connection, forms, key, denials, QUERY_TIMEOUT_S)
+        self._add_missing(denials.rules)
 
     def is_definite(self, message: str) -> bool:
         """Return whether an error reply that Redis does not have means "not executed".
@@ -128,8 +152,8 @@ class RedisDatabase(Database):
     @property
     def _may_refuse_multi(self) -> bool:
         """Whether the server may refuse MULTI, and then execute the pipelined commands singly."""
-        options = getattr(self, "options", None)  # a target of old releases may have none
-        if isinstance(options, TargetOptions) and (options.program or options.description):
+        options = options_of(self)
+        if options.program or options.description:
             return True
         return type(self).is_definite is not RedisDatabase.is_definite
 
@@ -229,11 +253,11 @@ class RedisProbes(Probes):
         self._usage = CommandUsage(database.ask) if isinstance(database, TakesCommands) else None
         self._scope = Scope()
         self._monitor: ReplicaMonitor | None = None
-        self._existing = ExistingData(self._control_connection)
+        self._prefix = options_of(database).probe_prefix
+        self._existing = ExistingData(self._control_connection, self._prefix)
 
     def _control_connection(self, node: str) -> RedisConnection:
-        options = getattr(self._database, "options", None)  # a target of old releases may have none
-        login = (options if isinstance(options, TargetOptions) else TargetOptions()).credentials
+        login = options_of(self._database).credentials
         connection = RedisConnection(self.run.env.control_address(node), login, QUERY_TIMEOUT_S)
         return configured_for(self._database, connection)
 
@@ -298,6 +322,8 @@ class RedisProbes(Probes):
         return {**dict(zip(nodes, states, strict=True)), **await self._database.monitor_states()}
 
     async def count_existing_keys(self, primaries: Sequence[str]) -> int | None:
+        if self._lacks("INFO"):  # so the nodes have not reported their roles
+            primaries = primaries or self._database.topology().primaries
         return await self._existing.count_keys(primaries)
 
     async def persist(self, node: str) -> Persistence:
@@ -359,7 +385,13 @@ class RedisProbes(Probes):
         for shard in self._database.topology().shards:
             if shard.slots and not self._lacks("DEL"):
                 await await_write(
-                    self._database, self._connection, self.run.env.now, shard, deadline, sent
+                    self._database,
+                    self._connection,
+                    self.run.env.now,
+                    shard,
+                    deadline,
+                    sent,
+                    self._prefix,
                 )
 
     async def check_routes(self, primaries: Sequence[str | None]) -> None:

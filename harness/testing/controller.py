@@ -251,7 +251,7 @@ class FaultController:
         if (servers := compatibility_of(self._run)) and (
             missing := servers.missing_for(fault.name)
         ):
-            why = describe_need(missing, self._run.spec.without)
+            why = describe_need(missing, self._run.spec.without, servers.denied_commands)
             raise UsageError(f"the fault {fault.name} {why}")
         self._register_fault_kind(fault)
         at_s = self._run.now() / 1e9

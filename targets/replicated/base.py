@@ -56,7 +56,7 @@ class ReplicatedDatabase(RedisDatabase):
         super().__init__(env, options)
         # None if attached to running servers
         self.starter = env if isinstance(env, CanStart) else None
-        self.control = ControlPath(env, options.credentials)
+        self.control = ControlPath(env, options.credentials, probe_prefix=options.probe_prefix)
         self._known = KnownTopology(Topology(self.shards()))
         self._attached: AttachedServers | None = None
         if self.starter is None:
@@ -133,6 +133,8 @@ class ReplicatedDatabase(RedisDatabase):
         if required in self.missing_commands and len(self.env.nodes) > 1:
             excluded = required in self.options.without
             why = "--without excludes" if excluded else "the server does not support"
+            if rule := self.denials.rules.get(required):
+                why = f"the ACL user may not send (grant {rule})"
             raise UsageError(
                 f"finding the primary among several nodes needs {required}, which {why}; pass a "
                 "single node with --nodes, or describe the cluster in the table [database] of a "

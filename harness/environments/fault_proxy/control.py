@@ -150,7 +150,7 @@ class ProxyControl:
 
         `servers` holds the TLS settings for connecting to the servers; None if they do not use TLS.
         """
-        names = "tls_ca", "tls_cert", "any_name"  # the password is not sent
+        names = "tls_ca", "tls_cert", "tls_key", "any_name"  # the password is not sent
         settings = None if servers is None else {name: getattr(servers, name) for name in names}
         await self.send_command("secure", folder=str(folder), servers=settings)
 

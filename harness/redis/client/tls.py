@@ -23,6 +23,7 @@ def tls_arguments(credentials: Credentials) -> dict[str, Any]:
     return {
         "ssl_ca_certs": credentials.tls_ca,
         "ssl_certfile": credentials.tls_cert,
+        "ssl_keyfile": credentials.tls_key,
         "ssl_check_hostname": not credentials.any_name,
     }
 
@@ -88,7 +89,6 @@ def _certificate_problem(address: Address, credentials: Credentials) -> str | No
         if "CERTIFICATE_REQUIRED" in (e.reason or ""):
             return (
                 f"{format_server_address(address)} requires a client certificate; pass "
-                "--tls-cert with a file that "
-                "contains the certificate and its key"
+                "--tls-cert and --tls-key"
             )
     return None

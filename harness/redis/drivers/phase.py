@@ -54,7 +54,7 @@ class _Callers:
     def __init__(self, run: RunContext, driver: Driver) -> None:
         self._run, self._driver = run, driver
         self._build_command = COMMANDS[run.workload.name]
-        self._prefix = key_prefix(run.env, run.folder.path)
+        self._prefix = key_prefix(run.env, run.folder.path, run.spec.key_prefix)
         self._numbers = itertools.count(1)
         self._healed_at: int | None = None
         self._recovered: set[int] = set()  # callers with a successful call since healing
@@ -113,7 +113,7 @@ async def run_driver_phase(run: RunContext) -> None:
         await _run_driver(run)
     # Only keys with the run's prefix belong to the run, even if the client library wrote others.
     finally:
-        prefix = key_prefix(run.env, run.folder.path)
+        prefix = key_prefix(run.env, run.folder.path, run.spec.key_prefix)
         run.keys = {key: None for key in run.keys if key.startswith(prefix)}
         run.owns_keys = True
 

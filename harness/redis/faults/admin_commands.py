@@ -56,7 +56,7 @@ from harness.nemesis.role import NEW_PRIMARY
 from harness.nemesis.system import System
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.redis.client.tls import tls_arguments
-from harness.redis.database import TakesCommands
+from harness.redis.database import TakesCommands, options_of
 from harness.topology import Shard
 
 ADMIN_COMMANDS = target_has(
@@ -305,13 +305,14 @@ class ClientPause(Definition):
         node = victims.resolve(arguments["victim"], system)
 
         async def heal() -> Effect:
+            channel = "harness" if system.env.simulated else options_of(system.target).probe_prefix
             try:  # PUBLISH is paused like a write, but changes no data
                 await system.target.ask(
-                    node, "PUBLISH", "harness", "probe", timeout_s=PAUSE_PROBE_TIMEOUT_S
+                    node, "PUBLISH", channel, "probe", timeout_s=PAUSE_PROBE_TIMEOUT_S
                 )
                 held = False
-            except EnvironmentFailed:
-                held = True
+            except EnvironmentFailed as e:
+                held = not isinstance(e.__cause__, rx.NoPermissionError)
             await system.target.ask(node, "CLIENT", "UNPAUSE")
             return Effect(held, {"node": node})
 

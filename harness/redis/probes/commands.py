@@ -22,11 +22,11 @@ import redis.exceptions as rx
 from harness.errors import UsageError
 from harness.redis.client import DEFINITE_CODES, ConnectFailed, RedisConnection, error_code
 from harness.redis.client.support import PING_ECHO, is_declared_definite
+from harness.redis.probes.permissions import KEY, Denials
 
 TIMEOUT_S: Final = 5.0
 SHORT_TIMEOUT_S: Final = 1.0  # after a first timeout, because a server may ignore many commands
 GET_ATTEMPTS, GET_PAUSE_S = 2, 0.2
-KEY: Final = "<key>"  # stands for a key that does not exist
 _ON_ONE_KEY: Final = (
     "GET", "MGET", "STRLEN", "EXISTS", "TYPE", "PTTL", "DEL", "UNLINK", "WATCH", "SMEMBERS", "LPOP",
     "ECHO", "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE",
@@ -69,11 +69,11 @@ _TRANSIENT_OR_DENIED: Final = re.compile(
     r"|permi|denied|auth",
     re.IGNORECASE,
 )
+_CONTAINERS: Final = ("CLUSTER", "CLIENT", "COMMAND", "CONFIG", "DEBUG")
 # A server that has these commands may still reject their probes, because of the absent key, the
 # subcommand or the fractional timeout. So only the error's wording shows that they are missing.
 _MAY_FAIL: Final = (
-    "RENAME", "RENAMENX", "COPY", "FCALL", "XACK", "XREADGROUP", "BLPOP", "CLUSTER", "CLIENT",
-    "COMMAND", "CONFIG", "DEBUG",
+    "RENAME", "RENAMENX", "COPY", "FCALL", "XACK", "XREADGROUP", "BLPOP", *_CONTAINERS,
 )  # fmt: skip
 _RETURN_OK: Final = frozenset({"MULTI", "WATCH", "UNWATCH", "SELECT", "RENAME"})
 _NO_REPLY: Final = object()  # the server closed the connection, or the reply timed out
@@ -86,14 +86,20 @@ class CommandProbe:
         connect: Returns a new, unopened connection to the node.
         key: The name of a key that does not exist.
         node: The node's name in error messages.
+        denials: Receives the permissions that the user lacks.
     """
 
     def __init__(
-        self, connect: Callable[[], RedisConnection], key: str, node: str = "the server"
+        self,
+        connect: Callable[[], RedisConnection],
+        key: str,
+        node: str = "the server",
+        denials: Denials | None = None,
     ) -> None:
         self._connect = connect
         self._key = key
         self._node = node
+        self._denials = denials or Denials()
         self._connection: RedisConnection | None = None
         self._timeout_s = TIMEOUT_S
         self._has_replied = False
@@ -137,6 +143,9 @@ class CommandProbe:
             if reply is _NO_REPLY or (is_serving and self._is_unexplained_error(name, reply)):
                 return True
         if isinstance(reply, Exception):
+            # An ACL may deny one subcommand and permit the others.
+            denied = " ".join(command[:2]) if name in _CONTAINERS else command[0]
+            self._denials.record(denied, reply)
             return _UNKNOWN.search(str(reply)) is not None
         if reply == "OK":
             self._returned_ok.add(name)

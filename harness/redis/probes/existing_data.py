@@ -13,8 +13,9 @@ import redis.exceptions as rx
 from harness.db import Persistence
 from harness.errors import EnvironmentFailed
 from harness.history.deployment import ProcessState
-from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
-from harness.redis.probes.existing_keys import ExistingKeys, collect_existing_keys
+from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
+from harness.redis.client.support import missing_on
+from harness.redis.probes.existing_keys import ExistingKeys, collect_existing_keys, scan_keys
 
 QUERY_TIMEOUT_S, SCAN_TIMEOUT_S, SAVE_TIMEOUT_S = 3.0, 20.0, 120.0
 POLL_S: Final = 0.05
@@ -25,7 +26,10 @@ AOF_PENDING: Final = ("aof_rewrite_in_progress", "aof_rewrite_scheduled", "aof_b
 class ExistingData:
     """Inspects running servers. `connect` returns an unopened connection that bypasses faults."""
 
-    def __init__(self, connect: Callable[[str], RedisConnection]) -> None:
+    def __init__(
+        self, connect: Callable[[str], RedisConnection], own_prefix: str = "harness:"
+    ) -> None:
+        self._own_prefix = own_prefix
         self._connect = connect
         self._first_keys: set[tuple[int, str]] | None = None
         self._first_primaries = 0
@@ -64,8 +68,13 @@ class ExistingData:
         total = 0
         for node in primaries:
             async with self._opened(node, QUERY_TIMEOUT_S) as connection:
-                info = str(await connection.call("INFO", "keyspace"))
-                total += sum(map(int, re.findall(r":keys=(\d+)", info)))
+                if "INFO" in missing_on(connection):
+                    total += replies.integer("DBSIZE", await connection.call("DBSIZE"), least=0)
+                    if is_first and not total:
+                        return None  # other databases may still have data to protect
+                else:
+                    info = str(await connection.call("INFO", "keyspace"))
+                    total += sum(map(int, re.findall(r":keys=(\d+)", info)))
         if is_first and total <= MAX_TRACKED_KEYS:
             with contextlib.suppress(EnvironmentFailed):  # an ACL may deny SCAN
                 self._first_keys = await self._list_keys(primaries)
@@ -75,9 +84,13 @@ class ExistingData:
         found: ExistingKeys = {}
         for node in primaries:
             async with self._opened(node, SCAN_TIMEOUT_S) as connection:
-                if not await collect_existing_keys(connection, found):
+                if "INFO" in missing_on(connection):
+                    await scan_keys(connection, found.setdefault(0, set()))
+                elif not await collect_existing_keys(connection, found):
                     return None
-        return {(db, key) for db in found for key in found[db] if not key.startswith("harness:")}
+        return {
+            (db, key) for db in found for key in found[db] if not key.startswith(self._own_prefix)
+        }
 
     async def persist(self, node: str) -> Persistence:
         """Write a node's data to the file that it loads at a restart."""

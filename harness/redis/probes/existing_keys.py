@@ -27,12 +27,16 @@ async def collect_existing_keys(connection: RedisConnection, to: ExistingKeys) -
     if sum(int(count) for _, count in key_counts) > MAX_EXISTING_KEYS:
         return False
     for database, _ in key_counts:
-        keys = to.setdefault(int(database), set())
         if database != "0":
             await connection.call("SELECT", database)
-        cursor = None
-        while cursor != "0":
-            reply = await connection.call("SCAN", cursor or "0", "COUNT", SCAN_COUNT)
-            cursor, names = replies.array("SCAN", reply, length=2)
-            keys.update(names)
+        await scan_keys(connection, to.setdefault(int(database), set()))
     return True
+
+
+async def scan_keys(connection: RedisConnection, to: set[str]) -> None:
+    """Add the keys of the selected database to the set `to`."""
+    cursor = None
+    while cursor != "0":
+        reply = await connection.call("SCAN", cursor or "0", "COUNT", SCAN_COUNT)
+        cursor, names = replies.array("SCAN", reply, length=2)
+        to.update(names)

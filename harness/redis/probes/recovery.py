@@ -33,11 +33,13 @@ async def await_write(
     shard: Shard,
     deadline: int,
     sent: Counter[str],
+    prefix: str = "harness:",
 ) -> None:
     """Wait until a shard's primary, or any node of a leaderless database, accepts a write.
 
     Args:
         sent: Incremented, by node, for each DEL that the probe sends.
+        prefix: The prefix of the key, without a hash tag if there are several shards.
 
     Raises:
         EnvironmentFailed: If `now()` passes the deadline.
@@ -50,7 +52,7 @@ async def await_write(
             return  # the shard's slots have migrated in the meantime
         node = next(any_node) if database.leaderless else current.primary
         if node is not None:
-            keys = (f"harness:recovered:{i}" for i in count())
+            keys = (f"{prefix}recovered:{i}" for i in count())
             key = next(key for key in keys if current.serves(slot_of(key)))
             connection = open_to(node)
             try:

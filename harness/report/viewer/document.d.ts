@@ -175,6 +175,7 @@ declare namespace data {
    *     overtime_s: How long the run may continue after `time_limit_s` if it has tested too little.
    *     dns_ttl_s: How long the application may cache the address of its endpoint, which is then a
    *         host name; None for an IP address.
+   *     key_prefix: The text before the run's unique prefix in the names of keys and channels.
    */
   interface Spec {
     target: string;
@@ -238,6 +239,8 @@ declare namespace data {
     fail_on: Array<string>;
     application_services: Array<string>;
     workload_options: Record<string, string>;
+    tls_key: string | null;
+    key_prefix: string | null;
   }
 
   /**
@@ -386,6 +389,7 @@ declare namespace data {
    *     min_lease_ms: The shortest TTL that the database grants for a lock.
    *     missing: The commands that the server lacks or that --without excludes, each with what was
    *         not checked as a result. Only the commands that the run could use are probed.
+   *     denied: The ACL rule that the user lacks, for each missing command that was only denied.
    *     answers_as: The product and version whose replies are expected; empty for `version`.
    *     stand_in: A notice that another product ran because the requested one is not installed.
    */
@@ -399,6 +403,7 @@ declare namespace data {
     min_lease_ms: number;
     missing: Record<string, Array<string>>;
     answers_as: string;
+    denied: Record<string, string>;
     stand_in: string;
   }
 
@@ -717,6 +722,7 @@ declare namespace data {
    *     operations: The number of successful operations, by kind.
    *     effects: How often each command or action that the workload declares had an effect.
    *     links: The number of links that blocked traffic, by kind: `nodes`, `clients` or `bus`.
+   *     leaderless: No node was seen as a primary, so an empty `failovers` is not a finding.
    */
   interface Scope {
     operations: Record<string, number>;
@@ -725,6 +731,7 @@ declare namespace data {
     links: Record<string, number> | null;
     faults: Record<string, FaultCoverage>;
     failovers: Array<FailoverRecord> | null;
+    leaderless: boolean;
   }
 
   /**

@@ -154,7 +154,7 @@ def build(
     return RunParts(
         spec=spec, env=env, target=target, workload=workload, system=system, plan=full_plan,
         faults=faults, concern=resolved.concern,
-        prefix=key_prefix(env, folder), protocol=resolved.protocol,
+        prefix=key_prefix(env, folder, spec.key_prefix), protocol=resolved.protocol,
         worker=_worker_type(resolved, env, folder),
     )  # fmt: skip
 
@@ -231,6 +231,7 @@ def _driver_factory(
 def _create_database(resolved: Resolved, env: Environment, folder: Path) -> Database:
     """Create the database of a run. Raises `UsageError` for options that it does not support."""
     spec = resolved.spec
+    prefix = key_prefix(env, folder, spec.key_prefix)
     target = resolved.target(
         env,
         TargetOptions(
@@ -240,6 +241,7 @@ def _create_database(resolved: Resolved, env: Environment, folder: Path) -> Data
             given=_given_addresses(spec),
             description=spec.database,
             new_driver=_driver_factory(resolved, env, folder),
+            probe_prefix=TargetOptions.probe_prefix if isinstance(env, CanStart) else prefix,
         ),
     )
     rules.check_target(spec, target)
@@ -284,7 +286,7 @@ def _create_workload(
     fault_free: bool,
 ) -> Workload:
     return make_workload(
-        spec, env.nodes, target.describe(), key_prefix(env, folder),
+        spec, env.nodes, target.describe(), key_prefix(env, folder, spec.key_prefix),
         promises=target.features.promises, owned=isinstance(env, CanStart),
         replicas_of=partial(_replica_count, target), kind=kind, moving=moving, protocol=protocol,
         leaderless=routing_of(spec, target) == "any", fault_free=fault_free,
@@ -355,6 +357,6 @@ def _replica_count(target: Database, keys: Sequence[str]) -> int:
     return 0 if shard is None else len(shard.nodes) - 1
 
 
-def key_prefix(env: Environment, folder: Path) -> str:
+def key_prefix(env: Environment, folder: Path, user_prefix: str | None = None) -> str:
     """Return the prefix of every key. On existing servers it is unique to this run."""
-    return "h:" if isinstance(env, CanStart) else f"harness:{folder.name}:"
+    return "h:" if isinstance(env, CanStart) else f"{user_prefix or ''}harness:{folder.name}:"

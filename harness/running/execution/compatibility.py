@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 from typing import Protocol
 
@@ -12,7 +12,7 @@ from harness.errors import ChoiceRefused, UsageError
 from harness.history.record import TargetInfo
 from harness.history.sentences import join_with_and
 from harness.running.context import RunContext
-from harness.spec import ALL
+from harness.spec import ALL, APPLICATION
 from harness.workloads.base import Workload
 
 
@@ -23,6 +23,15 @@ class ServerCompatibility(Protocol):
         self, workloads: Sequence[Workload], faults: Collection[str], prefix: str, answers_as: str
     ) -> None:
         """Find the missing commands of these workloads and faults, and adapt the workloads."""
+        ...
+
+    @property
+    def denied_commands(self) -> Mapping[str, str]:
+        """The permission that each missing command needs, if the server has only denied it."""
+        ...
+
+    def require_key_access(self, workload: Workload) -> None:
+        """Raise `UsageError` if the user may not access the keys of a probed workload."""
         ...
 
     def describe(self, info: TargetInfo) -> TargetInfo:
@@ -60,8 +69,10 @@ async def fit_to_servers(run: RunContext) -> None:
     if servers is None:
         return
     await servers.probe([run.workload], plan.kinds, run.parts.prefix, spec.answers_as or "")
+    if spec.workload != APPLICATION:  # an application chooses its own keys
+        servers.require_key_access(run.workload)
     if commands := servers.missing_for(run.workload):
-        why = describe_need(commands, spec.without)
+        why = describe_need(commands, spec.without, servers.denied_commands)
         raise ChoiceRefused(
             f"--workload {spec.workload} {why}; choose another workload",
             f"workload={spec.workload}",
@@ -70,7 +81,9 @@ async def fit_to_servers(run: RunContext) -> None:
     if not impossible:
         return
     if spec.nemesis != ALL or impossible == plan.kinds:
-        why = describe_need(servers.missing_for(impossible[0]), spec.without)
+        why = describe_need(
+            servers.missing_for(impossible[0]), spec.without, servers.denied_commands
+        )
         raise ChoiceRefused(
             f"the fault {impossible[0]} {why}; choose other faults with --nemesis",
             f"fault={impossible[0]}",
@@ -82,8 +95,13 @@ async def fit_to_servers(run: RunContext) -> None:
     )
 
 
-def describe_need(commands: Sequence[str], excluded: Collection[str]) -> str:
+def describe_need(
+    commands: Sequence[str], excluded: Collection[str], denied: Mapping[str, str] | None = None
+) -> str:
     """Return a phrase such as `needs EVAL, which the server does not support`."""
+    if denied and (forbidden := [name for name in commands if name in denied]):
+        rules = " ".join(dict.fromkeys(denied[name] for name in forbidden))
+        return f"needs {join_with_and(forbidden)}, for which the ACL user lacks {rules}"
     if rejected := [name for name in commands if name not in excluded]:
         return f"needs {join_with_and(rejected)}, which the server does not support"
     return f"needs {join_with_and(commands)}, which --without excludes"

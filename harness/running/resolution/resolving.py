@@ -174,7 +174,7 @@ def _credentials(spec: Spec, password: str | None) -> Credentials:
     rules.check_tls_files(spec)
     return Credentials(
         username=spec.username, password=password, tls=spec.tls, tls_ca=spec.tls_ca,
-        tls_cert=spec.tls_cert, sentinel_username=spec.sentinel_user,
+        tls_cert=spec.tls_cert, tls_key=spec.tls_key, sentinel_username=spec.sentinel_user,
         sentinel_password=os.environ.get(SENTINEL_PASSWORD_VARIABLE) or None,
     )  # fmt: skip
 

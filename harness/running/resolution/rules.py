@@ -65,17 +65,27 @@ def check_timeout(spec: Spec, concern: WriteConcern | None) -> None:
 
 
 def check_tls_files(spec: Spec) -> None:
-    needs = {"tls_ca": "PEM certificates", "tls_cert": "a PEM certificate and its private key"}
-    for name, what in needs.items():
-        file = getattr(spec, name)
-        if file is None:
-            continue
-        if not Path(file).is_file():
+    if spec.tls_key is not None and spec.tls_cert is None:
+        raise UsageError("--tls-key requires the key's certificate: pass it with --tls-cert")
+    for name in ("tls_ca", "tls_cert", "tls_key"):
+        if (file := getattr(spec, name)) is not None and not Path(file).is_file():
             raise UsageError(f"--{FLAGS[name]} {file}: file not found")
-        try:
-            Credentials(**{name: file}).context()
-        except OSError as e:
-            raise UsageError(f"--{FLAGS[name]} {file}: the file must contain {what}") from e
+    if spec.tls_ca is not None and not _is_loadable(Credentials(tls_ca=spec.tls_ca)):
+        raise UsageError(f"--tls-ca {spec.tls_ca}: the file must contain PEM certificates")
+    cert, key = spec.tls_cert, spec.tls_key
+    if cert is not None and not _is_loadable(Credentials(tls_cert=cert, tls_key=key)):
+        problem = "expected a PEM certificate and its private key, without a passphrase"
+        if key is None:
+            raise UsageError(f"--tls-cert {cert}: {problem}; pass a separate key with --tls-key")
+        raise UsageError(f"--tls-cert {cert} and --tls-key {key}: {problem}")
+
+
+def _is_loadable(credentials: Credentials) -> bool:
+    try:
+        credentials.context()
+    except OSError:
+        return False
+    return True
 
 
 def check_workload(spec: Spec, workload: Workload, target: Database) -> None:
@@ -95,6 +105,11 @@ def check_target(spec: Spec, target: Database) -> None:
         raise UsageError(
             f"--clients cannot be used with target {spec.target}, whose clients discover the "
             "primary by querying the servers"
+        )
+    if spec.key_prefix and not target.protocol:
+        raise UsageError(
+            "--key-prefix applies only to servers that speak the Redis protocol, not to target "
+            f"{spec.target}; remove it"
         )
 
 
@@ -117,6 +132,7 @@ def _reject_login_options(spec: Spec, *, creates_user: bool) -> None:
         "--sentinel-user": spec.sentinel_user,
         "--tls-ca": spec.tls_ca,
         "--tls-cert": spec.tls_cert,
+        "--key-prefix": spec.key_prefix,
     }
     for flag, value in login_flags.items():
         if value:

@@ -205,8 +205,8 @@ def test_the_error_for_a_missing_certificate_names_the_option_to_pass(
             message = run_expecting_error("--tls-ca", ca, "--tls-cert", ca, code=254)
             assert (
                 message
-                == f"harness: --tls-cert {ca}: the file must contain a PEM certificate and its "
-                "private key\n"
+                == f"harness: --tls-cert {ca}: expected a PEM certificate and its private key, "
+                "without a passphrase; pass a separate key with --tls-key\n"
             )
         finally:
             client.config_set("tls-auth-clients", "no")
