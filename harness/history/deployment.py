@@ -31,18 +31,29 @@ class DeploymentState(msgspec.Struct, frozen=True, kw_only=True):
     keys: int | None = None
 
 
+class Repair(msgspec.Struct, frozen=True, kw_only=True):
+    """A change that the run could not undo safely, and the shell commands that undo it."""
+
+    text: str
+    commands: list[str]
+
+
 class DeploymentComparison(msgspec.Struct, frozen=True, kw_only=True):
     """How a run with faults changed servers that the harness did not start.
 
     Attributes:
         changes: A description of each difference.
         at_risk: The warning that faults could erase existing data, if any.
+        repair: What the user must do to restore the original roles, if anything.
+        refused_faults: The faults of the run that the servers do not seem to permit.
     """
 
     before: DeploymentState
     after: DeploymentState
     changes: list[str]
     at_risk: str | None = None
+    repair: Repair | None = None
+    refused_faults: list[str] = []
 
     @property
     def warnings(self) -> list[str]:

@@ -259,6 +259,7 @@ class Outputs:
                 echo(f"  known     {note}")
         if new_failure and not (self.form == "text" and screen.is_terminal()):
             echo(f"  not known {outcome.headline}")
+        _print_repair(results)
 
     def interrupted(self, folder: Run) -> Interrupted:
         """Print the verdict of an interrupted run, if it has one, and return the error to raise.
@@ -280,6 +281,7 @@ class Outputs:
             with contextlib.suppress(HarnessError):
                 results, record = folder.read_results(), folder.read_record()
                 print_verdict(results, folder, record, remarks=earlier, interrupted=True)
+                _print_repair(results)
                 self.explained_interruption = screen.is_terminal()
         return Interrupted(
             f"interrupted; the report of the partial run is {display_path(folder.report)}"
@@ -400,6 +402,14 @@ def _application_findings(results: Results) -> list[str]:
         if check.of_application and check.valid is not True and guide_of(check)
     ]
     return failed + (results.application.possible if results.application else [])
+
+
+def _print_repair(results: Results) -> None:
+    """Print the commands that restore a deployment, one per line so that they can be pasted."""
+    if repair := results.deployment and results.deployment.repair:
+        echo(f"repair  {repair.text}")
+        for command in repair.commands:
+            echo(f"{'':8}{command}")
 
 
 def _json_summary(
