@@ -67,6 +67,7 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
     answered = {p.outcome.node: None for p in succeeded.examples() if p.outcome.node is not None}
     operations.update(omitted_operations(recorded))
     effects = _FaultEffects(recorded, nodes)
+    terms = primary_terms(recorded)
     return Scope(
         operations=dict(sorted(operations.items())),
         effects=(
@@ -76,6 +77,7 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
         links=effects.links(),
         faults=effects.by_fault(),
         failovers=_failover_records(recorded, workload),
+        leaderless=bool(terms) and not any(terms.values()),
     )
 
 
@@ -264,7 +266,7 @@ def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[Failo
     """Return the failovers by time; None if the history does not record the primaries."""
     found = failovers(recorded, workload.reads)
     if not found:
-        return [] if any(primary_terms(recorded).values()) else None
+        return [] if primary_terms(recorded) else None
     table, by_keys = recorded.primary_table, aspect_of(workload.keys_of)
     writes = WriteTimes(table, workload.reads)
     names_keys = any(workload.keys_of(p.invoke) for p in table.examples(by_keys))

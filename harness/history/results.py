@@ -89,6 +89,7 @@ class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
         operations: The number of successful operations, by kind.
         effects: How often each command or action that the workload declares had an effect.
         links: The number of links that blocked traffic, by kind: `nodes`, `clients` or `bus`.
+        leaderless: No node was seen as a primary, so an empty `failovers` is not a finding.
     """
 
     operations: dict[str, int]
@@ -97,6 +98,7 @@ class Scope(msgspec.Struct, kw_only=True, omit_defaults=True):
     links: dict[str, int] | None = None
     faults: dict[str, FaultCoverage]
     failovers: list[FailoverRecord] | None = None
+    leaderless: bool = False
 
 
 class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):

@@ -100,7 +100,7 @@ def _rows(results: Results) -> Iterator[PrincipalResult]:
         yield PrincipalResult(label=application.subject.capitalize(), text=application.result)
     yield from results.principal
     yield from results.measurements
-    if results.tested is not None and results.tested.failovers is not None:
+    if results.tested and results.tested.failovers is not None and not results.tested.leaderless:
         yield PrincipalResult(label="Failovers", text=str(len(results.tested.failovers)))
 
 

@@ -90,5 +90,5 @@ def _describe_failovers(tested: Scope, results: Results | None) -> Iterator[str]
         exposed = f"at least {writes}" if at_risk else "no known acknowledged write"
         outcome = ", and no loss was found" if at_risk and no_loss else ""
         yield f"{format_count(count, 'failover')} put {exposed} at risk of loss{outcome}"
-    elif tested.failovers is not None and tested.faults:
+    elif tested.failovers is not None and tested.faults and not tested.leaderless:
         yield "no failover occurred"

@@ -246,9 +246,9 @@ def test_a_loss_limit_is_suggested_with_a_workload_that_supports_it() -> None:
     assert "--nemesis" not in record.command
 
 
-@pytest.mark.parametrize(("primary", "failovers"), [("n1", []), (None, None)])
-def test_failovers_are_unknown_without_a_leader(primary: str | None, failovers) -> None:
+@pytest.mark.parametrize("primary", ["n1", None])
+def test_failovers_are_listed_even_without_a_leader(primary: str | None) -> None:
     record = record_of("--nemesis kill")
     seen = events.operations(events.Primaries(changes=[(0, "s1", primary)]), None, 0, 0)
     scope = scope_of(Recorded(History([*seen]), record), workload_of(record), record.nodes)
-    assert scope.failovers == failovers
+    assert (scope.failovers, scope.leaderless) == ([], primary is None)

@@ -32,6 +32,7 @@ RELEASES = {
     "8f14c01": "2452d4bde74f",
     "c9740fa9": "8338e1cabcc9",
     "f63831ef": "ba8d60ec540b",
+    "eff13469": "3a9982bf6a09",
 }
 
 

@@ -9,6 +9,7 @@ the archive unchanged.
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import tarfile
@@ -44,6 +45,7 @@ WORKLOADS = {
     "8f14c01": SECOND_RELEASE_WORKLOADS,
     "c9740fa9": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues"),
     "f63831ef": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues"),
+    "eff13469": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
 }
 # These releases have a fault-free sample of every workload. Later ones write the same format.
 FIRST_OF_A_FORMAT = ("d120ed1", "8f14c01")
@@ -55,6 +57,11 @@ REAL_RUNS = {
         ("--target", "sentinel", "--workload", "set", "--nemesis", "kill", "--time-limit", "10"),
         ("--target", "etcd", "--nemesis", "kill", "--time-limit", "6"),
         ("--target", "postgres", "--workload", "list-append", "--time-limit", "3"),
+    ),
+    "eff13469": (
+        ("--target", "sentinel", "--workload", "set", "--nemesis", "kill", "--time-limit", "10"),
+        ("--target", "etcd", "--nemesis", "compact,kill", "--time-limit", "6"),
+        ("--target", "paxos:Paxos", "--nemesis", "kill", "--time-limit", "4"),  # leaderless
     ),
 }
 SMALL_RUN_OPTIONS = ("--rate", "60", "--concurrency", "4", "--seed", "1")
@@ -99,9 +106,12 @@ def sample_run_arguments(commit: str) -> list[tuple[str, ...]]:
     ]  # fmt: skip
 
 
-def execute(folder: Path, *command: str) -> None:
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+def execute(folder: Path, *command: str) -> int:
+    """Run a command that can import the example extensions, and return its exit code."""
+    env = os.environ | {"PYTHONPATH": str(Path(__file__).parents[1] / "extensions")}
+    done = subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, check=False)
     print(done.returncode, *command[1:], (done.stdout or done.stderr).partition("\n")[0])
+    return done.returncode
 
 
 def write_archive(archive: Path, root: Path, files: Iterable[Path]) -> None:

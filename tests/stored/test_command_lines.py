@@ -13,7 +13,13 @@ import pytest
 from harness.spec import Spec
 from tests.stored.command_lines import resolve_command_line, write_files
 
-COMMAND_LINE_COUNTS = {"d120ed1": 20, "8f14c01": 70, "c9740fa9": 126, "f63831ef": 139}
+COMMAND_LINE_COUNTS = {
+    "d120ed1": 20,
+    "8f14c01": 70,
+    "c9740fa9": 126,
+    "f63831ef": 139,
+    "eff13469": 162,
+}
 SWARM = "run --target memorydb --env simulated --workload transactions --nemesis all --seed 7"
 
 

@@ -23,6 +23,8 @@ from harness.history.events import FaultBegan
 from harness.history.files import encode, read_history
 from harness.history.record import Plan, Results
 from harness.history.recorded import Recorded
+from harness.report.advice import next_step
+from harness.report.scope import lines
 from harness.results import Run
 from harness.results.listing import entries
 from harness.running.building.assembly import assemble
@@ -72,8 +74,11 @@ def recheck_and_compare_verdicts(
 ) -> Results:
     """Recheck and report a run. Assert that only the verdicts in `corrections` change."""
     before, changed = run.read_results(), {name: v for name, (v, _) in (corrections or {}).items()}
-    fields = set(json_key_paths("", json.loads(run.results.read_text())["claims"]))
+    stored = json.loads(run.results.read_text())
+    fields = set(json_key_paths("", stored["claims"]))
     rechecked = pipeline.recheck_run(run)
+    tested = msgspec.to_builtins(rechecked.results.tested)
+    assert tested.keys() >= (stored.get("tested") or {}).keys(), "released fields of `tested`"
     claims = msgspec.to_builtins(rechecked.results.claims)
     # Earlier releases reported the wait for a dropped request as an outage. If that was a run's
     # only outage, the list of windows is now empty, and its items' fields are absent.
@@ -139,6 +144,15 @@ def test_run_killed_at_any_moment_can_be_checked(samples: Path, tmp_path: Path) 
             run.history.write_bytes(written[:end])
             valid = pipeline.recheck_run(run).results.valid
             assert valid == UNKNOWN or (valid is whole.valid is False), (name, end)
+
+
+@pytest.mark.slow
+def test_a_leaderless_run_lists_failovers_only_in_json(samples: Path) -> None:
+    checked = pipeline.recheck_run(Run(next(samples.glob("eff13469/*[pP]axos*/*Z"))))
+    results = checked.results
+    assert msgspec.to_builtins(results)["tested"]["failovers"] == []
+    shown = [results.headline, *lines(results.tested, results), next_step(checked.record, results)]
+    assert "failover" not in str(shown).lower()
 
 
 def test_there_are_samples_of_each_release_with_each_verdict(samples: Path) -> None:

@@ -28,6 +28,7 @@ import inspect
 import io
 import json
 import re
+import sys
 import tempfile
 import tomllib
 import warnings
@@ -68,6 +69,16 @@ TYPED_JSON = {
     "up --json": "harness.testing.controller.Status",
     "fault --json": "harness.testing.controller.ActiveFault",
     "heal --json": "harness.testing.controller.HealedFault",
+}
+# A struct can declare a field and still omit it from the output of some runs, so the real output
+# of each of these kinds of run is listed. The values are options of `harness run`.
+SIMULATED = "--env simulated --target redis-model"
+KINDS_OF_RUN = {
+    "a leaderless database": "--target paxos:Paxos",
+    "a single node": f"{SIMULATED} --nodes 1",
+    "several shards": "--env simulated --target memorydb --option shards=2 --nodes 4",
+    "an invalid run": f"{SIMULATED} --workload set --bug commands-lost-by-replicas",
+    "an unknown run": f"{SIMULATED} --require-ok 10000",
 }
 IMPOSSIBLE_READ = """
 {:process 0, :type :invoke, :f :write, :value 1}
@@ -404,9 +415,14 @@ def output_fields() -> Iterator[str]:
         return text.getvalue()
 
     with tempfile.TemporaryDirectory() as folder:
-        run = ("run", "--env", "simulated", "--target", "redis-model", "--time-limit", "1",
-               "--rate", "50", "--seed", "1", "--results", folder)  # fmt: skip
-        yield from json_key_paths("run --json", json.loads(output(*run, "--json")))
+        run = ("run", "--json", "--time-limit", "1", "--rate", "50", "--seed", "1",
+               "--results", folder)  # fmt: skip
+        yield from json_key_paths("run --json", json.loads(output(*run, *SIMULATED.split())))
+        for kind, options in KINDS_OF_RUN.items():
+            with mock.patch.object(sys, "path", [*sys.path, str(ROOT / "tests" / "extensions")]):
+                printed = json.loads(output(*run, *options.split()))
+            paths = json_key_paths(f"run --json of {kind}", printed)
+            yield from (path for path in paths if path.count(".") <= 2)  # deeper keys are data
         history = Path(folder, "history.edn")
         history.write_text(IMPOSSIBLE_READ)
         check = ("check", str(history), "--model", "register")
