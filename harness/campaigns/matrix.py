@@ -201,12 +201,16 @@ def read_state(folder: Path) -> MatrixState:
 
 
 def run_matrix(
-    state: MatrixState, folder: Path, executor: Executor, on_start: Callable[[int], None]
+    state: MatrixState,
+    folder: Path,
+    executor: Executor,
+    on_start: Callable[[int], None],
+    on_stderr: Callable[[str], None] | None = None,
 ) -> Iterator[tuple[int, CellResult]]:
     """Execute the matrix's runs that have no verdict yet, and yield each index and result.
 
     A result is stored before it is yielded. `on_start` receives the index of a run in `state.cells`
-    when that run starts.
+    when that run starts. `on_stderr` receives the stderr lines of local runs, in their threads.
     """
     cells, completed = state.cells, state.completed(folder)
     STATE.write(folder, state)
@@ -220,7 +224,7 @@ def run_matrix(
     if executor.is_remote:
         jobs = (Job(i, partial(collect_files, _run_cell, cell)) for i, cell in enumerate(cells))
     else:
-        jobs = (Job(i, partial(_run_cell, cell, folder)) for i, cell in enumerate(cells))
+        jobs = (Job(i, partial(_run_cell, cell, folder, on_stderr)) for i, cell in enumerate(cells))
     for index, future in execute(jobs, executor, completed=completed, on_start=on_start):
         result = _receive_remote_result(future, folder) if executor.is_remote else future.result()
         if result.path is None:
@@ -232,10 +236,13 @@ def run_matrix(
         yield index, result
 
 
-def _run_cell(cell: Cell, folder: Path) -> CellResult:
+def _run_cell(
+    cell: Cell, folder: Path, on_stderr: Callable[[str], None] | None = None
+) -> CellResult:
     """Execute one run of the matrix as a `harness run` process, and return how it ended."""
     # Keep the child from writing a GitHub Actions job summary: the matrix writes one for all runs.
-    code, stdout, stderr = run_process(cell.argv(folder), {**os.environ, "GITHUB_STEP_SUMMARY": ""})
+    env = {**os.environ, "GITHUB_STEP_SUMMARY": ""}
+    code, stdout, stderr = run_process(cell.argv(folder), env, on_stderr)
     try:
         report = Path(json.loads(stdout)["report"])
     except (ValueError, KeyError):

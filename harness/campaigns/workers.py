@@ -169,15 +169,25 @@ def _register_interrupt(interrupt: Callable[[], None]) -> Iterator[None]:
         _interrupt_callbacks.discard(interrupt)
 
 
-def run_process(argv: Sequence[str], env: Mapping[str, str]) -> tuple[int, str, str]:
-    """Run a command once, and return its exit code, stdout and stderr."""
-    process = subprocess.Popen(
-        argv, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True,
-        env=env,
-    )  # fmt: skip
-    with _register_interrupt(lambda: process.send_signal(signal.SIGINT)):
-        stdout, stderr = process.communicate()
-    return process.returncode, stdout, stderr
+def run_process(
+    argv: Sequence[str], env: Mapping[str, str], on_stderr: Callable[[str], None] | None = None
+) -> tuple[int, str, str]:
+    """Run a command once, and return its exit code, stdout and stderr.
+
+    `on_stderr` receives each line of stderr as soon as it is written.
+    """
+    lines = []
+    with tempfile.TemporaryFile("w+") as stdout:  # a pipe could fill up while stderr is read
+        process = subprocess.Popen(
+            argv, stdout=stdout, stderr=subprocess.PIPE, text=True, start_new_session=True, env=env
+        )
+        with _register_interrupt(lambda: process.send_signal(signal.SIGINT)), process:
+            for line in process.stderr or ():
+                lines.append(line)
+                if on_stderr is not None:
+                    on_stderr(line)
+        stdout.seek(0)
+        return process.returncode, stdout.read(), "".join(lines)
 
 
 def isolated(function: Callable[..., T], *args: Any) -> T:

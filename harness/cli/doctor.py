@@ -148,11 +148,13 @@ def _check_netns() -> str:
 
 
 def _check_docker() -> str:
+    from harness.environments.docker.context import engine_to_attach
     from harness.environments.docker.engine import connect, require_tools
 
-    version = connect().version()["Version"]
+    engine = engine_to_attach()
+    version = connect(engine).version()["Version"]
     require_tools()
-    return f"engine {version}"
+    return f"engine {version} at {engine}"
 
 
 def _check_ssh() -> str:

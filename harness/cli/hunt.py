@@ -163,7 +163,9 @@ def _run_hunt(
 ) -> HuntState:
     """Confirm any risk to existing data, start the workers, and hunt."""
     spec = state.asked.spec
-    if attaches(load(ENVIRONMENTS, spec.environment)):
+    environment = load(ENVIRONMENTS, spec.environment)
+    # Remote workers start their servers at their own destinations.
+    if attaches(environment) or (scheduler is None and hasattr(environment, "destination")):
         any_fault = "nemesis" not in state.asked.fixed
         confirm_risk_to_data(spec, os.environ.get(PASSWORD_ENV_VAR), any_fault=any_fault)
     if at_once is None and (spec.addresses is not None or spec.place.given() or spec.first_port):

@@ -29,6 +29,7 @@ from harness.report.comparison import Comparison, comparisons
 from harness.report.overview import group_failures, table, write_overview
 from harness.results import Run, plan_run
 from harness.results.listing import Entry, entries
+from harness.running.events import DESTINATION_PREFIX
 from harness.verdicts import worst_code
 
 # Options of `harness run` that `harness matrix` sets itself. They are rejected after `--`.
@@ -232,7 +233,16 @@ def _run_remaining_cells(
     def progress() -> str:
         return f"{len(codes)} of {format_count(len(cells), 'run')} finished"
 
-    results = run_matrix(state, folder, executor, lambda index: outputs.mark_started(first + index))
+    destinations: set[str] = set()
+
+    def show_destination(text: str) -> None:
+        if text.startswith(DESTINATION_PREFIX) and text not in destinations:
+            destinations.add(text)
+            line(text)
+
+    results = run_matrix(
+        state, folder, executor, lambda index: outputs.mark_started(first + index), show_destination
+    )
     try:
         with LiveLine(quiet=not _uses_terminal_layout(outputs)) as line:
             line(progress())

@@ -52,6 +52,10 @@ class ExternalEnvironment(RealTimeEnvironment):
     def client_network(self) -> ProxyControl:
         return self.proxy
 
+    @property
+    def destination(self) -> str:
+        return "servers " + ", ".join(map(format_server_address, self._addresses.values()))
+
     def _listen_address(self, process: str, port: str) -> Address:
         return (self._auxiliary if process in self._auxiliary else self._addresses)[process]
 

@@ -157,6 +157,10 @@ class Exit:
 class Environment(Protocol):
     """Runs the nodes under test, and provides their addresses, states and logs.
 
+    An environment may also have the attribute `destination`: one line without secrets that names
+    the resolved engine, cluster or hosts. It is printed before the first fault, and may be read
+    before `open`.
+
     Attributes:
         simulated: Whether time, network and disks are simulated, and processes are coroutines that
             take a `Host`.

@@ -20,7 +20,14 @@ from harness.nemesis.nemesis import ELECTION_WAIT_S, Nemesis
 from harness.results import Run
 from harness.running.building.assembly import RunParts
 from harness.running.building.follow_ups import follow_ups
-from harness.running.events import Event, EventBroadcaster, Listener, Message, PhaseBegan
+from harness.running.events import (
+    DESTINATION_PREFIX,
+    Event,
+    EventBroadcaster,
+    Listener,
+    Message,
+    PhaseBegan,
+)
 from harness.running.execution.clients import WorkerFactory
 from harness.running.execution.primaries import PrimaryTracker
 from harness.running.execution.stall_meter import StallMeter
@@ -90,6 +97,11 @@ class RunContext:
     def tell(self, text: str) -> None:
         """Show a message to the user immediately."""
         self.emit(Message(text))
+
+    def show_destination(self) -> None:
+        """Show where faults will be injected, if the environment has a `destination`."""
+        if destination := getattr(self.env, "destination", ""):
+            self.tell(f"{DESTINATION_PREFIX}{destination}")
 
     # --- the history
 

@@ -9,6 +9,8 @@ from harness.history.operations import Op
 from harness.inputs import user_errors as users_code
 from harness.printing import echo
 
+DESTINATION_PREFIX = "destination: "  # a matrix finds this message in the output of its runs
+
 
 @dataclass(frozen=True, slots=True)
 class PhaseBegan:

@@ -303,6 +303,7 @@ async def _start_and_serve(
         await unrecorded.configure_proxy(run)
         await run.env.open()
         await run.target.start()
+        run.show_destination()
         await preserve_deployment(run, possible_faults(run))
         server = _FixtureServer(controller)
     except Exception as e:

@@ -59,7 +59,8 @@ def test_sentinels_of_two_primaries_are_refused(monkeypatch):
 
 @pytest.mark.parametrize(("failed", "code"), [([], None), (["container a: gone", "b"], 1)])
 def test_failure_to_restore_a_container_is_reported(monkeypatch, failed, code):
-    monkeypatch.setattr(clean, "connect", lambda: "the engine")
+    monkeypatch.setattr(clean, "connect", lambda engine: "the engine")
+    monkeypatch.setenv("DOCKER_HOST", "unix:///unused.sock")
     calls = []
     monkeypatch.setattr(clean, "restore", lambda *given: calls.append(given) or failed)
     monkeypatch.setattr(clean.sys, "argv", ["clean", "restore", "table", json.dumps({"a": {}})])

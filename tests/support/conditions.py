@@ -11,10 +11,10 @@ from pathlib import Path
 
 TIMEOUT_S = 60.0  # only a failing test waits this long
 # Matches the progress lines that a run prints to stderr every 10 s. On a busy machine they can
-# appear in any phase.
+# appear in any phase. Also matches the line that names the destination.
 PROGRESS = re.compile(
     r"(starting|connecting|healing:|reading|comparing|checking|judging|writing) "
-    r"|running |.* ops/s "
+    r"|destination: |running |.* ops/s "
 )
 
 

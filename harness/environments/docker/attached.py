@@ -28,6 +28,7 @@ from harness.environments.docker.containers import (
     service_of,
     why_ephemeral,
 )
+from harness.environments.docker.context import engine_to_attach
 from harness.environments.docker.engine import (
     ExitWatcher,
     clean_command,
@@ -80,8 +81,9 @@ class AttachedContainers(ContainerEnvironment):
 
     def _discover(self, labels: list[str]) -> None:
         """Discover the nodes, monitors and other containers. Raises `UsageError`."""
+        self.engine = engine_to_attach()
         require_tools()
-        self._client = connect()
+        self._client = connect(self.engine)
         containers = containers_with_labels(self._client, labels)
         found = identify_containers(containers, self.given)
         self._keeper = AddressKeeper(self._client, {c.id: networks_of(c) for c in containers})
@@ -98,6 +100,11 @@ class AttachedContainers(ContainerEnvironment):
         self._other_containers = {service_of(c): c for c in containers if c not in used} | monitors
         self._ports = {name: each.port for name, each in {**servers, **found.monitors}.items()}
         self._addresses = {node: self._ip_addresses(node)[0] for node in self.nodes}
+
+    @property
+    def destination(self) -> str:
+        names = ", ".join(container.name for container in self._containers.values())
+        return f"Docker engine {self.engine}, containers {names}"
 
     def adopt(self, process: str) -> None:
         if self._only_listed:
@@ -150,7 +157,7 @@ class AttachedContainers(ContainerEnvironment):
         self._started_at_unix_s = int(time.clock_gettime(time.CLOCK_REALTIME))
         state = {c.id: networks_of(c) for c in self._containers.values()}
         others = {key: each for key, each in self._keeper.original.items() if key not in state}
-        clean = clean_command("restore", TABLE, json.dumps(state), json.dumps(others))
+        clean = clean_command(self.engine, "restore", TABLE, json.dumps(state), json.dumps(others))
         await self.guard.register("containers", clean)
         await self.network.detect_delay_support(LocalShell(*root_prefix()), sys.executable)
         for node in self.processes if self._preloads else ():

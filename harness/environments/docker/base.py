@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from typing import Any
 
+from harness.environments.docker.context import EngineChoice
 from harness.environments.docker.engine import ExitWatcher, in_thread, shell_of, state_of
 from harness.environments.network.firewall import Endpoint, table_name
 from harness.environments.network.kernel import Location
@@ -23,6 +24,7 @@ class ContainerEnvironment(OnRealNetwork, Preloading):
     """An environment with one container for each process."""
 
     name: str
+    engine: EngineChoice  # resolved once, because the user may switch contexts during the run
     _exit_watcher: ExitWatcher
 
     def __init__(self, options: EnvironmentOptions) -> None:

@@ -19,6 +19,7 @@ from typing import Any
 
 from harness.environments.docker.addresses import AddressKeeper, NetworkState
 from harness.environments.docker.containers import networks_of
+from harness.environments.docker.context import engine_to_attach
 from harness.environments.docker.engine import OWNER_LABEL, RUN_LABEL, connect, owner_id
 from harness.environments.guard import live_journal_text
 from harness.environments.network.shaping import stop_script
@@ -107,10 +108,10 @@ def _restore_container(keeper: AddressKeeper, container: Any, table: str) -> Non
 
 def main() -> None:
     action, *arguments = sys.argv[1:]
-    client = connect()
     if action == "remove":
-        remove_run(client, arguments[0])
+        remove_run(connect(), arguments[0])
         return
+    client = connect(engine_to_attach())
     failed = restore(client, arguments[0], *map(json.loads, arguments[1:]))
     if failed:
         sys.exit("; ".join(failed))

@@ -12,6 +12,7 @@ import threading
 from collections.abc import Callable, Iterable
 from typing import Any, TypeVar
 
+from harness.environments.docker.context import EngineChoice, current_engine
 from harness.environments.guard import journal_directory
 from harness.environments.shell import LocalShell, NamespaceGone, require_programs, root_prefix
 from harness.errors import EnvironmentFailed, UsageError
@@ -40,24 +41,30 @@ def owner_id() -> str:
     return f"{platform.node()}:{journal_directory()}"
 
 
-def clean_command(*arguments: str, module: str = CLEAN_MODULE) -> list[str]:
+def _variables_for(engine: EngineChoice) -> dict[str, str]:
+    """Return all environment variables that select an engine. An empty value means unset."""
+    tls = {name: os.environ.get(name, "") for name in ("DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH")}
+    return {"DOCKER_HOST": engine.address, **tls}
+
+
+def clean_command(engine: EngineChoice, *arguments: str, module: str = CLEAN_MODULE) -> list[str]:
     """Return the command that cleans up after a run.
 
     The command includes the engine's address, because a later run that executes it may be
     configured for another engine.
     """
-    names = ("DOCKER_HOST", "DOCKER_TLS_VERIFY", "DOCKER_CERT_PATH")
-    engine = [f"{name}={os.environ[name]}" for name in names if name in os.environ]
-    return ["env", *engine, *python_command(module, *arguments)]
+    variables = [f"{name}={value}" for name, value in _variables_for(engine).items()]
+    return ["env", *variables, *python_command(module, *arguments)]
 
 
-def connect() -> Any:
-    """Connect to the engine at DOCKER_HOST, or to the default engine. Raises `UsageError`."""
+def connect(engine: EngineChoice | None = None) -> Any:
+    """Connect to an engine, by default that of the `docker` command. Raises `UsageError`."""
     import docker
     from docker.errors import DockerException
 
+    variables = _variables_for(engine or current_engine())
     try:
-        client = docker.from_env(timeout=CALL_TIMEOUT_S)
+        client = docker.from_env(timeout=CALL_TIMEOUT_S, environment=variables)
         client.ping()
     except (DockerException, OSError) as e:
         raise UsageError(

@@ -19,6 +19,7 @@ from harness.environments.commands import require_command_line
 from harness.environments.dependencies import PACKAGES, package_files, require_binary, server_files
 from harness.environments.docker import command, image
 from harness.environments.docker.base import ContainerEnvironment
+from harness.environments.docker.context import current_engine
 from harness.environments.docker.engine import (
     OWNER_LABEL,
     PROCESS_LABEL,
@@ -60,7 +61,8 @@ class DockerEnvironment(ContainerEnvironment):
             )
         if not options.only_listed:
             require_tools()
-            self._client = connect()
+            self.engine = current_engine()
+            self._client = connect(self.engine)
         self._run_id = secrets.token_hex(5)
         self._user_image = options.place.image
         self._programs: set[Path] = set()  # the executables to put in the image
@@ -97,10 +99,14 @@ class DockerEnvironment(ContainerEnvironment):
         self._programs.add(require_binary(found, IMAGE_ADVICE))
         return str(found)
 
+    @property
+    def destination(self) -> str:
+        return f"Docker engine {self.engine}, new containers"
+
     async def open(self) -> None:
         await self.open_helpers()
         await self.delete_data_at_exit()
-        await self.guard.register("containers", clean_command("remove", self._run_id))
+        await self.guard.register("containers", clean_command(self.engine, "remove", self._run_id))
         self._image = await in_thread(self._ensure_image)
         config = (await in_thread(self._client.api.inspect_image, self._image))["Config"] or {}
         self._image_variables = dict(each.partition("=")[::2] for each in config.get("Env") or ())

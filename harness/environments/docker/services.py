@@ -20,11 +20,13 @@ from typing import Any, Final
 import msgspec
 
 from harness.environments.docker import redirection
+from harness.environments.docker.base import ContainerEnvironment
 from harness.environments.docker.containers import (
     COMPOSE_PROJECT,
     COMPOSE_SERVICE,
     addresses_of,
 )
+from harness.environments.docker.context import engine_to_attach
 from harness.environments.docker.engine import (
     ContainerShell,
     ExitWatcher,
@@ -116,7 +118,8 @@ class ApplicationServices:
         if place.compose_project is None:
             raise UsageError("--application-service requires --compose-project")
         self.failures: list[int] = []
-        self._env, self._processes, self._client = env, processes, connect()
+        self._engine = env.engine if isinstance(env, ContainerEnvironment) else engine_to_attach()
+        self._env, self._processes, self._client = env, processes, connect(self._engine)
         self._state = Diversion(place.compose_project, services, table)
         self._bridges: list[redirection.Bridge] = []
         self._proxy_addresses: dict[str, Address] = {}  # by process
@@ -185,7 +188,9 @@ class ApplicationServices:
         }
         if list(routes) != self._state.servers:
             self._state.servers = list(routes)
-            release = clean_command(msgspec.json.encode(self._state).decode(), module=__name__)
+            release = clean_command(
+                self._engine, msgspec.json.encode(self._state).decode(), module=__name__
+            )
             await self._env.guard.register("application services", release)
         exempt |= {host for host, _ in routes} - own  # a dead server returns to its address
         self._poll_s = FAST_POLL_S if any(host in own for host, _ in routes) else POLL_S
@@ -247,10 +252,10 @@ async def release(state: Diversion) -> str | None:
     try:
         if state.table in await _nft("list tables"):
             with contextlib.suppress(EnvironmentFailed, UsageError):  # remove the rules regardless
-                await state.suspend(connect())
+                await state.suspend(connect(engine_to_attach()))
             await _nft(redirection.removal(state.table))
     finally:
-        started = await state.resume(connect())
+        started = await state.resume(connect(engine_to_attach()))
     # A service may exit again until the guard has restored the database too.
     return f"{', '.join(started)} exited and had to be started again" if started else None
 

@@ -7,6 +7,7 @@ leaves unexpanded: `~` and `%r` in key paths, `%h` and `%p` in a command.
 
 from __future__ import annotations
 
+import getpass
 import re
 import shlex
 import subprocess
@@ -16,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.errors import UsageError
-from harness.inputs.addresses import is_ipv6
+from harness.inputs.addresses import format_server_address, is_ipv6
 from harness.inputs.quantities import split_list
 from harness.printing import echo
 
@@ -75,6 +76,12 @@ class HostConfig:
     known_hosts: Sequence[str] = ()
     proxy: str | None = None
     key_alias: str | None = None
+
+    def __str__(self) -> str:
+        """Return `user@host:port`. The proxy command is omitted, because it may hold a secret."""
+        address = format_server_address((self.host, self.port))
+        route = " through a proxy" if self.proxy else ""
+        return f"{self.user or getpass.getuser()}@{address}{route}"
 
 
 def host_config(login: Login, *, file: Path | None = None) -> HostConfig:

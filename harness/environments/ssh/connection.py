@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import os
 import re
 import secrets
@@ -61,6 +62,11 @@ class HostConnection:
         for _ in range(SPARE_SHELLS):  # a shell opens its channel on first use
             self._spare.put_nowait(RemoteShell(self, "exec sh"))
 
+    @functools.cached_property
+    def config(self) -> HostConfig:
+        """The host's settings in the user's SSH configuration. Raises `UsageError`."""
+        return host_config(self.login)
+
     @contextlib.asynccontextmanager
     async def spare_shell(self) -> AsyncIterator[RemoteShell]:
         """Borrow a shell for a slow script, which would delay heartbeats and faults in `user`."""
@@ -94,11 +100,11 @@ class HostConnection:
     def _connect(self) -> None:
         import paramiko
 
-        login, name = self.login, self.login.name
+        name = self.login.name
         client = paramiko.SSHClient()
         if self._place.identity is not None and not Path(self._place.identity).is_file():
             raise UsageError(f"--identity {self._place.identity}: no such file")
-        destination = host_config(login)
+        destination = self.config
         known_host = self._read_known_hosts(destination)
         client.set_missing_host_key_policy(known_host)
         try:

@@ -66,6 +66,10 @@ class Hosts:
         self._heartbeats: list[asyncio.Task[None]] = []
         self._opened: dict[str, HostConnection] = {}  # hosts on which the run's folder exists
 
+    @property
+    def destination(self) -> str:
+        return "SSH hosts " + ", ".join(str(host.config) for host in self.by_node.values())
+
     async def open(self, undo_more: str | Mapping[str, str] = "true") -> None:
         """Connect, and install on each host a watchdog that cleans up if the harness disappears.
 

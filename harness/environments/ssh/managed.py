@@ -317,6 +317,10 @@ class SshEnvironment(OnRealNetwork, Preloading):
         await self._hosts.close()
         await self.close_helpers()
 
+    @property
+    def destination(self) -> str:
+        return self._hosts.destination
+
     def describe(self) -> EnvironmentInfo:
         hosts = {p: self._hosts.by_node[node].address for p, node in self.processes.items()}
         return EnvironmentInfo(

@@ -176,6 +176,10 @@ class SshServiceEnvironment(OnRealNetwork):
         await self._hosts.close()
         await self.close_helpers()
 
+    @property
+    def destination(self) -> str:
+        return f"{self._hosts.destination}, service {self.given.place.service}"
+
     def describe(self) -> EnvironmentInfo:
         found = {p: each.listener for p, each in self._services.items() if p in self.processes}
         return EnvironmentInfo(

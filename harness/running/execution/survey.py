@@ -64,9 +64,15 @@ def find_unsupported(
 
 
 def confirm_risk_to_data(spec: Spec, password: str | None, *, any_fault: bool) -> None:
-    """Warn or ask before a hunt that may erase existing data; its workers have no terminal."""
+    """Print a hunt's destination, and warn or ask if the hunt may erase existing data there.
+
+    The hunt's workers cannot do that, because they have no terminal.
+    """
 
     async def confirm(run: RunContext) -> None:
+        run.show_destination()
+        if isinstance(run.env, CanStart):
+            return
         is_open = any_fault or spec.plan or spec.nemesis == ALL
         faults = possible_faults(run) if is_open else named_faults(spec)
         if any(fault.traits.ends_processes for fault in faults):
