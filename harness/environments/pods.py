@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import Protocol, runtime_checkable
 
 from harness.environments.protocol import Environment, EnvironmentOptions
@@ -12,6 +12,17 @@ from harness.history.observations import BlindSpot
 
 class RemovalRefused(EnvironmentFailed):
     """The cluster refused to delete or evict a pod, which keeps running."""
+
+
+@runtime_checkable
+class DescribesPods(Protocol):
+    """An environment that knows the pod of each process."""
+
+    def pod_labels(self, process: str) -> Mapping[str, str]: ...
+
+    def exec_prefix(self, process: str) -> list[str]:
+        """Return the command with which the user runs a program in a process's container."""
+        ...
 
 
 @runtime_checkable

@@ -37,6 +37,9 @@ class Advice(msgspec.Struct, kw_only=True):
 
 def advice(record: RunRecord, results: Results) -> list[Advice]:
     """Return the suggested next steps after a run, the most useful first."""
+    if repair := record.deployment and record.deployment.repair:
+        # Another run would take the changed roles for the original ones.
+        return [Advice(text=repair.text, command="; ".join(repair.commands))]
     simulated = record.environment.simulated
     repeat = Advice(text="Repeat the run: the same seed injects the same faults.",
                     command=record.command)  # fmt: skip
@@ -69,6 +72,8 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
 
 def next_step(record: RunRecord, results: Results) -> Advice | None:
     """Return the most important thing that a valid run did not test or an unknown run lacks."""
+    if record.deployment and record.deployment.repair:
+        return None
     if results.valid == UNKNOWN:
         return next(_missing_evidence_advice(record, results), None)
     if results.valid is True and (results.application is None or results.application.valid is True):
@@ -120,6 +125,12 @@ def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Ad
         yield from _suggest(record, text, concurrency=max(3, spec.concurrency // 2))
     if "under maxmemory-policy" in results.why:
         yield from _memory_advice(record, "Evicted keys cannot be distinguished from lost writes.")
+    injected = results.tested.faults if results.tested else {}
+    for kind in record.deployment.refused_faults if record.deployment else ():
+        if kind not in injected or not injected[kind].effective:
+            text = f"The servers do not seem to permit {kind}. Allow it, or choose another fault."
+            yield Advice(text=text)
+            return
     failed = _ALWAYS_FAILED.search(results.why)
     if failed and int(failed["tried"].replace(",", "")) >= int(failed["needed"]):
         text = f"Every {failed['f']} operation failed in the same way, so more time will not help."

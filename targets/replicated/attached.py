@@ -13,7 +13,7 @@ from functools import partial
 
 import redis.exceptions as rx
 
-from harness.environments.protocol import Environment, peer_address
+from harness.environments.protocol import Environment, HasMonitors, peer_address
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
 from harness.history.observations import REPLICAS, BlindSpot
 from harness.inputs.addresses import format_server_address
@@ -22,14 +22,20 @@ from harness.redis.client import diagnose_tls
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, PolledValue, parse_info_fields
 from targets.replicated.address_book import AddressBook
-from targets.replicated.discovery import find_unchecked_replicas, server_mode
-from targets.replicated.recovery import RecoveryCheck
+from targets.replicated.discovery import (
+    find_unchecked_replicas,
+    followed_address,
+    listed_replica_addresses,
+    server_mode,
+)
 from targets.replicated.replication_state import (
     KnownTopology,
     PrimaryClaim,
     PrimaryLineage,
     query_replication_info,
+    query_replication_of_nodes,
 )
+from targets.replicated.restoration import OriginalRoles
 
 READY_S = 1.0
 RECONNECT_S = 10
@@ -43,7 +49,7 @@ class AttachedServers:
     Attributes:
         addresses: Translates the addresses in the servers' replies.
         claims: For each shard, the nodes that claim to be its primary.
-        first_primaries: The primary of each shard at the start of the run.
+        original_roles: The roles at the start of the run, if there was one primary with replicas.
         began_split: Whether a shard had several primaries at the start of the run.
     """
 
@@ -63,7 +69,7 @@ class AttachedServers:
         """
         self.addresses = AddressBook(env, control)
         self.claims = PolledValue(env, self._query_primary_claims, POLL_INTERVAL_NS)
-        self.first_primaries: dict[str, str] = {}
+        self.original_roles: OriginalRoles | None = None
         self.began_split = False
         self._env = env
         self._control = control
@@ -112,24 +118,23 @@ class AttachedServers:
         claims = await self.claims.now()
         self._note_split_brain(claims, "at the start of the run")
         self.began_split = any(len(each) > 1 for each in claims)
-        self.first_primaries = {
-            s.name: s.primary for s in self._known.current.shards if s.primary is not None
-        }
         if not self._known.current.primaries:
-            replies = await asyncio.gather(
-                *(query_replication_info(self._control, n) for n in self._env.nodes)
-            )
-            followed = dict.fromkeys(
-                format_server_address((info["master_host"], int(info["master_port"])))
-                for info in replies
-                if "master_host" in info
-            )
+            upstreams = map(followed_address, (await self._query_replication()).values())
+            followed = dict.fromkeys(format_server_address(at) for at in upstreams if at)
             hint = (
                 f"; they replicate from {', '.join(followed)}, so add that to --nodes"
                 if followed
                 else ""
             )
             raise UsageError(f"--nodes: none of these servers is a primary{hint}")
+        if len(self._env.nodes) > 1 and not self.began_split:
+            primary, links = self._known.current.primaries[0], await self._query_replication()
+            self.original_roles = OriginalRoles(
+                self._env, self._control, self.addresses, primary, links
+            )
+
+    async def _query_replication(self) -> dict[str, dict[str, str]]:
+        return await query_replication_of_nodes(self._control, self._env.nodes)
 
     async def _is_lone_server(self, node: str, error: EnvironmentFailed) -> bool:
         """Return whether a node that failed to execute INFO can be tested without it."""
@@ -137,14 +142,6 @@ class AttachedServers:
             return False
         await self._control.wait(node, self._control.replies_to_get, "is not ready", READY_S)
         return True
-
-    async def has_caught_up(self, node: str) -> bool:
-        """Return whether a replica has all the writes of its primary."""
-        shard = self._topology().of_node(node)
-        if shard is None or shard.primary is None:
-            return False
-        info = {n: await query_replication_info(self._control, n) for n in (shard.primary, node)}
-        return RecoveryCheck().replica_problem(node, shard.primary, info) is None
 
     async def relinks_ms(self) -> int:
         """Return how long a replica may need to notice a dead link and to reconnect."""
@@ -187,21 +184,22 @@ class AttachedServers:
         link.
         """
         for _ in range(REPLICA_LIST_POLLS):
-            info = {
-                node: await query_replication_info(self._control, node) for node in self._env.nodes
-            }
-            unchecked = find_unchecked_replicas(
-                info,
-                {node: peer_address(self._env, node) for node in info},
-                self.addresses.is_stale,
-            )
+            info = await self._query_replication()
+            addresses = {node: peer_address(self._env, node) for node in info}
+            listed = (at for each in info.values() for at in listed_replica_addresses(each))
+            addresses |= {node: at for at in listed if (node := self.addresses.node_at(at))}
+            unchecked = find_unchecked_replicas(info, addresses, self.addresses.is_stale)
             if not unchecked:
                 break
             await asyncio.sleep(REPLICA_LIST_POLL_S)
         sources = {format_server_address(address): node for address, node in unchecked.items()}
+        remedy = (
+            "select it too"
+            if isinstance(self._env, HasMonitors)
+            else "add an address for it to --nodes that is reachable from this machine"
+        )
         return {
-            address: f"{address}, a replica of {node}, was not checked; add an address for it to "
-            "--nodes that is reachable from this machine"
+            address: f"{address}, a replica of {node}, was not checked; {remedy}"
             for address, node in sources.items()
         }
 

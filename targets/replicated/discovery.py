@@ -330,6 +330,12 @@ def listed_replica_addresses(info: InfoFields) -> Iterator[Address]:
                 yield replica["ip"], int(replica["port"])
 
 
+def followed_address(info: InfoFields) -> Address | None:
+    """Return the address from which a replica replicates, as it was configured."""
+    port = info.get("master_port", "")
+    return (info["master_host"], int(port)) if "master_host" in info and port.isdecimal() else None
+
+
 def find_unchecked_replicas(
     said: Mapping[str, InfoFields],
     addresses: Mapping[str, Address],
@@ -353,13 +359,20 @@ def find_unchecked_replicas(
     histories = {
         info.get("master_replid") for info in said.values() if info.get("role") == "master"
     }
-    for node, info in said.items():
-        follows = info.get("master_host", ""), int(info.get("master_port", 0))
-        linked = info.get("master_link_status") == "up" and info.get("master_replid") in histories
-        # A connected replica that the harness knows, but that no server lists under that address,
-        # must be one of the unknown listed addresses, for example behind a port mapping.
-        if linked and follows not in unchecked and addresses[node] not in listed and unchecked:
-            unchecked.pop(_guess_listed_address(unchecked, addresses[node]))
+    # A connected replica that the harness knows, but that no server lists under that address, must
+    # be one of the unknown listed addresses, for example behind a port mapping.
+    aliased = {
+        node: followed_address(info)
+        for node, info in said.items()
+        if info.get("master_link_status") == "up" and info.get("master_replid") in histories
+        if addresses[node] not in listed
+    }
+    # A chain is resolved from its primary downwards, whatever the order of the nodes.
+    while unchecked and (ready := [n for n, at in aliased.items() if at not in unchecked]):
+        node = ready[0]
+        del aliased[node]
+        others = {at: by for at, by in unchecked.items() if by != node and by not in aliased}
+        unchecked.pop(_guess_listed_address(others or unchecked, addresses[node]))
     return unchecked
 
 

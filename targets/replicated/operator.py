@@ -9,23 +9,25 @@ nodes, and repeats the role change before it checks recovery. If that fails, the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection, Sequence
+import contextlib
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 import redis.exceptions as rx
 
 from harness.db import TargetOptions
 from harness.environments.protocol import Environment
-from harness.errors import EnvironmentFailed, StepIncomplete
+from harness.environments.shielded import shielded
+from harness.errors import EnvironmentFailed, NotExecuted, StepIncomplete
+from harness.history.deployment import Repair
 from harness.inputs.suggestions import Suggestion
 from harness.printing import echo
 from harness.redis.requirements import FAULT_COMMANDS
 from harness.topology import Shard
 from targets.control import POLL_S, suppress_unless_refused
-from targets.replicated.attached import AttachedServers
 from targets.replicated.base import ReplicatedDatabase
+from targets.replicated.restoration import OriginalRoles
 
-RESTORE_TIMEOUT_S = 8.0
 PROMOTION_TIMEOUT_NS = 5 * 10**9
 
 ASYNC_REPLICATION_ADVICE = Suggestion(
@@ -56,6 +58,8 @@ class OperatorFailover(ReplicatedDatabase):
         # Nodes whose role change got no reply. It may have taken effect, or may still do so.
         self._unconfirmed: dict[str, None] = {}
         self._rejections: dict[str, str] = {}  # by node: the error reply to its last REPLICAOF
+        self._requested_primaries: list[str] = []
+        self.pending_repair: Repair | None = None
 
     def remedies(self, faults: Collection[str]) -> list[str]:
         """Return advice on how to lose fewer writes in a failover."""
@@ -100,7 +104,7 @@ class OperatorFailover(ReplicatedDatabase):
         deadline = self.env.now() + PROMOTION_TIMEOUT_NS
         self._unconfirmed.setdefault(node)
         while True:
-            with suppress_unless_refused():
+            with suppress_unless_refused(), self.promoting(node):
                 await self.control.ask(node, "REPLICAOF", "NO", "ONE")
             role = await self.control.role(node)
             if role is not None and role[0] == "master":
@@ -213,35 +217,26 @@ class OperatorFailover(ReplicatedDatabase):
 
     # --- restoring attached servers
 
-    async def close(self) -> None:
-        if self._attached is not None and self._promoted:
-            try:
-                async with asyncio.timeout(RESTORE_TIMEOUT_S):
-                    await self._restore_primaries(self._attached)
-            except (EnvironmentFailed, TimeoutError) as e:
-                original_primary = ", ".join(self._attached.first_primaries.values())
-                echo(f"could not restore {original_primary} as the primary: {e}", err=True)
-        await super().close()
+    @contextlib.contextmanager
+    def promoting(self, node: str) -> Iterator[None]:
+        """Remember a promotion before it is requested, because an interrupt may follow."""
+        self._requested_primaries.append(node)
+        try:
+            yield
+        except NotExecuted:
+            self._requested_primaries.remove(node)
+            raise
 
-    async def _restore_primaries(self, attached: AttachedServers) -> None:
-        """Promote the original primaries again. The clients have stopped, so no write is lost."""
-        for shard in self._known.current.shards:
-            original_primary = attached.first_primaries.get(shard.name)
-            if (
-                original_primary is None
-                or original_primary == shard.primary
-                or shard.primary is None
-            ):
-                continue
-            if await self.control.is_primary(original_primary):
-                raise EnvironmentFailed(
-                    f"{original_primary} and {shard.primary} both claim to be the primary"
-                )
-            await self.control.wait(
-                original_primary,
-                attached.has_caught_up,
-                "has not caught up with its primary",
-                RESTORE_TIMEOUT_S,
-            )
-            await self.promote(original_primary)
-            await self.repoint([node for node in shard.nodes if node != original_primary])
+    async def close(self) -> None:
+        roles = self._attached.original_roles if self._attached else None
+        try:
+            if roles is not None and self._requested_primaries and not self.elects:
+                await shielded(self._restore(roles))
+        finally:
+            await super().close()
+
+    async def _restore(self, roles: OriginalRoles) -> None:
+        self.pending_repair = repair = await roles.restore(self._requested_primaries)
+        # The verdict repeats this, but a run that ends with an error has no verdict.
+        for line in (repair.text, *repair.commands) if repair else ():
+            echo(line, err=True)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
@@ -30,6 +31,14 @@ async def query_replication_info(control: ControlPath, node: str) -> dict[str, s
         return parse_info_fields(await control.ask(node, "INFO", "replication", timeout_s=1.0))
     except EnvironmentFailed:
         return {}
+
+
+async def query_replication_of_nodes(
+    control: ControlPath, nodes: Sequence[str]
+) -> dict[str, dict[str, str]]:
+    """Return each node's INFO REPLICATION."""
+    replies = await asyncio.gather(*(query_replication_info(control, node) for node in nodes))
+    return dict(zip(nodes, replies, strict=True))
 
 
 def lag_bytes(primary: Mapping[str, str], replica: Mapping[str, str]) -> int | None:

@@ -589,6 +589,14 @@ class Sentinel(Vanilla):
             return FailoverStatus()
         return await query_failover_status(self._send_to_sentinel, self._primary_name, monitors)
 
+    async def _permits_failover(self) -> bool:
+        try:  # Sentinels have no MULTI, and these Sentinels monitor no second primary
+            absent = f"{self._primary_name} absent"
+            await self._send_to_sentinel(self.sentinels[0], "SENTINEL", "FAILOVER", absent)
+        except EnvironmentFailed as e:
+            return "no such" in str(e).lower() and await self._permits("CLIENT LIST")
+        return False
+
     async def promote(self, node: str) -> dict[str, Any]:
         """Run SENTINEL FAILOVER. The Sentinel chooses the replica itself."""
         await self._sentinel_poll.now()

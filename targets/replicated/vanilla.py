@@ -33,6 +33,7 @@ from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.suggestions import Suggestion
 from harness.redis.binaries import find_server, stand_in_notice, version_of
+from harness.redis.client.support import is_missing
 from harness.redis.version import Version
 from targets.control import POLL_S, ControlPath, parse_info_fields, suppress_unless_refused
 from targets.replicated import guarantees, search_space
@@ -48,6 +49,7 @@ from targets.replicated.guarantees import (
 )
 from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
 from targets.replicated.replication_state import query_replication_info
+from targets.replicated.suitability import lacks_replication_login, permits, retains_data
 
 
 class EvictionCounter:
@@ -378,6 +380,31 @@ class Vanilla(OperatorFailover):
         if self.starter is None:
             self.found_settings = await query_persistence_settings(self.control, self.env.nodes)
 
+    async def refused_faults(self) -> set[str]:
+        """Return the failover faults that the harness may be unable to inject or to undo."""
+        is_permitted = (
+            len(self.env.nodes) > 1
+            and await self._permits_failover()
+            and not await lacks_replication_login(self.control, self.env.nodes)
+        )
+        return set() if is_permitted else {"failover", "server-failover"}
+
+    async def _permits_failover(self) -> bool:
+        return await self._permits("FAILOVER", "REPLICAOF", "CLIENT LIST")
+
+    async def _permits(self, *commands: str) -> bool:
+        if any(is_missing(each.split(), self.missing_commands) for each in ("MULTI", *commands)):
+            return False
+        return await permits(self.control, self.env.nodes, *commands)
+
+    async def survives_restarts(self) -> bool:
+        """Return whether every attached node is known to reload its data after a kill."""
+        checks = (
+            retains_data(self.env, self.control, node, self.found_settings.get(node, {}))
+            for node in self.env.nodes
+        )
+        return all(await asyncio.gather(*checks))
+
     @property
     def volatile(self) -> str | None:
         """Why a killed server may lose acknowledged writes and how to fix it, or None."""
@@ -453,7 +480,7 @@ class Redis(Vanilla):
         assert old is not None
         host, port = peer_address(self.env, node)
         self._unconfirmed.setdefault(old)
-        with suppress_unless_refused():
+        with suppress_unless_refused(), self.promoting(node):
             await self.control.ask(
                 old,
                 "FAILOVER",

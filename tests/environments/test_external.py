@@ -39,8 +39,7 @@ def test_fault_has_an_effect_and_is_undone(fault: str, servers: Servers, tmp_pat
     assert result.effects(fault) >= 1
     assert ("reset (clients only)" in result.out) is (fault == "reset")
     assert sorted(servers.roles()) == ["master", "slave", "slave"]
-    if fault != "server-failover":  # that fault changes `replicaof`
-        assert [client.config_get("*") for client in servers.clients] == settings
+    assert [client.config_get("*") for client in servers.clients] == settings
     assert sum(client.dbsize() for client in servers.clients) == 0
 
 

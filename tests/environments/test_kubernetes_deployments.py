@@ -8,14 +8,21 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
+import subprocess
+import sys
 from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
 
+from harness.report.advice import advice
+from harness.results import Run
 from tests.conftest import ROOT
 from tests.environments.conftest import RunResult, harness
+from tests.environments.plans import sequential_fault_options
 from tests.repository import pages
+from tests.support import outside_writer
 from tests.support.kubernetes.cluster import Namespace
 
 pytestmark = pytest.mark.timeout(900)
@@ -141,3 +148,60 @@ def test_the_corrected_deployment_is_valid(
     result = run(scenario, kubernetes, tmp_path)
     assert re.search(rf" valid +{scenario.check}: ", result.out)
     assert result.code == 0
+
+
+def redis_cli(kubernetes: Namespace, host: str, *command: str) -> str:
+    client = "redis-cli", "-h", host, "-p", "6379"
+    return kubernetes.kubectl("exec", "redis-2", "--", *client, *command).strip()
+
+
+def run_beside_a_writer(kubernetes: Namespace, folder: Path, *options: str) -> RunResult:
+    """Run through port-forwards, and verify that the deployment works as before."""
+    hosts = "primary", "redis-1.peers", "redis-2.peers"
+    addresses = [f"{host}.{kubernetes.name}.svc.cluster.local:6379" for host in hosts]
+    argv = [*kubernetes.cluster.prefix, sys.executable, "-P", outside_writer.__file__, *addresses]
+    with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as writer:
+        result = harness(folder, *options, prefix=kubernetes.cluster.laptop_prefix)
+        writes = json.loads(writer.communicate()[0])
+    print(options, result.out, result.err, writes)  # shown if the test fails
+    assert result.results
+    assert writes["lost"] == 0
+    assert any(writes["acknowledged"][1:]) == bool(result.effects("server-failover"))
+    assert redis_cli(kubernetes, "primary", "SET", "afterwards", "1") == "OK"
+    assert redis_cli(kubernetes, "primary", "GET", "existing") == "intact"
+    for replica in hosts[1:]:
+        role = redis_cli(kubernetes, replica, "ROLE").split()
+        assert role[:4] == ["slave", "redis-0.peers", "6379", "connected"]
+    return result
+
+
+def test_the_primary_service_works_after_a_failover(kubernetes: Namespace, tmp_path: Path) -> None:
+    kubernetes.deploy("replication")
+    redis_cli(kubernetes, "primary", "SET", "existing", "intact")
+    failover = sequential_fault_options(tmp_path, "server-failover", length_s=3)
+    result = run_beside_a_writer(kubernetes, tmp_path, *kubernetes.options(), *failover)
+    assert result.code == 0
+    assert len(result.results["tested"]["failovers"]) == 1
+
+    partial = kubernetes.options("app=redis,statefulset.kubernetes.io/pod-name!=redis-2")
+    result = harness(tmp_path, *partial, *failover, prefix=kubernetes.cluster.prefix)
+    assert result.code == 254
+    assert "discovery missed a member: redis-2.peers:6379, a replica of n1" in result.err
+
+
+@pytest.mark.soak
+def test_the_primary_service_works_after_each_suggested_command(
+    kubernetes: Namespace, tmp_path: Path
+) -> None:
+    kubernetes.deploy("replication")
+    redis_cli(kubernetes, "primary", "SET", "existing", "intact")
+    pending = [[*kubernetes.options(), "--workload", "set", "--rate", "50", "--time-limit", "8"]]
+    seen = set()
+    while pending:
+        run = Run(run_beside_a_writer(kubernetes, tmp_path, *pending.pop()).folder)
+        for step in advice(run.read_record(), run.read_results()):
+            choices = tuple(re.findall(r"--(?:workload|nemesis) (\S+)", step.command))
+            if step.command.startswith("harness run") and choices not in seen:
+                seen.add(choices)
+                pending.append(shlex.split(step.command)[2:])
+    assert ("set", "server-failover") in seen

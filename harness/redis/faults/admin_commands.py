@@ -11,6 +11,7 @@ import asyncio
 import json
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import replace
 from itertools import cycle
 from typing import Any, Literal
@@ -32,6 +33,7 @@ from harness.history.sentences import FaultSentence
 from harness.host import Address
 from harness.inputs.search_path import python_command
 from harness.nemesis import victims
+from harness.nemesis.attached import ProtectsDeployment
 from harness.nemesis.availability import Requirement, min_nodes, target_has
 from harness.nemesis.definition import (
     ANY_NODE,
@@ -194,7 +196,9 @@ class ServerFailover(Definition):
             host, port = await _replica_address_at_primary(system, old, new)
             ms = round(FAILOVER_TIMEOUT_S * 1000)
             system.successors.add(new)
-            await send(old, "FAILOVER", "TO", host, port, "TIMEOUT", ms)
+            target = system.target
+            with target.promoting(new) if isinstance(target, ProtectsDeployment) else nullcontext():
+                await send(old, "FAILOVER", "TO", host, port, "TIMEOUT", ms)
             return f"FAILOVER TO {host} {port}"
         except (rx.ResponseError, ConnectFailed) as e:
             raise Skipped(f"the servers rejected the failover: {e}"[:300]) from e

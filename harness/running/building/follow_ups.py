@@ -8,7 +8,7 @@ against the run's own objects before it starts, and those that pass are stored i
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,12 +21,20 @@ Changes = dict[str, Any]  # new values for fields of `Spec`
 MIN_ELECTION_RUN_S: Final = 30.0  # shorter runs shorten their faults, which may prevent elections
 
 
-def follow_ups(parts: RunParts, folder: Path) -> dict[str, Changes]:
-    """Return the first valid change to the run's spec for each `Purpose`."""
+def follow_ups(
+    parts: RunParts, folder: Path, unsuitable: Collection[str] = ()
+) -> dict[str, Changes]:
+    """Return the first valid change to the run's spec for each `Purpose`.
+
+    Args:
+        unsuitable: The faults that no change may select.
+    """
     found: dict[str, Changes] = {}
     if isinstance(parts.workload, Scripted) or parts.spec.is_background:
         return found
     for purpose, changes in _candidates(parts):
+        if any(name in unsuitable for name in changes.get("nemesis", "").split(",")):
+            continue
         if purpose not in found and (spec := parts.spec.changed(**changes)):
             # A user's class may raise anything for a run that it was not written for.
             with contextlib.suppress(Exception):

@@ -11,15 +11,17 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from harness.environments.protocol import CanStart, peer_address
+from harness.environments.protocol import CanStart, HasMonitors, peer_address
 from harness.environments.shielded import shielded
 from harness.environments.storage import HasEphemeralStorage
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.deployment import DeploymentComparison, DeploymentState, ProcessState
 from harness.history.sentences import format_count
 from harness.inputs.addresses import format_server_address
+from harness.nemesis.attached import ProtectsDeployment
 from harness.nemesis.protocol import Fault
 from harness.printing import echo
+from harness.running.building.follow_ups import follow_ups
 from harness.running.context import RunContext
 from harness.running.resolution.resolving import known_faults
 
@@ -35,13 +37,48 @@ def possible_faults(run: RunContext) -> list[Fault]:
     return [fault for fault in faults if fault.available(run.target, run.env) is None]
 
 
+async def restrict_advice(run: RunContext) -> None:
+    """Suggest only the faults that existing servers permit, and from which they recover."""
+    target = run.target
+    if isinstance(run.env, CanStart) or not isinstance(target, ProtectsDeployment):
+        return
+    if run.follow_ups:
+        unsuitable = await target.refused_faults()
+        # A restart reverts a node to its configured role, which leaves two primaries or none.
+        forgets_roles = not target.elects and any(f.traits.moves_primary for f in run.faults)
+        if forgets_roles or not await target.survives_restarts():
+            unsuitable |= {"kill"} - {fault.name for fault in run.faults}
+        unsuitable -= run.spec.fault_commands.keys()
+        run.follow_ups = follow_ups(run.parts, run.folder.path, unsuitable)
+
+
+async def _verify_members(run: RunContext, target: ProtectsDeployment) -> None:
+    """Report the members that the run lacks. Raises `UsageError` if discovery missed them."""
+    missing = "; ".join(dict.fromkeys(spot.what for spot in await target.blind_spots()))
+    # Listed addresses or hosts may be partial on purpose, and `harness up` may inject no fault.
+    if missing and run.faults and isinstance(run.env, HasMonitors) and not run.spec.place.hosts:
+        raise UsageError(
+            f"stopped before the first fault, because discovery missed a member: {missing}. If "
+            "every member is selected, one may have replied too slowly, so repeat the command"
+        )
+    if missing:
+        run.tell(f"warning: a member is missing, so the verdict may be unknown: {missing}")
+
+
 async def preserve_deployment(run: RunContext, faults: Sequence[Fault]) -> None:
-    """Prepare existing servers for `faults`. Raises `UsageError` if the user declines a risk.
+    """Prepare existing servers for `faults`.
+
+    Raises `UsageError` if discovery missed a member, or if the user declines a risk.
 
     Call this before the clients start: saving their writes would hide the data loss under test.
     """
     if isinstance(run.env, CanStart) or not faults:
         return
+    refused: set[str] = set()
+    if isinstance(run.target, ProtectsDeployment):
+        await _verify_members(run, run.target)
+        if failovers := {fault.name for fault in run.faults if fault.traits.moves_primary}:
+            refused = failovers & await run.target.refused_faults()
     before, at_risk = await _with_keys(run, await _process_states(run)), None
     if before.keys != 0 and any(fault.traits.ends_processes for fault in faults):
         run.begin("prepare", "saving the existing data")
@@ -49,7 +86,9 @@ async def preserve_deployment(run: RunContext, faults: Sequence[Fault]) -> None:
             data = format_count(before.keys, "existing key") if before.keys else "existing data"
             at_risk = f"the faults may permanently erase {data} ({reasons})"
             await _warn_or_ask(run, at_risk)
-    run.before_detaching.push_async_callback(lambda: shielded(_compare(run, before, at_risk)))
+    run.before_detaching.push_async_callback(
+        lambda: shielded(_compare(run, before, at_risk, refused))
+    )
 
 
 async def _persist(run: RunContext) -> str:
@@ -113,7 +152,9 @@ async def _with_keys(run: RunContext, states: dict[str, ProcessState]) -> Deploy
     return DeploymentState(processes=states, keys=keys)
 
 
-async def _compare(run: RunContext, before: DeploymentState, at_risk: str | None) -> None:
+async def _compare(
+    run: RunContext, before: DeploymentState, at_risk: str | None, refused: set[str]
+) -> None:
     """Store the comparison in test.json, once the cleanup has restored what it can."""
 
     def links(states: dict[str, ProcessState]) -> int:
@@ -127,7 +168,12 @@ async def _compare(run: RunContext, before: DeploymentState, at_risk: str | None
         await asyncio.sleep(RECONNECT_POLL_S)
     after = await _with_keys(run, states)
     comparison = DeploymentComparison(
-        before=before, after=after, changes=describe_changes(before, after), at_risk=at_risk
+        before=before,
+        after=after,
+        changes=describe_changes(before, after),
+        at_risk=at_risk,
+        repair=run.target.pending_repair if isinstance(run.target, ProtectsDeployment) else None,
+        refused_faults=sorted(refused),
     )
     run.folder.write_record(replace(run.folder.read_record(), deployment=comparison))
 

@@ -24,7 +24,7 @@ from harness.running.building.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.running.execution.compatibility import check_compatibility_options, fit_to_servers
 from harness.running.execution.failover_watch import FailoverWatch
-from harness.running.execution.preservation import preserve_deployment
+from harness.running.execution.preservation import preserve_deployment, restrict_advice
 from harness.running.execution.record import build_run_record, data_loss_warning, watches_failovers
 from harness.workloads.base import PreparesOnServer
 
@@ -39,7 +39,9 @@ _ERROR_LINE = re.compile(
 async def start(run: RunContext) -> None:
     """Start the servers, or connect to them, and begin to record."""
     await start_servers(run)
+    run.show_destination()
     await fit_to_servers(run)
+    await restrict_advice(run)
     run.folder.write_record(build_run_record(run, started=True))
     why = data_loss_warning(run)
     if why is not None:

@@ -327,6 +327,9 @@ class Cluster(Vanilla):
             for each, member in zip(node_roles, reports, strict=True)
         ]
 
+    async def _permits_failover(self) -> bool:
+        return await self._permits("CLUSTER FAILOVER")
+
     async def doubts(self) -> list[str]:
         return []  # the checks `slots` and `routes` find a second primary
 

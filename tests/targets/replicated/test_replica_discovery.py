@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -74,6 +75,20 @@ def test_only_unchecked_replicas_are_reported() -> None:
     assert find_unchecked_replicas(
         {"n1": primary_info(B), "n2": replica_info(B, run="c")}, {"n1": A, "n2": C}
     ) == {B: "n1"}
+
+
+def test_a_chain_of_aliased_nodes_is_recognized_in_any_order() -> None:
+    a, b, c, d = ((f"{name}.peers", 6379) for name in "abcd")
+    infos = {
+        "n1": primary_info(b), "n2": replica_info(a, c, run="b"),
+        "n3": replica_info(b, d, run="c"), "n4": replica_info(c, run="d"),
+    }  # fmt: skip
+    known = dict(zip(infos, (A, B, C, D), strict=True))
+    for order in permutations(infos):
+        assert find_unchecked_replicas({n: infos[n] for n in order}, known) == {}
+        assert find_unchecked_replicas({n: infos[n] for n in order if n != "n4"}, known) == {
+            d: "n3"
+        }
 
 
 @pytest.mark.real
