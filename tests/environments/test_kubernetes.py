@@ -65,9 +65,9 @@ def test_only_the_named_context_is_used(refused, kubeconfig, monkeypatch):
     )
     assert "cannot reach the Kubernetes API server http://127.0.0.1" in refused(*ARGUMENTS)[1]
     other = [each.replace("=test", "=other") for each in ARGUMENTS]
-    assert "No such context other" in refused(*other)[1]
+    assert "no context other in" in refused(*other)[1]
     kubeconfig.unlink()
-    assert "--context test: cannot load it" in refused(*ARGUMENTS)[1]
+    assert "--context test: no context test in" in refused(*ARGUMENTS)[1]
 
 
 def test_a_missing_library_names_the_extra(refused, kubeconfig, monkeypatch):

@@ -13,6 +13,7 @@ import pytest
 
 from harness.environments.kubernetes.network import LEASE_S
 from harness.environments.kubernetes.permissions import PERMISSIONS
+from harness.environments.kubernetes.tracker import MAX_INTERRUPTION_S
 from tests.environments.conftest import harness
 from tests.support.kubernetes.cluster import HERE, IMAGE
 
@@ -287,12 +288,12 @@ def test_losing_the_api_server_is_unknown_or_an_error(single, tmp_path, returns)
         cluster["server"] = f"https://127.0.0.1:{int(relay.stdout.readline())}"
         cluster["tls-server-name"] = server.hostname
         prefix = laptop_with(single, tmp_path, config)
-        options = "--time-limit", "6", "--max-recovery", "5s"
+        options = "--time-limit", "22" if returns else "6", "--max-recovery", "5s"
         with running(tmp_path, prefix, *single.options(), *SECRET, *options) as run:
             until(lambda: '"ok"' in history(tmp_path))
             relay.send_signal(signal.SIGUSR1)
             if returns:
-                time.sleep(1)
+                time.sleep(MAX_INTERRUPTION_S + 1)
                 relay.send_signal(signal.SIGUSR1)
             else:
                 assert "cannot reach the Kubernetes API" in error_of(single, tmp_path, prefix)

@@ -40,6 +40,7 @@ PROGRESS_DISPLAY_FILE = "harness/cli/output/text.py"
 # show that time.
 MAY_READ_WALL_CLOCK = {
     "harness/environments/fault_proxy/certificates.py",
+    "harness/environments/kubernetes/login.py",
     "harness/results/runs.py",
     "harness/running/execution/record.py",
     "harness/cli/output/results.py",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+import multiprocessing
 import socket
 import subprocess
 import threading
@@ -11,7 +12,7 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from harness.environments.kubernetes.api import Selection
 from harness.environments.kubernetes.tracker import FOREVER, Outage, Slot
@@ -19,6 +20,9 @@ from harness.environments.ports import LOOPBACK
 from harness.errors import Unreachable
 from harness.host import Address
 from harness.inputs.search_path import python_command
+
+if TYPE_CHECKING:
+    from harness.environments.kubernetes.login import Login
 
 EXITED: Final = "the process that serves the port-forwards exited"
 PROBE_TIMEOUT_S: Final = 1.0
@@ -81,7 +85,7 @@ class ForwardedAccess(DirectAccess):
 
     description = "through port-forwards"
 
-    def __init__(self, selection: Selection, origin_ns: int) -> None:
+    def __init__(self, selection: Selection, login: Login, origin_ns: int) -> None:
         """`origin_ns` is the environment's time zero, on the monotonic clock."""
         super().__init__()
         self._origin_ns = origin_ns
@@ -91,11 +95,16 @@ class ForwardedAccess(DirectAccess):
         self._destinations: dict[int, str | None] = {}
         self._opened: SimpleQueue[int] = SimpleQueue()  # 0 if the process has exited
         self._lock = threading.Lock()
-        self._process = subprocess.Popen(
-            python_command("harness.environments.kubernetes.forwarder", *selection),
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0,
-            start_new_session=True,  # the clean-up after Ctrl-C needs the port-forwards
-        )  # fmt: skip
+        own_end, child_end = multiprocessing.Pipe()
+        with child_end:
+            pipe = child_end.fileno()
+            self._process = subprocess.Popen(
+                python_command("harness.environments.kubernetes.forwarder", str(pipe), *selection),
+                stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0,
+                start_new_session=True,  # the clean-up after Ctrl-C needs the port-forwards
+                pass_fds=[pipe],
+            )  # fmt: skip
+        threading.Thread(target=login.serve, args=[own_end], daemon=True).start()
         threading.Thread(target=self._read_output, daemon=True).start()
 
     def _now(self) -> int:

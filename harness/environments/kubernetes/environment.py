@@ -25,12 +25,12 @@ from harness.environments.kubernetes.access import (
     PodPort,
     are_routable,
 )
-from harness.environments.kubernetes.api import Api, ApiError, Selection, query
+from harness.environments.kubernetes.api import Api, ApiError, Selection, log_in, query
 from harness.environments.kubernetes.logs import ContainerRun, PodLogs
 from harness.environments.kubernetes.network import PodNetwork, PodShell
 from harness.environments.kubernetes.objects import Pod, Service, own_services
 from harness.environments.kubernetes.tracker import PodTracker, Slot
-from harness.environments.members import Member
+from harness.environments.members import Member, NoServers
 from harness.environments.nodes import node_names
 from harness.environments.plugins import identify
 from harness.environments.pods import RemovalRefused
@@ -44,6 +44,7 @@ from harness.host import Address
 from harness.inputs.addresses import format_server_address
 from harness.inputs.deployment_options import Place
 from harness.inputs.quantities import parse_duration_s
+from harness.printing import echo
 
 BUDGET_ATTEMPTS: Final = 10  # one a second; a disruption budget lags behind the pods' readiness
 STOP_MARGIN_S: Final = 30  # how long a pod may outlast its grace period
@@ -53,6 +54,9 @@ class KubernetesEnvironment(RealTimeEnvironment):
     """Pods that are already running in a Kubernetes cluster.
 
     Each pod is a host, which has the name of its first process.
+
+    Attributes:
+        destination: The API server, context, namespace and identity, without secrets.
     """
 
     name = "kubernetes"
@@ -73,9 +77,12 @@ class KubernetesEnvironment(RealTimeEnvironment):
         self._ready_timeout_s = parse_duration_s(ready_timeout, "--env-option ready-timeout")
         self._domain = options.own.get("cluster-domain", "cluster.local")
         self._slots: list[Slot] = []
+        self._secret_warnings: list[str] = []
+        self.destination = ""
         if not options.only_listed:
             self._selection = Selection.of(options.place)
-            options = query(self._selection, partial(self._read_deployment, options))
+            self._login = log_in(self._selection)
+            options = query(self._selection, self._login, partial(self._read_deployment, options))
         super().__init__(options)
         self.nodes = node_names(options.nodes)
         self.processes = {node: node for node in self.nodes}
@@ -89,14 +96,16 @@ class KubernetesEnvironment(RealTimeEnvironment):
         self._tasks: list[asyncio.Task[None]] = []
         self._routes_changed, self._pods_changed = asyncio.Event(), asyncio.Event()
         if not options.only_listed:
-            self._api = Api(self._selection)
+            self._api = Api(self._selection, self._login)
+            self.destination = self._api.destination
             self._tracker = PodTracker(self._api, self._slots, self.now)
             self._pod_logs = PodLogs(self._api, self.now)
             self._discover()
 
     @staticmethod
     async def look_at(place: Place) -> Sequence[tuple[str, bool, str]]:
-        return query(Selection.of(place), partial(permissions.examine, place=place))
+        selection = Selection.of(place)
+        return query(selection, log_in(selection), partial(permissions.examine, place=place))
 
     # --- discovery
 
@@ -108,6 +117,7 @@ class KubernetesEnvironment(RealTimeEnvironment):
         services = msgspec.convert((await api.request("GET", "services"))["items"], list[Service])
         self._slots += [Slot(pod, own_services(pod, pods, services)) for pod in pods]
         passwords = await permissions.read_secrets(api, options.place)
+        self._secret_warnings += permissions.newline_warnings(passwords).values()
         return replace(options, credentials=replace(options.credentials, **passwords))
 
     def _discover(self) -> None:
@@ -115,14 +125,18 @@ class KubernetesEnvironment(RealTimeEnvironment):
         if access != "direct" and (access or not are_routable(self._slots, self.given.first_port)):
             if reason := self.why_forbidden("port-forward"):
                 raise UsageError(f"the pods can be reached only by port-forwards, but {reason}")
-            self._access = ForwardedAccess(self._selection, self._started)
+            self._access = ForwardedAccess(self._selection, self._login, self._started)
         weakref.finalize(self, self._access.close)  # a rejected run never opens its environment
         try:
             found = identify([self._member(slot) for slot in self._slots], self.given)
         except UsageError as e:
             if self._access.outages:
                 raise Unreachable(self._access.outages[0].why) from e
+            if self._secret_warnings and not isinstance(e, NoServers):
+                raise UsageError("; ".join([str(e), *self._secret_warnings])) from e
             raise
+        for warning in self._secret_warnings:  # Sentinels and other targets log in later
+            echo(f"note: {warning}", err=True)
         self.nodes, self.monitors = node_names(len(found.nodes)), tuple(found.monitors)
         self.processes = {node: node for node in self.nodes}
         listeners = {**dict(zip(self.nodes, found.nodes, strict=True)), **found.monitors}
@@ -158,7 +172,9 @@ class KubernetesEnvironment(RealTimeEnvironment):
             slots = dict.fromkeys(each.slot for each in self._servers.values()) or self._slots
             pods, image = [slot.pod for slot in slots], self.given.place.image
             self._forbidden[action] = query(
-                self._selection, lambda api: permissions.why_forbidden(api, action, pods, image)
+                self._selection,
+                self._login,
+                lambda api: permissions.why_forbidden(api, action, pods, image),
             )
         return self._forbidden.get(action)
 
@@ -279,7 +295,9 @@ class KubernetesEnvironment(RealTimeEnvironment):
     def _redacted(self, lines: Sequence[str]) -> str:
         """Join log lines. Start-up scripts of charts often print passwords."""
         text, login = "".join(f"{line}\n" for line in lines), self._credentials
-        passwords = filter(None, (login.password, login.sentinel_password))
+        passwords = filter(
+            None, (p and p.strip() for p in (login.password, login.sentinel_password))
+        )
         for password in sorted(passwords, key=len, reverse=True):
             text = text.replace(password, "(redacted)")
         return text
@@ -315,8 +333,10 @@ class KubernetesEnvironment(RealTimeEnvironment):
             (self._logs / f"{name}.log").write_text(self._redacted(lines))
 
     def blind_spots(self) -> Iterator[BlindSpot]:
-        unobserved = *self._tracker.outages, *self._tracker.deselected.values()
-        for each in (*unobserved, *self._access.outages):
+        deselected = self._tracker.deselected.values()
+        unobserved = *self._tracker.outages, *deselected
+        # Even a short interruption may have kept the clients from a replaced pod.
+        for each in (*self._tracker.interruptions, *deselected, *self._access.outages):
             what = f"the harness lost access to the database: {each.why}"
             yield BlindSpot(observation=ACCESS, what=what, since=each.since, until=each.until)
         for why in dict.fromkeys(each.why for each in unobserved):

@@ -1,5 +1,6 @@
 """The process that serves port-forwards, so that they take no time from the clients' event loop.
 
+The arguments are the file descriptor on which the parent serves its login, and the selection.
 Each line on stdin, `[id, pod, port]`, sets the destination of a local port; the pod is null while
 its server is down. For a new id, the process opens a port and prints its number. It prints `[id,
 pod, seconds, reason]` when a port-forward breaks, and exits at the end of stdin.
@@ -17,11 +18,13 @@ import re
 import sys
 import time
 from collections.abc import Callable
+from multiprocessing.connection import Connection
 from typing import Any, Final, NamedTuple
 
 from httpx_ws import WebSocketDisconnect
 
 from harness.environments.kubernetes.api import REQUEST_TIMEOUT_S, Api, ApiError, Selection
+from harness.environments.kubernetes.login import ParentLogin
 from harness.environments.ports import LOOPBACK
 from harness.printing import echo_json
 
@@ -169,9 +172,6 @@ class ForwardedPort:
         try:
             await tunnel.run(self._api, pod, self._port)
         except ApiError as e:
-            if e.status == 401:  # kr8s renews an expired token only for plain requests
-                with contextlib.suppress(ApiError):
-                    await self._api.list_pods()
             if tunnel.client.done():
                 self._report(pod, tunnel.waiting_since, str(e))
             while self._waiting and not tunnel.is_open:
@@ -184,8 +184,8 @@ class ForwardedPort:
                 tunnel.client.result().writer.close()
 
 
-async def serve(selection: Selection) -> None:
-    api, commands = Api(selection), asyncio.StreamReader()
+async def serve(selection: Selection, login: ParentLogin) -> None:
+    api, commands = Api(selection, login), asyncio.StreamReader()
     ports: dict[int, ForwardedPort] = {}
     await api.open()
     protocol = asyncio.StreamReaderProtocol(commands)
@@ -200,4 +200,4 @@ async def serve(selection: Selection) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(serve(Selection(*sys.argv[1:])))
+    asyncio.run(serve(Selection(*sys.argv[2:]), ParentLogin(Connection(int(sys.argv[1])))))

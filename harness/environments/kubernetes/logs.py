@@ -88,6 +88,7 @@ class PodLogs:
                     return
             except ApiError as e:
                 run.error = str(e)
+                await asyncio.sleep(e.retry_after_s)
             await asyncio.sleep(RETRY_S)
             if run.exit is not None:
                 return

@@ -107,15 +107,30 @@ async def read_secrets(api: Api, place: Place) -> dict[str, Any]:
     return passwords
 
 
+def newline_warnings(passwords: Mapping[str, str]) -> dict[str, str]:
+    """Return a warning for each password of `read_secrets` that ends in a newline."""
+    return {
+        field: f"the Secret of {SECRET_OPTIONS[field]} ends in a newline, which a server's "
+        "start-up script may strip; if so, store the password without it (echo -n)"
+        for field, password in passwords.items()
+        if password.endswith("\n")
+    }
+
+
 async def examine(api: Api, place: Place) -> list[tuple[str, bool, str]]:
     """Return the findings of `harness doctor`."""
     pods = await running_pods(api) if await _is_allowed(api, "list pods", ()) else []
-    findings = [("pods", bool(pods), ", ".join(pod.name for pod in pods) or "cannot be listed")]
+    findings = [
+        ("destination", True, api.destination),
+        ("pods", bool(pods), ", ".join(pod.name for pod in pods) or "cannot be listed"),
+    ]
     for action, permissions in PERMISSIONS.items():
         reason = await why_forbidden(api, action, pods, place.image)
         findings.append((action, reason is None, reason or ", ".join(permissions)))
     try:
-        findings += [(SECRET_OPTIONS[f], True, "readable") for f in await read_secrets(api, place)]
+        passwords = await read_secrets(api, place)
+        warnings = newline_warnings(passwords)
+        findings += [(SECRET_OPTIONS[f], True, warnings.get(f, "readable")) for f in passwords]
     except (ApiError, UsageError) as e:
         findings.append(("Secret", False, str(e)))
     return findings

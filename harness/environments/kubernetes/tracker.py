@@ -7,6 +7,7 @@ import contextlib
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Final
 
 import msgspec
@@ -16,6 +17,7 @@ from harness.environments.kubernetes.objects import Pod, Service, host_names
 
 # Watches are short, because only their punctual end shows that the API server still responds.
 WATCH_S, WATCH_TIMEOUT_S = 2, 6.0
+MAX_INTERRUPTION_S: Final = 15.0  # after which faults would act on an outdated view of the pods
 RETRY_S: Final = 0.5
 POLL_S: Final = 0.05
 FOREVER: Final = 1 << 62
@@ -102,17 +104,28 @@ class PodTracker:
 
     Attributes:
         unassigned: The selected pods that replace no other pod.
-        outages: The intervals in which changes could not be observed.
+        interruptions: The intervals in which changes were observed late, or not at all.
         deselected: By pod name, the time since a pod left the selection without being deleted.
     """
 
     def __init__(self, api: Api, slots: Sequence[Slot], now: Callable[[], int]) -> None:
         self.unassigned: list[Pod] = []
-        self.outages: list[Outage] = []
+        self.interruptions: list[Outage] = []
         self.deselected: dict[str, Outage] = {}
         self._api, self._slots, self._now = api, slots, now
         self._pods: dict[str, Pod] = {}  # by UID
-        self._error: ApiError | None = None
+        self._version: str | None = None  # from which the watch resumes
+        self._error: ApiError | None = None  # of the current interruption
+
+    @property
+    def outages(self) -> list[Outage]:
+        """The long interruptions. After a short one, the resumed watch delivers every change."""
+
+        def limit_s(each: Outage) -> float:
+            is_current = self._error and each is self.interruptions[-1]
+            return WATCH_TIMEOUT_S if is_current else MAX_INTERRUPTION_S
+
+        return [i for i in self.interruptions if i.until - i.since > limit_s(i) * 1e9]
 
     def _note_departure(self, pod: Pod) -> None:
         if not pod.is_deleted and any(slot.ports and slot.holds(pod) for slot in self._slots):
@@ -125,7 +138,12 @@ class PodTracker:
         def on_line(line: str) -> None:
             event = json.loads(line)
             if event["type"] == "ERROR":
-                raise ApiError(event["object"]["message"])
+                status = event["object"]
+                wait_s = status.get("details", {}).get("retryAfterSeconds", 0)
+                raise ApiError(status["message"], status.get("code", 0), wait_s)
+            self._version, self._error = event["object"]["metadata"].get("resourceVersion"), None
+            if event["type"] == "BOOKMARK":
+                return
             pod = msgspec.convert(event["object"], Pod)
             self._pods[pod.uid] = pod
             if event["type"] == "DELETED":
@@ -134,32 +152,47 @@ class PodTracker:
             on_change(pod)
 
         while True:
-            began = self._now()
+            began, is_resumed = self._now(), self._version is not None
             try:
-                pods, version = await self._api.list_pods()
-                before, self._pods = self._pods, {pod.uid: pod for pod in pods}
-                for uid in before.keys() - self._pods.keys():
-                    self._note_departure(before[uid])
-                self.unassigned, self._error = assign(self._slots, pods), None
-                for pod in (before | self._pods).values():
-                    on_change(pod)
+                await self._refresh(on_change)
                 await self._api.follow(
-                    "pods", on_line, WATCH_TIMEOUT_S, watch=True, resourceVersion=version,
+                    "pods", on_line, WATCH_TIMEOUT_S, watch=True, resourceVersion=self._version,
                     labelSelector=self._api.selection.selector, timeoutSeconds=WATCH_S,
+                    allowWatchBookmarks=True,
                 )  # fmt: skip
+                self._error = None
             except ApiError as e:
+                if e.status == HTTPStatus.GONE:  # the server has discarded that version
+                    self._version = None
+                    if is_resumed:
+                        continue
                 if self._error is None:
-                    self.outages.append(Outage(began, began, str(e)))
-                self._error = e
-                self.outages[-1].until = self._now() + round(RETRY_S * 1e9)
-                await asyncio.sleep(RETRY_S)
+                    self.interruptions.append(Outage(began, began, str(e)))
+                self._error, wait_s = e, e.retry_after_s or RETRY_S
+                self.interruptions[-1].until = self._now() + round(wait_s * 1e9)
+                await asyncio.sleep(wait_s)
+
+    async def _refresh(self, on_change: Callable[[Pod], None]) -> None:
+        """List the pods unless the watch can resume. A slot can also be freed without an event."""
+        before = self._pods
+        if self._version is None:
+            pods, self._version = await self._api.list_pods(retry=False)
+            self._pods = {pod.uid: pod for pod in pods}
+            for uid in before.keys() - self._pods.keys():
+                self._note_departure(before[uid])
+        self.unassigned = assign(self._slots, list(self._pods.values()))
+        for pod in (before | self._pods).values():
+            on_change(pod)
 
     async def wait(self, condition: Callable[[], object], timeout_s: float) -> bool:
         """Return whether a condition became true in time. Raises `ApiError` if that is unknown."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while not condition():
-                    if self._error and self._now() - self.outages[-1].since > WATCH_TIMEOUT_S * 1e9:
-                        raise self._error
+                    overdue = self._now() - MAX_INTERRUPTION_S * 1e9
+                    if self._error and self.interruptions[-1].since < overdue:
+                        break
                     await asyncio.sleep(POLL_S)
+        if self._error and not condition():
+            raise self._error
         return bool(condition())
