@@ -162,8 +162,11 @@ def test_there_are_samples_of_each_release_with_each_verdict(samples: Path) -> N
 
 
 @pytest.mark.slow
-def test_the_faults_of_a_stored_run_can_be_injected_again(samples: Path, tmp_path: Path) -> None:
+def test_the_faults_of_a_stored_run_can_be_injected_again(
+    samples: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The stored plan is accepted and contains every fault that the run injected."""
+    monkeypatch.syspath_prepend(Path(__file__).parents[1] / "extensions")  # for paxos:Paxos
     for name in [each for each in SAMPLES if "redis-wait" not in each]:
         run = Run(samples / name)
         record = run.read_record()
