@@ -246,6 +246,16 @@ class KubernetesEnvironment(RealTimeEnvironment):
     def pod_name(self, host: str) -> str:
         return self._servers[host].slot.pod.name
 
+    def pod_labels(self, process: str) -> dict[str, str]:
+        return self._servers[process].slot.pod.metadata.labels
+
+    def exec_prefix(self, process: str) -> list[str]:
+        (slot, port), selection = self._servers[process], self._selection
+        return [
+            "kubectl", "--context", selection.context, "--namespace", selection.namespace,
+            "exec", slot.pod.name, "--container", slot.pod.container_at(port).name, "--",
+        ]  # fmt: skip
+
     async def state(self, process: str) -> str:
         slot, port = self._servers[process]
         return "running" if slot.runs(port) else "dead"
