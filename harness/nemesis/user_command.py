@@ -118,6 +118,13 @@ class UserCommand(Definition):
         return active
 
 
+def _pinned_kubeconfig() -> list[str]:
+    """Return arguments for `env`, so that a later run's clean-up reaches this run's cluster."""
+    if files := os.environ.get("KUBECONFIG"):
+        return [f"KUBECONFIG={':'.join(f and os.path.abspath(f) for f in files.split(':'))}"]
+    return ["-u", "KUBECONFIG"]
+
+
 class ActiveUserFault:
     """An active --fault-command fault."""
 
@@ -142,6 +149,7 @@ class ActiveUserFault:
         # the harness, so that the fault is healed even if the harness dies after injecting it.
         if self._guard is not None:
             assignments = [f"{name}={value}" for name, value in self._variables.items()]
+            assignments = [*_pinned_kubeconfig(), *assignments]
             heal = ["env", *assignments, "HARNESS_STEP=heal", "sh", "-c", self._commands["heal"]]
             await self._guard.register(self._name, heal)
         self.did["said"] = await _run_shell_command(

@@ -5,14 +5,16 @@ import base64
 import json
 import os
 import socket
+import subprocess
 import time
 from contextlib import closing, suppress
+from unittest.mock import AsyncMock, Mock
 from urllib.parse import parse_qs, urlsplit
 
 import msgspec
 import pytest
 
-from harness.environments.kubernetes import api, login, tracker
+from harness.environments.kubernetes import api, login, logs, tracker
 from harness.environments.kubernetes.access import ForwardedAccess
 from harness.environments.kubernetes.api import Selection, log_in, query
 from harness.environments.kubernetes.environment import KubernetesEnvironment
@@ -20,6 +22,7 @@ from harness.environments.kubernetes.kubeconfig import resolve
 from harness.environments.kubernetes.objects import Pod
 from harness.errors import Unreachable, UsageError
 from harness.inputs.deployment_options import Place
+from harness.nemesis.user_command import ActiveUserFault
 from tests.support.kubernetes.mock_api import PLUGIN_API, KeyPair, MockApi, write_plugin
 
 pytestmark = pytest.mark.slow
@@ -30,7 +33,7 @@ POD = {
     "status": {
         "phase": "Running",
         "podIPs": [{"ip": "127.0.0.1"}],
-        "containerStatuses": [{"name": "redis", "state": {"running": {}}}],
+        "containerStatuses": [{"name": "redis", "containerID": "c", "state": {"running": {}}}],
     },
 }
 PODS = 200, {"items": [POD], "metadata": {"resourceVersion": "1"}}
@@ -230,6 +233,34 @@ def test_a_watch_resumes_from_its_last_version(server):
 def test_a_lasting_interruption_is_an_outage(server, monkeypatch, script):
     monkeypatch.setattr(tracker, "RETRY_S", 0)
     assert len(watch(server, [PODS, *script])[0].outages) == 1
+
+
+def test_a_log_that_is_throttled_at_the_end_is_completed(server):
+    server.reply = lambda _: THROTTLED if len(server.requests) == 1 else (200, 2020)
+    deleted = {**POD["metadata"], "deletionTimestamp": "2020"}  # so that the stream ends
+    pod = msgspec.convert({**POD, "metadata": deleted}, Pod)
+
+    async def collect(api):
+        collector = logs.PodLogs(api, lambda: 1)
+        collector.observe(pod, [tracker.Slot(pod)])
+        while not (run := collector.runs["c"]).error:
+            await asyncio.sleep(0.01)
+        await collector.drain()
+        return run.error, run.lines
+
+    assert send(collect) == (None, ["2020"])
+
+
+def test_a_later_clean_up_uses_the_kubeconfig_of_the_killed_run(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("KUBECONFIG", "config")
+    commands = {"begin": "true", "probe": "true", "heal": 'echo "$KUBECONFIG"'}
+    fault = ActiveUserFault("scale", commands, {}, Mock())
+    fault._guard = guard = AsyncMock()
+    asyncio.run(fault.begin())
+    monkeypatch.setenv("KUBECONFIG", "another")
+    _, heal = guard.register.call_args.args
+    assert subprocess.check_output(heal, text=True) == f"{tmp_path}/config\n"
 
 
 def deployment(request):

@@ -168,13 +168,20 @@ class Api:
                 return (await self._send(call, MAX_THROTTLED_S if retry else 0)).json()
 
     async def follow(
-        self, path: str, on_line: Callable[[str], None], timeout_s: float | None, **params: Any
+        self,
+        path: str,
+        on_line: Callable[[str], None],
+        timeout_s: float | None,
+        on_open: Callable[[], None] = lambda: None,
+        **params: Any,
     ) -> None:
         """Pass each line of a streamed response to `on_line`. The caller resumes after errors."""
         with self._translating_errors():
             async with asyncio.timeout(timeout_s), contextlib.AsyncExitStack() as stack:
                 call = partial(self._call, stack, url=path, params=params, stream=True)
-                async for line in (await self._send(call, 0)).aiter_lines():
+                response = await self._send(call, 0)
+                on_open()
+                async for line in response.aiter_lines():
                     on_line(line)
 
     @contextlib.asynccontextmanager

@@ -14,6 +14,7 @@ from harness.environments.kubernetes.tracker import RETRY_S, Slot
 from harness.environments.protocol import Exit
 
 DRAIN_TIMEOUT_S: Final = 2.0
+RESUME_TIMEOUT_S: Final = 10.0
 
 
 @dataclass(eq=False)
@@ -76,11 +77,14 @@ class PodLogs:
             if line[:1].isdigit() and line.partition(" ")[0] > seen_until:
                 run.lines.append(line)
 
+        def on_open() -> None:
+            run.error = None
+
         while True:
-            seen_until, run.error = "".join(run.lines[-1:]).partition(" ")[0], None
+            seen_until = "".join(run.lines[-1:]).partition(" ")[0]
             try:
                 await self._api.follow(
-                    f"pods/{run.pod.name}/log", on_line, None, container=run.container,
+                    f"pods/{run.pod.name}/log", on_line, None, on_open, container=run.container,
                     follow=True, timestamps=True, sinceSeconds=math.ceil(self._now() / 1e9),
                 )  # fmt: skip
                 if run.slot.pod.is_deleted:
@@ -94,7 +98,12 @@ class PodLogs:
                 return
 
     async def drain(self) -> None:
-        """Wait for the last lines of the containers that have exited."""
+        """Wait for interrupted streams to resume, and for the last lines of exited containers."""
+        if interrupted := [run for run in self.runs.values() if run.error and not run.exit]:
+            for _ in range(round(RESUME_TIMEOUT_S / RETRY_S)):
+                if any(run.error for run in interrupted):
+                    await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(RETRY_S)  # the missed lines follow the response's header
         if ending := [self.streams[key] for key, run in self.runs.items() if run.exit]:
             await asyncio.wait(ending, timeout=DRAIN_TIMEOUT_S)
 
