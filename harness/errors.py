@@ -21,7 +21,7 @@ import re
 # password to redis-cli. `re` compiles the pattern on first use.
 URL_PASSWORD = (
     r"(?i)(://?[^\s:/\[]*:)(?:\S+|(?!\d+\b)[^\n@]+)(?=@)"
-    r"|((?:redis|valkey)s?://?)[^\s:]+(?=@)"
+    r"|((?:redis|valkey)s?://?)[^\s:]+(?=@[^\s@]*(?:\s|$))"
     r"|([?&]password=)[^\s&]+"
 )
 

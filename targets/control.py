@@ -170,7 +170,9 @@ class ControlPath:
         except WrongReply as e:
             self._last_errors[node] = str(e)
             return False
-        except EnvironmentFailed:
+        except EnvironmentFailed as e:
+            if isinstance(e.__cause__, rx.NoPermissionError):
+                raise LoginRefused(f"the ACL user may not send ROLE to {node}; grant +role") from e
             return False
         return True
 

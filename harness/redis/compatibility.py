@@ -18,7 +18,7 @@ from harness.errors import UsageError
 from harness.history.record import TargetInfo
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.client.connection import configured_for
-from harness.redis.client.version import query_version
+from harness.redis.client.version import query_hello_version, query_version
 from harness.redis.command_table import command_entries
 from harness.redis.probes.commands import HARMLESS_ARGUMENTS, TIMEOUT_S
 from harness.redis.requirements import (
@@ -170,15 +170,20 @@ class Compatibility:
             await connection.close()
 
     async def _imitated_version(self) -> str:
-        """Return the version of Redis that a user's own server reports, besides its own version."""
+        """Return the version of Redis that a user's own server reports, besides its own version.
+
+        If an ACL denies INFO, return the version from HELLO, because replies differ by version.
+        """
         options = getattr(self._database, "options", None)  # a target of old releases may have none
-        if not isinstance(options, TargetOptions) or not (options.program or options.description):
+        is_own = isinstance(options, TargetOptions) and (options.program or options.description)
+        is_denied = "INFO" in self.denied_commands
+        if not (is_own or is_denied):
             return ""
         connection = self._connect()
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 await connection.open()
-                return await query_version(connection)
+                return await (query_hello_version if is_denied else query_version)(connection)
         except (ConnectFailed, rx.RedisError, OSError):
             return ""
         finally:

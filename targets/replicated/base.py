@@ -130,6 +130,8 @@ class ReplicatedDatabase(RedisDatabase):
             connect = partial(self.control.connection_to, self.env.nodes[0])
             await self.detect_commands(connect, ("INFO", "ROLE", "CONFIG"), node=self.env.nodes[0])
         self.control.missing = self.missing_commands
+        if self.client_discovery and "ROLE" in self.denials.rules:
+            raise UsageError("clients verify the primary with ROLE: grant the ACL user +role")
         if required in self.missing_commands and len(self.env.nodes) > 1:
             excluded = required in self.options.without
             why = "--without excludes" if excluded else "the server does not support"

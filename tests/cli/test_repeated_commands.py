@@ -73,6 +73,8 @@ OPTIONS = [
     option("--bug", TEXT),
     option("--tls-ca", TEXT),
     option("--tls-cert", TEXT),
+    option("--tls-key", TEXT),
+    option("--key-prefix", st.sampled_from(["app:", "{a}|#"])),
     option("--plan", TEXT),
     option("--expect", st.just("invalid")),
     option("--write-concern", st.just("wait=1")),

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from harness import Spec, pipeline
-from harness.errors import UsageError
+from harness.errors import Unreachable, UsageError
 from harness.redis.probes.commands import HARMLESS_ARGUMENTS
 from harness.redis.probes.permissions import QUEUED_ARGUMENTS
 from harness.registry import names
@@ -33,7 +33,7 @@ def port(tmp_path: Path) -> Iterator[int]:
     with contextlib.closing(Servers(tmp_path, require_server_binary("redis-7.0"))) as servers:
         servers.start(taken := servers.ports.take())
         for key in EXISTING:
-            servers.wait(lambda port, key=key: send_command(port, "SET", key, key), taken, "down")
+            send_command(taken, "SET", key, key)
         yield taken
 
 
@@ -101,6 +101,24 @@ def test_refusal_names_the_missing_permission(
     assert_refused_before_writing(tmp_path, port, message, **options)
 
 
+def test_commands_that_are_denied_inside_scripts_are_no_violation(
+    tmp_path: Path, port: int
+) -> None:
+    restrict(port, "-@hash -@list -@set -@sortedset")
+    results = run(tmp_path, port, workload="dialogues", time_limit_s=2)
+    assert any(entry["context"] == "lua" for entry in send_command(port, "ACL LOG", 128))
+    assert results.valid is not False, results.why
+
+
+def test_replies_are_checked_against_the_right_version_without_info(tmp_path: Path) -> None:
+    with contextlib.closing(Servers(tmp_path, require_server_binary("valkey-9.1"))) as servers:
+        servers.start(port := servers.ports.take())
+        restrict(port, "-@dangerous")
+        results = run(tmp_path, port, workload="commands", time_limit_s=1)
+    assert results.valid is not False, results.why
+    assert Run(tmp_path / "run").read_record().target.answers_as.startswith("Valkey 9.1")
+
+
 def test_queued_probes_are_well_formed(port: int) -> None:
     restrict(port, "-@all")
     assert not QUEUED_ARGUMENTS.keys() & HARMLESS_ARGUMENTS.keys()
@@ -122,6 +140,17 @@ def test_loss_of_an_existing_key_under_the_prefix_is_reported(
     assert denied_names(port) == []
 
 
+@pytest.mark.parametrize("prefix", ["app:*", "a?", "[a]", "a\\", "a b", "a\n", "ä"])
+def test_prefix_must_be_literal(prefix: str) -> None:
+    with pytest.raises(UsageError, match="no wildcards"):
+        Spec(key_prefix=prefix)
+
+
+def test_prefix_is_refused_on_servers_that_the_harness_starts(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="--key-prefix applies only"):
+        pipeline.run(Spec(key_prefix="app:"), Run(tmp_path / "run"))
+
+
 def test_cluster_takes_a_prefix_without_a_hash_tag(tmp_path: Path) -> None:
     with cluster(tmp_path, require_server_binary("redis-7.0")) as ports:
         for port in ports:
@@ -132,6 +161,9 @@ def test_cluster_takes_a_prefix_without_a_hash_tag(tmp_path: Path) -> None:
         assert results.valid is not False, results.why
         assert not any(map(denied_names, ports))
         assert not any(send_command(port, "DBSIZE") for port in ports[:3])
+        restrict(ports[0], "-role")
+        with pytest.raises(Unreachable, match=r"grant \+role"):
+            run(tmp_path / "no-role", ports[0], target="cluster")
 
 
 @pytest.mark.parametrize("driver", [None, "redis-py"])
@@ -139,7 +171,6 @@ def test_client_key_may_be_in_its_own_file(tmp_path: Path, driver: str | None) -
     servers = Servers(tmp_path, require_server_binary("redis-7.0"), tls=True)
     with contextlib.closing(servers):
         servers.start(port := servers.ports.take())
-        servers.wait(lambda port: send_command(port, "PING"), port, "down")
         restrict(port)
         cert, key = str(tmp_path / "cert.pem"), str(tmp_path / "key.pem")
         tls = {"tls": True, "tls_ca": cert, "tls_cert": cert, "concurrency": 2, "driver": driver}

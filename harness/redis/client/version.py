@@ -15,3 +15,11 @@ async def query_version(connection: RedisConnection) -> str:
     except rx.ResponseError:
         return ""
     return version_in_info(info, imitated=True)
+
+
+async def query_hello_version(connection: RedisConnection) -> str:
+    """Return the name and version from HELLO, which no ACL can deny. Raises `RedisError`."""
+    match await connection.call("HELLO", 2):
+        case ["server", "redis" | "valkey" as name, "version", version, *_]:
+            return f"{name.capitalize()} {version}"
+    return ""

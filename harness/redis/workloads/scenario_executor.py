@@ -42,8 +42,10 @@ from harness.topology import Shard
 
 REFUSAL_CODES: Final = DEFINITE_CODES["command"] - {"WRONGTYPE", "NOSCRIPT", "EXECABORT"}
 # Other errors that mean "not executed": a script used a key of another shard, or a command was
-# renamed.
-REFUSAL_TEXTS: Final = ("non local key", "unknown command")
+# renamed, or an ACL denied a command in a script (the wording changed in Redis 7.2).
+REFUSAL_TEXTS: Final = (
+    "non local key", "unknown command", "The user executing the script", "ACL failure in script",
+)  # fmt: skip
 CLUSTER_DOWN_TEXT: Final = "The cluster is down"
 REPLY_TIMEOUT_S: Final = 0.7
 PRIMARY_POLL_S: Final = 0.02

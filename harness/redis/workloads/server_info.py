@@ -46,9 +46,12 @@ def modelled_commands(model: Any) -> list[CommandDoc]:
 
 
 def expected_commands(version: str) -> str:
-    """Return the names of the commands with keys that a server of this version should have."""
+    """Return the names of the commands with keys that a server of this version should have.
+
+    For an unknown version, return only the commands that the ACL rule `-@dangerous` denies.
+    """
     if not version or (model := model_of(version)).is_too_old:
-        return ""
+        return "SORT SORT_RO"
     return " ".join(each.words[0] for each in modelled_commands(model))
 
 

@@ -164,4 +164,6 @@ async def _clean_up(run: RunContext) -> None:
             await run.parts.system.network.heal()
     if run.owns_keys:
         keys = [*run.keys, *run.workload.other_keys()]
-        await run.probes.delete_keys(keys, key_prefix(run.env, run.folder.path))
+        await run.probes.delete_keys(
+            keys, key_prefix(run.env, run.folder.path, run.spec.key_prefix)
+        )

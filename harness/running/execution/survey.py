@@ -21,7 +21,7 @@ from harness.running.execution.compatibility import compatibility_of, describe_n
 from harness.running.execution.preservation import possible_faults, preserve_deployment
 from harness.running.execution.starting import start_servers
 from harness.running.resolution.resolving import make_workload, named_faults, registered_faults
-from harness.spec import ALL, NONE, Spec
+from harness.spec import ALL, APPLICATION, NONE, Spec
 from harness.workloads.base import PreparesOnServer, RestrictsTargets
 
 FAILING_DISKS = ("failing-sync", "full-disk", "unreadable-disk")
@@ -130,8 +130,11 @@ async def _survey(
             await start_servers(run)
         await servers.probe([*workloads.values()], faults, run.parts.prefix, spec.answers_as or "")
         for name, workload in workloads.items():
+            if name != APPLICATION:
+                servers.require_key_access(workload)
             if commands := servers.missing_for(workload):
-                found.workloads[name] = f"--workload {name} {describe_need(commands, spec.without)}"
+                why = describe_need(commands, spec.without, servers.denied_commands)
+                found.workloads[name] = f"--workload {name} {why}"
             elif isinstance(workload, PreparesOnServer) and not run.env.simulated:
                 try:
                     await run.probes.ask_primary(run.target.topology().shards[0], workload.prepare)
@@ -139,4 +142,5 @@ async def _survey(
                     found.workloads[name] = str(e)
     for name in faults:
         if commands := servers.missing_for(name):
-            found.faults[name] = f"the fault {name} {describe_need(commands, spec.without)}"
+            why = describe_need(commands, spec.without, servers.denied_commands)
+            found.faults[name] = f"the fault {name} {why}"
