@@ -20,7 +20,6 @@ from harness.history.sentences import join_with_and
 from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.printing import command_line
-from harness.redis.client.support import NotSent
 from targets.control import MAX_POLL_S, ControlPath
 from targets.replicated.address_book import AddressBook
 from targets.replicated.discovery import InfoFields, followed_address, listed_replica_addresses
@@ -173,7 +172,8 @@ class OriginalRoles:
         except EnvironmentFailed as e:
             is_unknown = "unknown command" in str(e).lower()
             self._has_failover &= not (is_unknown and command[0] == "FAILOVER")
-            if is_unknown or isinstance(e.__cause__, rx.NoPermissionError | NotSent):
+            is_denied = isinstance(e.__cause__, rx.NoPermissionError)
+            if is_unknown or is_denied or command[0] in self._control.missing:
                 raise EnvironmentFailed(f"{node} does not permit {command[0]}") from e
             return not isinstance(e, NotExecuted)
         return True

@@ -33,7 +33,7 @@ from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.inputs.suggestions import Suggestion
 from harness.redis.binaries import find_server, stand_in_notice, version_of
-from harness.redis.client.support import is_missing
+from harness.redis.requirements import missing_among
 from harness.redis.version import Version
 from targets.control import POLL_S, ControlPath, parse_info_fields, suppress_unless_refused
 from targets.replicated import guarantees, search_space
@@ -393,7 +393,8 @@ class Vanilla(OperatorFailover):
         return await self._permits("FAILOVER", "REPLICAOF", "CLIENT LIST")
 
     async def _permits(self, *commands: str) -> bool:
-        if any(is_missing(each.split(), self.missing_commands) for each in ("MULTI", *commands)):
+        names = " ".join(each.replace(" ", "|") for each in commands)
+        if missing_among(f"MULTI {names}", self.missing_commands):
             return False
         return await permits(self.control, self.env.nodes, *commands)
 

@@ -190,6 +190,23 @@ def test_the_primary_service_works_after_a_failover(kubernetes: Namespace, tmp_p
 
 
 @pytest.mark.soak
+def test_the_repair_commands_need_only_kubectl(kubernetes: Namespace, tmp_path: Path) -> None:
+    kubernetes.deploy("replication")
+    replicas, laptop = ("redis-1.peers", "redis-2.peers"), kubernetes.cluster.laptop_prefix
+    for host in replicas:
+        redis_cli(kubernetes, host, "ACL", "SETUSER", "default", "-failover")
+    failover = sequential_fault_options(tmp_path, "server-failover", length_s=3)
+    result = harness(tmp_path, *kubernetes.options(), *failover, prefix=laptop)
+    print(result.out, result.err)  # shown if the test fails
+    assert "READONLY" in redis_cli(kubernetes, "primary", "SET", "afterwards", "1")
+    for host in replicas:
+        redis_cli(kubernetes, host, "ACL", "SETUSER", "default", "+failover")
+    script = "\n".join(result.results["deployment"]["repair"]["commands"])
+    subprocess.run([*laptop, "sh", "-ec", script], check=True, timeout=60)
+    assert redis_cli(kubernetes, "primary", "SET", "afterwards", "1") == "OK"
+
+
+@pytest.mark.soak
 def test_the_primary_service_works_after_each_suggested_command(
     kubernetes: Namespace, tmp_path: Path
 ) -> None:

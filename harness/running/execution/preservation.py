@@ -11,7 +11,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from harness.environments.protocol import CanStart, HasMonitors, peer_address
+from harness.environments.protocol import CanStart, peer_address
 from harness.environments.shielded import shielded
 from harness.environments.storage import HasEphemeralStorage
 from harness.errors import EnvironmentFailed, UsageError
@@ -56,7 +56,8 @@ async def _verify_members(run: RunContext, target: ProtectsDeployment) -> None:
     """Report the members that the run lacks. Raises `UsageError` if discovery missed them."""
     missing = "; ".join(dict.fromkeys(spot.what for spot in await target.blind_spots()))
     # Listed addresses or hosts may be partial on purpose, and `harness up` may inject no fault.
-    if missing and run.faults and isinstance(run.env, HasMonitors) and not run.spec.place.hosts:
+    is_containerized = isinstance(run.env, HasEphemeralStorage)
+    if missing and run.faults and is_containerized:
         raise UsageError(
             f"stopped before the first fault, because discovery missed a member: {missing}. If "
             "every member is selected, one may have replied too slowly, so repeat the command"

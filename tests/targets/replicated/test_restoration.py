@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import random
+import signal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -102,10 +103,13 @@ def test_a_reversed_chain_is_restored(ports, tmp_path) -> None:
     assert links(ports) == before
 
 
-@pytest.mark.parametrize("error", [EnvironmentFailed, asyncio.CancelledError])
+@pytest.mark.parametrize("error", [EnvironmentFailed, KeyboardInterrupt])
 def test_a_failover_in_flight_is_undone_when_the_run_aborts(ports, tmp_path, error) -> None:
     async def abort(run) -> None:
         await ServerFailover._request_failover(run.parts.system, "n1", "n2")
+        if error is KeyboardInterrupt:
+            signal.raise_signal(signal.SIGINT)
+            await asyncio.sleep(60)
         raise error
 
     before = links(ports)
