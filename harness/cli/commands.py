@@ -174,7 +174,8 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
             return _report_error(USAGE, user_code_error)
         import traceback
 
-        sys.stderr.write(hide_url_passwords(traceback.format_exc()))
+        for line in traceback.format_exc().splitlines():
+            echo(line, err=True)
         what = users_code.describe_exception(e)
         return _report_error(
             CRASH, f"this is a bug in the harness itself; please report it: {what}"

@@ -44,7 +44,7 @@ def find_unsupported(
     """
     found = Unsupported({}, {})
     with tempfile.TemporaryDirectory(prefix="harness-") as temporary:
-        folder = Path(temporary, "probe")
+        folder = Path(temporary, Path(temporary).name)  # the name makes the key prefix unique
         parts = assemble(replace(spec, nemesis=NONE, plan=None), folder, password=password)
         if not isinstance(parts.env, CanStart):
             faults = _without_administrative(faults, parts, found)
@@ -81,7 +81,7 @@ def confirm_risk_to_data(spec: Spec, password: str | None, *, any_fault: bool) -
                 await preserve_deployment(run, faults)
 
     with tempfile.TemporaryDirectory(prefix="harness-") as temporary:
-        folder = Path(temporary, "probe")
+        folder = Path(temporary, Path(temporary).name)
         parts = assemble(replace(spec, nemesis=NONE, plan=None), folder, password=password)
         run_real(confirm(RunContext(parts, Run(folder), [print_messages])))
 
