@@ -11,7 +11,7 @@ import asyncio
 import json
 import re
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from itertools import cycle
 from typing import Any, Literal
@@ -451,12 +451,12 @@ class ConfigSet(Definition):
         configured = Injection(details, heal)
         async with rolled_back_on_failure(configured):
             if guard is not None:
-                await guard.register(key, _restore_command(system, node, setting, before))
+                await guard.register(key, await _restore_command(system, node, setting, before))
             await send_admin_command(system, node, "CONFIG", "SET", setting, value)
         return configured
 
 
-def _restore_command(
+async def _restore_command(
     system: System[Environment, TakesCommands], node: str, setting: str, value: str
 ) -> list[str]:
     """Return the command line that restores a setting if the harness is killed before healing."""
@@ -466,6 +466,12 @@ def _restore_command(
         "host": host, "port": port, "username": credentials.username, "ssl": credentials.tls,
         **tls_arguments(credentials), "setting": setting, "value": value,
     }  # fmt: skip
+    # The clean-up may run days later, when the address leads to another server.
+    with suppress(Skipped):
+        if "INFO" not in getattr(system.target, "missing_commands", ()):
+            info = await send_admin_command(system, node, "INFO", "server")
+            if found := re.search(r"\brun_id:(\w+)", str(info)):
+                request["run_id"] = found[1]
     return python_command("harness.redis.faults.restore_config", json.dumps(request))
 
 

@@ -12,13 +12,25 @@ import sys
 import redis
 
 from harness.environments.guard import PASSWORD
+from harness.inputs.addresses import format_server_address, is_socket
 
 
 def main() -> None:
     request = json.loads(sys.argv[1])
     setting, value = request.pop("setting"), request.pop("value")
+    run_id = request.pop("run_id", None)  # absent before release 0.6, and without INFO
+    address = request["host"], request["port"]
+    if is_socket(address):
+        request["unix_socket_path"] = request["host"]
     client = redis.Redis(password=os.environ.get(PASSWORD), socket_timeout=5, **request)
-    client.config_set(setting, value)
+    if run_id is None or client.info("server").get("run_id") == run_id:
+        client.config_set(setting, value)
+    elif client.config_get(setting).get(setting) != value:
+        # A restart usually resets the setting, but CONFIG REWRITE may have made it permanent.
+        sys.exit(
+            f"{format_server_address(address)} was restarted or replaced; if it is the tested "
+            f"server, send CONFIG SET {setting} {value!r}"
+        )
 
 
 if __name__ == "__main__":
