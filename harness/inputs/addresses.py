@@ -29,6 +29,8 @@ PORT = 6379
 SCHEMES = {"redis": False, "valkey": False, "rediss": True, "valkeys": True, "unix": False}
 # Matches one address in a list. A password in a URL may contain unescaped separators.
 _ADDRESS_TOKEN = re.compile(r"[a-z]+://[^/\s]*@[^\s,;]*|[^\s,;]+", re.IGNORECASE)
+# The rest of a URL that was split inside its password. It could pass for a relative socket path.
+_SPLIT_LOGIN = re.compile(r"(?![a-z]+://|[.~]*/).*@", re.IGNORECASE)
 # A socket path may contain an @, and a password may contain a slash. The login therefore extends to
 # the last @, except in a unix:// URL, where it cannot contain a slash.
 _LOGIN = r"(?:(?P<login>{})@)?(?P<rest>.*)"
@@ -77,6 +79,11 @@ def parse_server_addresses(
     pieces = _ADDRESS_TOKEN.findall(text)
     if not pieces:
         raise UsageError(f"{what}: expected at least one address, such as 10.0.0.1:6379")
+    if "://" in text and any(map(_SPLIT_LOGIN.match, pieces[1:])):
+        raise UsageError(
+            f"{what}: a URL's password seems to contain a space, comma or semicolon; write these "
+            "as %20, %2C and %3B, or pass the password with --password"
+        )
     try:
         found = [_parse_url(piece, port) or _parse_host_port(piece, port) for piece in pieces]
     except _InvalidAddress as e:

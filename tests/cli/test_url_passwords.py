@@ -12,6 +12,7 @@ from harness import Spec
 from harness.cli import run_command
 from harness.cli.commands import COMMANDS, URL_OPTIONS, cli
 from harness.errors import UsageError, hide_url_passwords
+from harness.inputs.addresses import parse_server_addresses
 from harness.verdicts import USAGE
 
 SECRET = "zqzq"
@@ -66,3 +67,10 @@ def test_quoted_password_is_hidden_whatever_it_contains() -> None:
 )
 def test_text_without_a_password_is_unchanged(text: str) -> None:
     assert hide_url_passwords(text) == text
+
+
+@pytest.mark.parametrize("start", ["12 ", "12/,", "12/;", "a@b ", "a@b c "])
+def test_a_split_password_does_not_become_an_address(start: str) -> None:
+    with pytest.raises(UsageError, match="%20") as error:
+        parse_server_addresses(f"redis://user:{start}{SECRET}@db.invalid/0")
+    assert SECRET not in str(error.value)
