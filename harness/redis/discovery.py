@@ -253,7 +253,7 @@ def _create_client(address: Address, login: Credentials) -> redis.Redis:
         *address, username=login.username, password=login.password, decode_responses=True,
         ssl=login.tls, **tls_arguments(login),
         socket_timeout=PROBE_TIMEOUT_S, socket_connect_timeout=PROBE_TIMEOUT_S,
-        retry=Retry(NoBackoff(), 0),
+        retry=Retry(NoBackoff(), 1, (rx.TimeoutError,)),  # a port-forward may be slow to open
     )  # fmt: skip
 
 

@@ -60,7 +60,7 @@ from targets.replicated.discovery import (
 from targets.replicated.recovery import RecoveryCheck
 from targets.replicated.replication_state import PrimaryClaim
 from targets.replicated.sentinel_rejoin import Rejoin
-from targets.replicated.sentinel_status import TILT_MS, is_down, query_failover_status
+from targets.replicated.sentinel_status import TILT_MS, is_down, is_live_peer, query_failover_status
 from targets.replicated.vanilla import Vanilla, quote_argument
 
 PRIMARY_NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
@@ -462,7 +462,7 @@ class Sentinel(Vanilla):
         for sentinel in self.sentinels:
             with contextlib.suppress(EnvironmentFailed):
                 peers = await self._current_entries(sentinel, "SENTINELS")
-                live = max(live, 1 + sum(not is_down(each) for each in peers))
+                live = max(live, 1 + sum(map(is_live_peer, peers)))
         return max(0, live - len(self.sentinels))
 
     # --- the topology reported by the Sentinels

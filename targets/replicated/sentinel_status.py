@@ -15,12 +15,22 @@ from targets.replicated.discovery import pairs_to_dict
 
 TILT_MS: Final = 30_000  # a Sentinel whose timer was late takes no action for this long
 MAX_QUOTED_CHARS: Final = 300
+MAX_PEER_SILENCE_MS = 5000  # Sentinels exchange a ping every second, and a hello every 2 s
 Send = Callable[..., Awaitable[Any]]  # sends a command to the Sentinel that it names first
 
 
 def is_down(instance: Mapping[str, str]) -> bool:
     """Return whether a Sentinel considers a primary, a replica or another Sentinel down."""
     return "s_down" in instance["flags"].split(",")
+
+
+def is_live_peer(peer: Mapping[str, str]) -> bool:
+    """Return whether a Sentinel is in contact with another Sentinel.
+
+    A replaced peer is marked down only after `down-after-milliseconds`, which may be a minute.
+    """
+    ages_ms = (int(peer.get(name, 0)) for name in ("last-ok-ping-reply", "last-hello-message"))
+    return not is_down(peer) and min(ages_ms) < MAX_PEER_SILENCE_MS
 
 
 async def query_failover_status(send: Send, name: str, voters: Collection[str]) -> FailoverStatus:

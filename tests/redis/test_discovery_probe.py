@@ -37,3 +37,15 @@ def test_find_sorts_containers_into_nodes_monitors_and_others(monkeypatch):
     )
     found = discovery.find(["redis", "sentinel", "app"], 6379, Credentials())
     assert found == ([("redis", 6379)], {"sentinel1": ("sentinel", 26379)}, ["app"])
+
+
+@pytest.mark.slow
+def test_a_probe_that_times_out_is_repeated(monkeypatch):
+    monkeypatch.setattr(discovery, "PROBE_TIMEOUT_S", 1.0)
+    with socket.create_server(("127.0.0.1", 0)) as server, ThreadPoolExecutor() as pool:
+        server.settimeout(10)
+        found = pool.submit(discovery._speaks_resp, server.getsockname(), Credentials())
+        with server.accept()[0], server.accept()[0] as second:
+            second.recv(1000)
+            second.sendall(b"-NOAUTH Authentication required.\r\n")
+            assert found.result()

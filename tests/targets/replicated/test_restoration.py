@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
 import random
 import signal
 import subprocess
@@ -16,14 +17,16 @@ import pytest
 
 from harness import Spec, pipeline
 from harness.environments.external import ExternalEnvironment
-from harness.errors import EnvironmentFailed
+from harness.errors import EnvironmentFailed, UsageError
 from harness.redis.faults.admin_commands import ServerFailover
 from harness.report.advice import next_step
 from harness.results import Run
 from harness.running.execution.starting import prepare, start
+from targets.replicated.sentinel_status import MAX_PEER_SILENCE_MS
 from tests.environments.conftest import harness
 from tests.environments.plans import sequential_fault_options
 from tests.support import outside_writer
+from tests.support.conditions import wait_until
 from tests.support.exploration import soak
 from tests.support.external_servers import Servers, addresses, cluster, send_command, sentinels
 
@@ -224,3 +227,25 @@ def test_partial_nodes_cause_a_warning_before_the_first_fault(ports, tmp_path) -
     spec, said = Spec(environment="external", addresses=addresses(ports[:1]), nemesis="reset"), []
     pipeline.execute(spec, Run(tmp_path / "run"), phases=(start, prepare), say=said.append)
     assert f"may be unknown: 127.0.0.1:{ports[2]}, a replica of n1" in "".join(said)
+
+
+def test_only_a_live_missed_sentinel_stops_the_run(tmp_path, redis_server, monkeypatch) -> None:
+    def has_silent_peer(port: int) -> bool:
+        return any(
+            min(int(each["last-ok-ping-reply"]), int(each["last-hello-message"]))
+            > MAX_PEER_SILENCE_MS
+            for each in send_command(port, "SENTINEL", "SENTINELS", "own")
+        )
+
+    # With this method, the environment counts as a selection of containers.
+    monkeypatch.setattr(ExternalEnvironment, "why_ephemeral", lambda *_, **__: None, raising=False)
+    with sentinels(tmp_path, redis_server) as (*selected, missed):
+        for port in selected:
+            send_command(port, "SENTINEL", "SET", "own", "down-after-milliseconds", 60_000)
+        pid = send_command(missed, "INFO", "server")["process_id"]
+        send_command(missed, "ACL", "SETUSER", "default", "-sentinel|myid")
+        with pytest.raises(UsageError, match=r"before the first fault.* 1 Sentinel"):
+            attach(selected, tmp_path / "live", target="sentinel")
+        os.kill(pid, signal.SIGKILL)
+        wait_until(lambda: all(map(has_silent_peer, selected)))
+        attach(selected, tmp_path / "dead", target="sentinel")
