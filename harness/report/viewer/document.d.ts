@@ -483,12 +483,16 @@ declare namespace data {
    * Attributes:
    *     changes: A description of each difference.
    *     at_risk: The warning that faults could erase existing data, if any.
+   *     repair: What the user must do to restore the original roles, if anything.
+   *     refused_faults: The faults of the run that the servers do not seem to permit.
    */
   interface DeploymentComparison {
     before: DeploymentState;
     after: DeploymentState;
     changes: Array<string>;
     at_risk: string | null;
+    repair: Repair | null;
+    refused_faults: Array<string>;
   }
 
   /**
@@ -515,6 +519,14 @@ declare namespace data {
     role: string | null;
     replicas: number | null;
     peers: number | null;
+  }
+
+  /**
+   * A change that the run could not undo safely, and the shell commands that undo it.
+   */
+  interface Repair {
+    text: string;
+    commands: Array<string>;
   }
 
   /**
