@@ -490,12 +490,23 @@ class RedisProbes(Probes):
         for shard in self._database.topology().shards:
             if shard_keys := [key for key in keys if shard.serves(slot_of(key))]:
                 try:
-                    await self.ask_primary(
-                        await self.with_primary(shard), partial(_unlink_keys, shard_keys)
-                    )
+                    await self._unlink_on_primary(shard, shard_keys)
                 except EnvironmentFailed as e:
                     count = format_count(len(shard_keys), "test key")
                     self.run.tell(f"could not delete {count} matching {prefix}*: {e}")
+
+    async def _unlink_on_primary(self, shard: Shard, keys: Sequence[str]) -> None:
+        """Delete keys, following a failover that was in flight when the run was interrupted."""
+        deadline = self.run.env.now() + int(QUERY_TIMEOUT_S * 1e9)
+        unlink = partial(_unlink_keys, keys)
+        while True:
+            try:
+                return await self.ask_primary(await self.with_primary(shard), unlink)
+            except EnvironmentFailed as e:
+                is_demoted = isinstance(e.__cause__, rx.ReadOnlyError | rx.MovedError)
+                if not is_demoted or self.run.env.now() > deadline:
+                    raise
+            await asyncio.sleep(CONNECT_PAUSE_S)
 
 
 async def _unlink_keys(keys: Sequence[str], connection: RedisConnection) -> None:

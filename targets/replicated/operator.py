@@ -236,7 +236,12 @@ class OperatorFailover(ReplicatedDatabase):
             await super().close()
 
     async def _restore(self, roles: OriginalRoles) -> None:
-        self.pending_repair = repair = await roles.restore(self._requested_primaries)
+        try:
+            repair = await roles.restore(self._requested_primaries)
+        except asyncio.CancelledError:  # a second Ctrl-C cancels even shielded tasks
+            echo("restoring the original roles; another Ctrl-C leaves them changed", err=True)
+            repair = await roles.restore(self._requested_primaries)
+        self.pending_repair = repair
         # The verdict repeats this, but a run that ends with an error has no verdict.
         for line in (repair.text, *repair.commands) if repair else ():
             echo(line, err=True)

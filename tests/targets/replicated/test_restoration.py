@@ -22,6 +22,7 @@ from harness.redis.faults.admin_commands import ServerFailover
 from harness.report.advice import next_step
 from harness.results import Run
 from harness.running.execution.starting import prepare, start
+from targets.replicated.restoration import OriginalRoles
 from targets.replicated.sentinel_status import MAX_PEER_SILENCE_MS
 from tests.environments.conftest import harness
 from tests.environments.plans import sequential_fault_options
@@ -119,6 +120,28 @@ def test_a_failover_in_flight_is_undone_when_the_run_aborts(ports, tmp_path, err
     with pytest.raises(error):
         attach(ports, tmp_path, abort)
     assert "cmdstat_failover" in send_command(ports[1], "INFO", "commandstats")
+    assert links(ports) == before
+
+
+def test_key_deletion_follows_a_failover_in_flight(ports, tmp_path) -> None:
+    async def delete(run) -> None:
+        await ServerFailover._request_failover(run.parts.system, "n1", "n2")
+        await run.probes.delete_keys(["own"], "own")
+
+    send_command(ports[0], "SET", "own", 1)
+    attach(ports, tmp_path, delete)
+    assert not send_command(ports[0], "EXISTS", "own")
+
+
+def test_a_second_interrupt_does_not_abandon_the_hand_back(ports, tmp_path, monkeypatch) -> None:
+    async def interrupt(_) -> None:
+        asyncio.get_running_loop().call_soon(signal.raise_signal, signal.SIGINT)
+        await asyncio.sleep(60)
+
+    before, steps, advance = links(ports), [interrupt], OriginalRoles._advance
+    monkeypatch.setattr(OriginalRoles, "_advance", lambda self: (steps or [advance]).pop()(self))
+    with pytest.raises(KeyboardInterrupt):
+        attach(ports, tmp_path, fail_over, interrupt)
     assert links(ports) == before
 
 
