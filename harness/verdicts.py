@@ -11,6 +11,8 @@ from collections.abc import Iterable
 from typing import Final, Literal
 
 Valid = bool | Literal["unknown"]
+# What a finding rests on: recorded facts alone, a time limit, or a pattern that suggests a defect.
+Basis = Literal["proof", "deadline", "heuristic"]
 UNKNOWN: Final = "unknown"
 VERDICT_NAMES: Final[dict[Valid, str]] = {True: "valid", False: "invalid", UNKNOWN: "unknown"}
 

@@ -7,7 +7,14 @@ from typing import Any
 import msgspec
 
 from harness.history.deployment import DeploymentComparison
-from harness.verdicts import CODES, PASSED, UNKNOWN, Valid, worst, worst_code
+from harness.verdicts import CODES, PASSED, UNKNOWN, Basis, Valid, worst, worst_code
+
+
+class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of a check without the allowances that it makes by default."""
+
+    valid: Valid
+    why: str
 
 
 class Verdict(msgspec.Struct, kw_only=True):
@@ -21,6 +28,10 @@ class Verdict(msgspec.Struct, kw_only=True):
         headline: A short summary if the check did not pass; None in earlier releases.
         of_application: The check belongs to the application's result instead of the database's
             verdict. Such a check has `judged=False`.
+        reasons: Stable codes for what `why` states, for use by programs.
+        basis: What a failure rests on; None if the check has no finding or does not state it.
+        strict: The result that counts if the user names the check, where that is worse. For
+            example, an application's replies may be linearizable only apart from its lost writes.
     """
 
     valid: Valid
@@ -29,6 +40,9 @@ class Verdict(msgspec.Struct, kw_only=True):
     judged: bool = True
     headline: str | None = None
     of_application: bool = False
+    reasons: tuple[str, ...] = ()
+    basis: Basis | None = None
+    strict: StrictResult | None = None
 
 
 class NodeCoverage(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -111,6 +125,7 @@ class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):
         cause: Distinguishes violations of one type that have different causes, such as crashes.
         operations: The counterexample, by the indices of the invocations in the history.
         start_ns: When the counterexample starts; None if the check records no time.
+        basis: What the violation rests on; None if its check does not state that.
     """
 
     claim: str
@@ -123,6 +138,7 @@ class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):
     start_ns: int | None = None
     end_ns: int | None = None
     sentence: str
+    basis: Basis | None = None
 
 
 class ApplicationResult(msgspec.Struct, kw_only=True):

@@ -1,0 +1,180 @@
+"""Selects the checkers that apply to a run."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from harness.checkers.coverage import Coverage
+from harness.checkers.datatypes.expiry import WithoutClockTolerance, has_clock_faults
+from harness.checkers.durability.acknowledged import (
+    AcknowledgedOnly,
+    Measurement,
+    ReportsDependencies,
+)
+from harness.checkers.durability.interference import UnrecordedTraffic
+from harness.checkers.durability.wait_durability import WaitDurability
+from harness.checkers.empty_shards import EmptyShardFaults
+from harness.checkers.health.availability import Availability
+from harness.checkers.health.crashes import Crashes, Invariants, UnexplainedDamage
+from harness.checkers.health.exit_code import ExitCode
+from harness.checkers.health.failover import FailsOver
+from harness.checkers.health.hangs import Responsive
+from harness.checkers.health.performance import Performance
+from harness.checkers.health.recovery import Recovers
+from harness.checkers.replication.divergence import ConsumersMatchPrimary, ReplicasMatchPrimary
+from harness.checkers.replication.replies import AnsweredByReplica, WellFormedReplies
+from harness.checkers.replication.slots import SlotOwnership
+from harness.checkers.replication.split_brain import NoSplitBrain
+from harness.checkers.replication.topology import CorrectTopology
+from harness.checkers.scope import (
+    untested,
+)
+from harness.checkers.verdict import Checker
+from harness.history.application_events import UnrecordedTrafficSeen
+from harness.history.attempts import ReportsAttempts
+from harness.history.events import (
+    InvariantBroken,
+    ReplicasCompared,
+    RoutesSeen,
+    Settled,
+    SlotsSeen,
+    StalePrimaryProbes,
+)
+from harness.history.observations import ServiceExamined
+from harness.history.record import ResolvedSpec, RunRecord, Scope
+from harness.history.recorded import Recorded
+from harness.spec import ALL
+from harness.workloads.base import Scripted, Workload
+
+
+def common_checkers(
+    own: Mapping[str, Checker],
+    workload: Workload,
+    recorded: Recorded,
+    record: RunRecord,
+    scope: Scope,
+) -> dict[str, Checker]:
+    """Return the checkers that a run has besides its workload's `own`."""
+    return _true_time_checker(own, recorded) | _generic_checkers(workload, recorded, record, scope)
+
+
+def _true_time_checker(
+    workload_checkers: Mapping[str, Checker], recorded: Recorded
+) -> dict[str, Checker]:
+    """Return the check `true-time` if the workload uses expiry and faults changed clocks.
+
+    It repeats the expiry check without allowing for the clock faults, and does not affect the
+    verdict.
+    """
+    checker = workload_checkers.get("ttl") or workload_checkers.get("exclusive")
+    return (
+        {"true-time": WithoutClockTolerance(checker)}
+        if checker and has_clock_faults(recorded)
+        else {}
+    )
+
+
+def _generic_checkers(
+    workload: Workload, recorded: Recorded, record: RunRecord, scope: Scope
+) -> dict[str, Checker]:
+    """Return the checks and measurements that are independent of the workload."""
+    spec = record.spec
+    waited = any(p.done and p.done.everywhere for p in recorded.table.examples())
+    wait_checker = WaitDurability(
+        _faults_that_harm("memory", record), _faults_that_harm("slots", record)
+    )
+    recovers = Recovers(spec.max_recovery_s, getattr(workload, "wrote", None), workload.reads)
+    expects_recovery = record.faults or any(
+        isinstance(e.what, Settled | ServiceExamined) for e in recorded.events
+    )
+    resolved = record.asked or ResolvedSpec()
+    empty_shards = EmptyShardFaults(recorded, workload.reads)
+    has_parts = getattr(workload.primary_part, "__func__", None) is not Workload.primary_part
+    broken_invariants = recorded.events.of(InvariantBroken)
+    return {
+        **({"invariants": Invariants()} if resolved.invariants or broken_invariants else {}),
+        "replies": WellFormedReplies(),
+        # A recorded application may read from replicas on purpose.
+        **({} if spec.is_recorded else {"demoted": AnsweredByReplica()}),
+        **({} if isinstance(workload, Scripted) else {"copies": ReplicasMatchPrimary()}),
+        **({"consumers": ConsumersMatchPrimary()} if _has_consumer_groups(recorded) else {}),
+        **({"others": UnrecordedTraffic()} if recorded.events.of(UnrecordedTrafficSeen) else {}),
+        **({"slots": SlotOwnership()} if recorded.events.of(SlotsSeen) else {}),
+        **({"routes": CorrectTopology()} if recorded.events.of(RoutesSeen) else {}),
+        **({"one-primary": NoSplitBrain()} if recorded.events.of(StalePrimaryProbes) else {}),
+        **({"waited": wait_checker} if waited else {}),
+        "crashes": Crashes(),
+        "damage": UnexplainedDamage(_faults_that_harm("disks", record)),
+        **({"responsive": Responsive()} if Responsive.applies_to(recorded) else {}),
+        **({"fails-over": FailsOver()} if resolved.fails_over else {}),
+        **({"recovers": recovers} if expects_recovery else {}),
+        "coverage": Coverage(
+            minimum=workload.minimum if resolved.minimum is None else resolved.minimum,
+            faults=_required_faults(record),
+            random_faults=spec.nemesis == ALL,
+            final=workload.final() is not None,
+            min_ok=spec.require_ok,
+            min_faults=spec.require_faults,
+            tested=scope,
+            untested=[*untested(scope, record), *empty_shards.untested()],
+        ),
+        "availability": Availability(
+            spec.max_unavailable_s,
+            workload.reads,
+            workload.keys_of,
+            steady=not spec.is_recorded,
+            primary_part=workload.primary_part if has_parts else None,
+            attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
+        ),
+        "performance": Performance(spec.max_p99_s),
+        **({} if spec.application is None else {"application": ExitCode(spec.repeat_s)}),
+    }
+
+
+def checkers_of_workload(
+    workload: Workload, recorded: Recorded, record: RunRecord
+) -> dict[str, Checker]:
+    """Return the workload's checkers, adapted to the acknowledgements that writes require.
+
+    Unless the target guarantees that only its current primary serves operations, a reply may depend
+    on a write that is not yet acknowledged. With a write concern (WAIT or WAITAOF after each
+    write), such replies are excluded from the checks that decide the verdict, and linearizability
+    of the full history is only measured.
+    """
+    checkers = {
+        name: checker
+        for name, checker in workload.claims().items()
+        # A history of an earlier release may lack the events that a newer check needs.
+        if not hasattr(checker, "applies_to") or checker.applies_to(recorded)
+    }
+    linearizable = checkers.get("linearizable")
+    if record.spec.write_concern == "none" or recorded.fenced or linearizable is None:
+        return checkers
+    if not isinstance(workload, ReportsDependencies):
+        return checkers
+    decisive = {
+        name: AcknowledgedOnly(checkers[name], workload) for name in sorted(workload.protected)
+    }
+    decisive["acknowledged"] = AcknowledgedOnly(linearizable, workload, alone=not decisive)
+    return {**checkers, **decisive, "linearizable": Measurement(linearizable)}
+
+
+def _has_consumer_groups(recorded: Recorded) -> bool:
+    """Return whether the replica comparison included consumer groups of streams."""
+    return any(event.what.groups for event in recorded.events.of(ReplicasCompared))
+
+
+def _faults_that_harm(resource: str, record: RunRecord) -> list[str]:
+    """Return the planned fault kinds that can damage `resource`: `disks`, `memory` or `slots`."""
+    harms = record.asked.harms if record.asked is not None else {}
+    return [kind for kind in record.faults if resource in harms.get(kind, ())]
+
+
+def _required_faults(record: RunRecord) -> list[str]:
+    """Return the fault kinds that must have an effect for the run to be valid.
+
+    These are the planned kinds, and the requested kinds that did not fit into the time limit. With
+    `--nemesis all`, kinds that did not fit are not required.
+    """
+    unscheduled = record.no_room if record.spec.nemesis != ALL else []
+    return [*record.faults, *unscheduled]
