@@ -1,0 +1,32 @@
+"""The codes in `Verdict.reasons`, which programs read instead of a verdict's wording."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+
+class Reason(StrEnum):
+    """Why a check is unknown. Causes come before their symptoms.
+
+    The values are stored in results.json, so they never change. docs/reference/results.md
+    describes each.
+    """
+
+    CHECKER_ERROR = "checker-error"
+    NOT_RUN = "not-run"
+    INCOMPLETE_RUN = "incomplete-run"
+    CLIENT_ERROR = "client-error"
+    SERVER_ERROR = "server-error"
+    HARNESS_PROBLEM = "harness-problem"
+    BLIND_SPOT = "blind-spot"
+    OVERLOAD = "overload"
+    EVICTION = "eviction"
+    UNRECORDED_WRITES = "unrecorded-writes"
+    NO_GUARANTEE = "no-guarantee"
+    BUDGET = "budget"
+    NOT_RECORDED = "not-recorded"
+    NOT_RECOVERED = "not-recovered"
+    TOO_FEW_OPERATIONS = "too-few-operations"
+    INEFFECTIVE_FAULTS = "ineffective-faults"
+    NO_FINAL_READS = "no-final-reads"
+    INSUFFICIENT_EVIDENCE = "insufficient-evidence"
