@@ -1,0 +1,108 @@
+"""Loads checks.toml, which defines every built-in check. A user's check needs no definition."""
+
+from __future__ import annotations
+
+import tomllib
+from collections.abc import Collection, Mapping
+from pathlib import Path
+from typing import Final, Literal
+
+import msgspec
+
+from harness.history.observations import OPERATIONS
+from harness.verdicts import Basis
+
+Role = Literal["required", "measurement", "application"]
+
+
+class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The facts about a check that do not depend on a run.
+
+    Attributes:
+        id: The stable name that files, options and baselines use.
+        title: The property that the check tests, or the quantity that it measures.
+        topic: A neutral title for a check without a verdict, if `title` would read as a finding.
+        question: The question that the check answers.
+        applies: The runs that have the check, in words.
+        when: Selects a check that no workload lists: the run must have one of these events or
+            features (see `judging.selection`). Empty for no condition.
+        role: By default, the check decides the verdict (`required`), decides nothing
+            (`measurement`), or belongs to the application's result (`application`).
+        promise: The target's promise that makes a measurement required.
+        limit: The field of `Spec` without which the check can never fail.
+        basis: What a finding rests on unless it states otherwise; None for a mere figure.
+        checker: The name of the class to which the next two fields apply, under any id.
+        observes: The kinds of observation in which a blind spot can hide a violation.
+        tolerates_data_loss: Neither evictions nor persistence settings explain a failure.
+        under_any_fault: A failure counts even if the target guarantees nothing under a fault,
+            because the user set the limit, no fault explains it, or the checker applies the
+            guarantees itself.
+        also_of_library: The check counts towards a client library's result besides the verdict.
+            A library that duplicates writes would otherwise pass.
+        details: Further rules and limits for the manual, in Markdown.
+    """
+
+    id: str
+    title: str
+    topic: str = ""
+    question: str
+    applies: str
+    when: tuple[str, ...] = ()
+    role: Role
+    promise: str = ""
+    limit: str = ""
+    basis: Basis | None = None
+    checker: str = ""
+    observes: tuple[str, ...] = (OPERATIONS,)
+    tolerates_data_loss: bool = False
+    under_any_fault: bool = False
+    also_of_library: bool = False
+    details: str = ""
+
+    @property
+    def can_fail(self) -> bool:
+        """False if the check only reports a figure, so that no option can make it decide."""
+        return self.basis is not None
+
+
+_TABLE: Final = tomllib.loads(Path(__file__).with_name("checks.toml").read_text(encoding="utf-8"))
+CHECKS: Final[Mapping[str, CheckDefinition]] = {
+    id: msgspec.convert({"id": id, **entry}, CheckDefinition) for id, entry in _TABLE.items()
+}
+_BY_CHECKER: Final = {each.checker: each for each in CHECKS.values() if each.checker}
+
+
+def definition_of(checker: object, check_id: str = "") -> CheckDefinition | None:
+    """Return the definition that describes a checker; None for a user's own checker.
+
+    The class takes precedence over the id, because a user's workload may list a built-in checker
+    under another id, or its own checker under a built-in id.
+    """
+    for each in filter(_is_built_in, type(checker).__mro__):
+        if each.__name__ in _BY_CHECKER:
+            return _BY_CHECKER[each.__name__]
+    return CHECKS.get(check_id) if _is_built_in(type(checker)) else None
+
+
+def _is_built_in(checker_class: type) -> bool:
+    module = checker_class.__module__
+    # The classes in `compat` wrap users' checkers.
+    return module.startswith("harness.") and not module.startswith("harness.compat.")
+
+
+def observations_of(checker: object) -> Collection[str]:
+    """Return the kinds of observation that a checker needs. Its own `relies_on` has priority."""
+    definition = definition_of(checker)
+    return getattr(checker, "relies_on", definition.observes if definition else (OPERATIONS,))
+
+
+def tolerates_data_loss(checker: object) -> bool:
+    """Return whether a checker passes despite lost data. Its own attribute has priority."""
+    definition = definition_of(checker)
+    default = definition is not None and definition.tolerates_data_loss
+    return getattr(checker, "tolerates_data_loss", default)
+
+
+def checks_that_warn() -> list[str]:
+    """Return the ids that --fail-on accepts."""
+    return sorted(id for id, each in CHECKS.items() if each.role == "application" and each.can_fail)
