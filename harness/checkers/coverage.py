@@ -33,6 +33,7 @@ from harness.history.observations import (
     BlindSpot,
 )
 from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
+from harness.history.reasons import Reason
 from harness.history.record import RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_effect, format_count
@@ -53,6 +54,13 @@ class FaultCount(msgspec.Struct):
     skipped: int = 0
     failed: int = 0
     effective: int = 0
+
+
+class AlwaysFailed(msgspec.Struct):
+    """A kind of operation that was attempted often enough, but always ended with the same error."""
+
+    operation: str
+    error: str
 
 
 class Coverage:
@@ -99,15 +107,22 @@ class Coverage:
         faults = count_faults(recorded)
         omitted = sum(omitted_operations(recorded).values())
         ok = omitted + sum(c.get("ok", 0) for c in counts.values())
-        causes = [*_interruption(recorded), *_driver_failures(recorded), *_run_problems(recorded)]
-        symptoms = [
-            *_failed_recoveries(recorded),
-            *self._unmet_requirements(ok, faults, recorded),
-            *self._rare_operations(recorded),
-            *self._faults_without_effect(faults, recorded),
-            *self._untested,
-            *self._missing_final_phase(recorded),
-        ]
+        attempts = _attempts_by_kind(recorded)
+        causes = {
+            **dict.fromkeys(_interruption(recorded), Reason.INCOMPLETE_RUN),
+            **dict.fromkeys(_driver_failures(recorded), Reason.CLIENT_ERROR),
+            **dict(_run_problems(recorded)),
+        }
+        symptoms = {
+            **dict.fromkeys(_failed_recoveries(recorded), Reason.NOT_RECOVERED),
+            **dict(self._unmet_requirements(ok, faults, recorded)),
+            **dict.fromkeys(self._rare_operations(attempts, recorded), Reason.TOO_FEW_OPERATIONS),
+            **dict.fromkeys(
+                self._faults_without_effect(faults, recorded), Reason.INEFFECTIVE_FAULTS
+            ),
+            **dict.fromkeys(self._untested, Reason.INSUFFICIENT_EVIDENCE),
+            **dict.fromkeys(self._missing_final_phase(recorded), Reason.NO_FINAL_READS),
+        }
         evidence: dict[str, Any] = {
             "operations": counts,
             "faults": {kind: msgspec.to_builtins(count) for kind, count in faults.items()},
@@ -118,8 +133,17 @@ class Coverage:
         if omitted:
             evidence["succeeded_but_not_stored"] = omitted
         if causes or symptoms:
-            causes += [why for why in _possible_causes(recorded) if why not in "; ".join(causes)]
-            return Verdict(valid=UNKNOWN, why="; ".join(causes + symptoms), evidence=evidence)
+            possible = dict(_possible_causes(recorded))
+            unstated = [why for why in possible if why not in "; ".join(causes)]
+            if failed := self._always_failed(attempts):
+                evidence["always_failed"] = msgspec.to_builtins(failed)
+            found = {*causes.values(), *possible.values(), *symptoms.values()}
+            return Verdict(
+                valid=UNKNOWN,
+                why="; ".join([*causes, *unstated, *symptoms]),
+                evidence=evidence,
+                reasons=tuple(reason for reason in Reason if reason in found),
+            )
         why = f"{format_count(ok, 'operation')} succeeded"
         if faults:
             why += "; " + ", ".join(
@@ -134,28 +158,35 @@ class Coverage:
 
     def _unmet_requirements(
         self, ok: int, faults: Mapping[str, FaultCount], recorded: Recorded
-    ) -> Iterator[str]:
+    ) -> Iterator[tuple[str, Reason]]:
         if ok < self._min_ok:
             why = most_common_failure(recorded.table, recorded.record)
             yield (
                 f"only {format_count(ok, 'operation')} succeeded, but --require-ok is "
-                f"{self._min_ok}: "
-                f"{why}"
+                f"{self._min_ok}: {why}",
+                Reason.TOO_FEW_OPERATIONS,
             )
         for kind, required in self._min_faults.items():
             effective = faults.get(kind, FaultCount()).effective
             if effective < required:
                 yield (
                     f"only {format_count(effective, f'{kind} fault')} had an effect, but "
-                    f"--require-fault asks for {required}"
+                    f"--require-fault asks for {required}",
+                    Reason.INEFFECTIVE_FAULTS,
                 )
 
-    def _rare_operations(self, recorded: Recorded) -> Iterator[str]:
+    def _always_failed(self, by_f: Mapping[str, OperationTable]) -> AlwaysFailed | None:
+        for f, needed in self._minimum.items():
+            if f in by_f and len(by_f[f]) >= needed > 0 and not by_f[f].succeeded():
+                errors = _failures(by_f[f])
+                if len({*map(error_pattern, errors)}) == 1:
+                    return AlwaysFailed(operation=f, error=errors[0])
+        return None
+
+    def _rare_operations(
+        self, by_f: Mapping[str, OperationTable], recorded: Recorded
+    ) -> Iterator[str]:
         """Describe the kinds of operation that succeeded too rarely for a verdict."""
-        final = recorded.final_index
-        tried = recorded.primary_table
-        tried = tried if final is None else tried.between("call", high=final - 1)
-        by_f = tried.groups(lambda p: p.invoke.f)
         rare: dict[str, list[str]] = {}  # grouped by reason
         for f, needed in self._minimum.items():
             succeeded = len(by_f[f].succeeded()) if f in by_f else 0
@@ -201,20 +232,28 @@ class Coverage:
                 yield f"no final read succeeded for {keys}: {most_common_failure(reads)}"
 
 
+def _attempts_by_kind(recorded: Recorded) -> dict[str, OperationTable]:
+    """Return the operations on the primary before the final reads."""
+    final, tried = recorded.final_index, recorded.primary_table
+    tried = tried if final is None else tried.between("call", high=final - 1)
+    return tried.groups(lambda p: p.invoke.f)
+
+
 def _interruption(recorded: Recorded) -> Iterator[str]:
     if not recorded.events.of(Ended):
         yield f"the run did not complete: it was interrupted after {recorded.ended_at / 1e9:.1f} s"
 
 
-def _possible_causes(recorded: Recorded) -> Iterator[str]:
+def _possible_causes(recorded: Recorded) -> Iterator[tuple[str, Reason]]:
     """Yield the circumstances that may explain why a run tested too little."""
-    yield from _client_exception(recorded)
+    yield from ((why, Reason.CLIENT_ERROR) for why in _client_exception(recorded))
     spots = [e.what for e in recorded.events.of(BlindSpot) if e.what.observation == OPERATIONS]
-    yield from (spot.what for spot in [*spots, *blind_spots_of_faults(recorded)][:1])
+    for spot in [*spots, *blind_spots_of_faults(recorded)][:1]:
+        yield spot.what, Reason.BLIND_SPOT
     if overload := Stalls(recorded).overload():
-        yield overload
+        yield overload, Reason.OVERLOAD
     if (driver_errors := count_driver_errors(recorded)).may_explain_outages:
-        yield from driver_errors.warnings()
+        yield from ((why, Reason.CLIENT_ERROR) for why in driver_errors.warnings())
 
 
 def error_pattern(error: str) -> str:
@@ -222,15 +261,20 @@ def error_pattern(error: str) -> str:
     return _NUMBER.sub("0", error)
 
 
-def most_common_failure(pairs: Sequence[Pair], record: RunRecord | None = None) -> str:
-    """Describe the most common error among unsuccessful operations."""
-    reasons = [
+def _failures(pairs: Sequence[Pair]) -> list[str]:
+    """Return the error of each unsuccessful operation."""
+    return [
         "no reply before the run ended"
         if p.done is None
         else p.done.error
         or ("a failure without a message" if p.type == "fail" else "unknown outcome")
         for p in OperationTable.of(pairs).where(lambda p: p.type != "ok")
     ]
+
+
+def most_common_failure(pairs: Sequence[Pair], record: RunRecord | None = None) -> str:
+    """Describe the most common error among unsuccessful operations."""
+    reasons = _failures(pairs)
     if not reasons:
         spec = record.spec if record else None
         advice = f"{remedies.run_longer(spec)} or {remedies.more_load(spec)}"
@@ -286,7 +330,7 @@ def _failed_recoveries(recorded: Recorded) -> Iterator[str]:
             )
 
 
-def _run_problems(recorded: Recorded) -> Iterator[str]:
+def _run_problems(recorded: Recorded) -> Iterator[tuple[str, Reason]]:
     """Yield the problems that make a run inconclusive without being violations."""
     # A process whose disk a fault has damaged is expected to log errors about corrupt data.
     damaged = {
@@ -301,10 +345,10 @@ def _run_problems(recorded: Recorded) -> Iterator[str]:
         if isinstance(event.what, Alarm) and event.what.damage and event.what.process in damaged:
             continue
         if isinstance(event.what, ProcessEnded | Alarm):
-            yield f"{event.what.process} {event.what.what}"
+            yield f"{event.what.process} {event.what.what}", Reason.SERVER_ERROR
         elif isinstance(event.what, Doubt):
-            yield event.what.what
-    yield from missing_operations(recorded)
+            yield event.what.what, Reason.UNEXPECTED_EVENT
+    yield from ((why, Reason.NOT_RECORDED) for why in missing_operations(recorded))
 
 
 def missing_operations(recorded: Recorded) -> Iterator[str]:

@@ -21,8 +21,10 @@ from harness.errors import UsageError
 from harness.history import events
 from harness.history.events import START, STOP, LogEntry, LogRead
 from harness.history.operations import NEMESIS, History, Op
-from harness.history.record import FORMAT
+from harness.history.reasons import Reason
+from harness.history.record import FORMAT, Results
 from harness.spec import Spec
+from harness.verdicts import UNKNOWN
 
 Data = dict[str, Any]
 
@@ -195,7 +197,47 @@ def _grudge_between_hosts(did: Data) -> dict[str, list[str]]:
     }
 
 
+# --- results without reason codes
+
+# The wording of releases up to 0.5. It is frozen: do not update it when a message changes.
+_REASON_PATTERNS: Final = {
+    Reason.INCOMPLETE_RUN: r"the run did not complete",
+    Reason.OVERLOAD: r"the machine was overloaded",
+    Reason.EVICTION: r"under maxmemory-policy",
+    Reason.NO_GUARANTEE: r"the target guarantees nothing",
+    Reason.BUDGET: r"the checker exceeded its",
+    Reason.NOT_RECORDED: r"without a ledger of items",
+    Reason.TOO_FEW_OPERATIONS: r"succeeded \(a verdict needs|but --require-ok is",
+    Reason.INEFFECTIVE_FAULTS: r"the fault \S+ had no effect|but --require-fault asks",
+}
+_ALWAYS_FAILED: Final = (
+    r"no (?P<f>\S+) operation succeeded \(a verdict needs (?P<needed>\d+)\)[^:;]*: "
+    r"(?P<tried>\d[\d,]*) of (?P=tried) attempts ended with: (?P<error>[^;]*)"
+)
+
+
+def upgrade_results(results: Results) -> None:
+    """Add the reason codes and evidence that earlier releases stated only in words, in place."""
+    for name, check in results.claims.items():
+        why, evidence = check.why, check.evidence
+        if check.valid == UNKNOWN and not check.reasons:
+            check.reasons = tuple(r for r, text in _REASON_PATTERNS.items() if re.search(text, why))
+            failed = re.search(_ALWAYS_FAILED, why)
+            if failed and int(failed["tried"].replace(",", "")) >= int(failed["needed"]):
+                evidence["always_failed"] = {"operation": failed["f"], "error": failed["error"]}
+        if name == "availability" and (began := re.search(r"longest began at (\d+\.\d+) s", why)):
+            evidence.setdefault("longest_outage_at_s", float(began[1]))
+        if name == "converged" and check.valid is True and "the workload ended" in why:
+            evidence.setdefault("after_faults", False)
+
+
 # --- the events of a history
+
+
+def reports_lost_log(doubt: events.Doubt) -> bool:
+    """Return whether an event is an earlier release's form of a blind spot in the server logs."""
+    pattern = r"cannot read the server logs|the log file of \S+ was deleted"
+    return re.match(pattern, doubt.what) is not None
 
 
 def upgrade_events(history: History) -> None:

@@ -18,6 +18,7 @@ class Reason(StrEnum):
     CLIENT_ERROR = "client-error"
     SERVER_ERROR = "server-error"
     HARNESS_PROBLEM = "harness-problem"
+    UNEXPECTED_EVENT = "unexpected-event"
     BLIND_SPOT = "blind-spot"
     OVERLOAD = "overload"
     EVICTION = "eviction"
@@ -29,4 +30,6 @@ class Reason(StrEnum):
     TOO_FEW_OPERATIONS = "too-few-operations"
     INEFFECTIVE_FAULTS = "ineffective-faults"
     NO_FINAL_READS = "no-final-reads"
+    NO_WRITE_SEEN = "no-write-seen"
     INSUFFICIENT_EVIDENCE = "insufficient-evidence"
+    NO_COUNTEREXAMPLE = "no-counterexample"  # the only code of a failed check

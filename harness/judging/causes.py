@@ -19,10 +19,15 @@ from harness.history.recorded import Recorded
 
 
 class Cause(NamedTuple):
-    """A clause such as `after n2 was promoted`, and the time of that event in ns."""
+    """A clause such as `after n2 was promoted`, and the time of that event in ns.
+
+    Attributes:
+        promoted: The new primary, if the cause is a single promotion.
+    """
 
     clause: str
     time: int
+    promoted: str | None = None
 
 
 def likely_cause(
@@ -145,7 +150,10 @@ def _explaining_promotion(
         if new_terms and new_terms[0][1] == acked_by:
             return None
         found = new_terms[0] if new_terms else promotion_replacing(exposed_by)
-    return None if found is None else Cause(f"after {found[1]} was promoted", found[0])
+    if found is None:
+        return None
+    time, new = found
+    return Cause(f"after {new} was promoted", time, promoted=new)
 
 
 def _most_relevant_fault(faults: Sequence[FaultSpan], begin: int, node: str | None) -> FaultSpan:
@@ -164,4 +172,5 @@ def _describe_fault(fault: FaultSpan, begin: int, end: int) -> Cause:
     """Return a fault as a clause that starts with `while` or `after`."""
     active = fault.healing is None or fault.injected < begin or fault.healing > end
     conjunction = "while" if active and has_tag(fault.kind, "lasting") else "after"
-    return Cause(f"{conjunction} {fault.label}", fault.began)
+    promoted = fault.promoted if fault.fault == "failover" else None
+    return Cause(f"{conjunction} {fault.label}", fault.began, promoted)

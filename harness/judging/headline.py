@@ -132,8 +132,8 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
     # An operation of the workload `differential` is a whole batch, so its commands are counted.
     commands = claims["execution"].evidence.get("commands", 0) if "execution" in claims else 0
     clean = _valid_run_headline(results.tested, accepted_losses(results), model, commands)
-    # If writes are acknowledged with WAIT or WAITAOF, linearizability is measured but does not
-    # decide the verdict.
+    # If writes are acknowledged with WAIT or WAITAOF, linearizability is only measured, unless the
+    # user requires it. In that case, its violation makes the run invalid.
     if {"acknowledged", "linearizable"} <= claims.keys() and claims["linearizable"].valid is False:
         return f"{clean}. The history is not linearizable, which WAIT does not guarantee"
     return clean
@@ -239,7 +239,7 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
             span=(violation.start_ns, violation.end_ns),
         )
         successor = node_of(exposing)
-        if found and found.clause == f"after {successor} was promoted":
+        if found and successor is not None and found.promoted == successor:
             return f" {found.clause}{_partition_clause(recorded, node, successor, found.time)}"
     else:
         return ""

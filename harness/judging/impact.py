@@ -103,7 +103,19 @@ def _longest_outage(results: Results) -> Iterator[str]:
         longest = max(each["to"] - each["from"] for each in windows) / 1e9
         yield f"The longest outage, in which no operation succeeded, lasted {longest:.1f} s"
     elif availability is not None and availability.valid is False:
-        yield _capitalize(availability.why.partition(", more than")[0])
+        evidence = availability.evidence
+        by_shard = evidence.get("longest_outage_s_by_shard", {})
+        lengths = {
+            "": evidence.get("longest_outage_s", 0),
+            **{f"in {shard} ": by_shard[shard] for shard in sorted(by_shard, reverse=True)},
+            "of one client ": evidence.get("longest_client_outage_s", 0),
+        }
+        where = max(lengths, key=lengths.__getitem__)
+        yield (
+            f"The longest write outage {where}lasted {lengths[where]:.3f} s"
+            if lengths[where]
+            else _capitalize(availability.why)
+        )
 
 
 def _counts_from_evidence(claim: Verdict) -> Iterator[_ImpactSentence]:

@@ -39,7 +39,7 @@ def with_principal_results(
     is_complete = labels and labels.keys() <= results.claims.keys()
     if not is_complete and labels.keys().isdisjoint(own_checks):
         labels = {name: title(name, decided=False) for name in [*own_checks][:DEFAULT_COUNT]}
-    # With a write concern, this check decides the verdict in place of `linearizable`.
+    # With a write concern, this check decides the verdict; `linearizable` only on request.
     if "linearizable" in own_checks:
         labels = {"acknowledged": "Confirmed writes", **labels}
     common = {"loss": "Lost writes", "availability": "Availability"}
@@ -112,7 +112,7 @@ def _convergence(check: Verdict) -> str:
     if not check.valid:
         return "did not converge"
     # The nodes may have agreed before they were read, so the time is an upper bound.
-    moment = "the workload's end" if "the workload ended" in check.why else "healing"
+    moment = "healing" if check.evidence.get("after_faults", True) else "the workload's end"
     return f"converged within {format_ms(1000 * check.evidence['within_s'])} of {moment}"
 
 

@@ -6,12 +6,13 @@ Changes of the faults or the workload were also validated by `running.building.f
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from typing import Any
 
 import msgspec
 
+from harness.checkers.coverage import AlwaysFailed
+from harness.history.reasons import Reason
 from harness.history.record import Results, RunRecord
 from harness.history.remedies import Purpose
 from harness.inputs.suggestions import options_of
@@ -21,11 +22,6 @@ from harness.violations import type_of
 
 MIN_LONGER_RUN_S = 30.0
 OUTAGE_LOGS = "To read the server logs from the outage, select it on the report's timeline."
-# Matches the reason of the check `coverage` if all attempts of one kind ended with the same error.
-_ALWAYS_FAILED = re.compile(
-    r"no (?P<f>\S+) operation succeeded \(a verdict needs (?P<needed>\d+)\)[^:;]*: "
-    r"(?P<tried>[\d,]+) of (?P=tried) attempts ended with: (?P<error>[^;]*)"
-)
 
 
 class Advice(msgspec.Struct, kw_only=True):
@@ -114,16 +110,18 @@ def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Ad
     spec = record.spec
     if spec.is_background:
         return
-    if "the run did not complete" in results.why:
+    unknown = [each for each in results.claims.values() if each.judged and each.valid == UNKNOWN]
+    reasons = {reason for check in unknown for reason in check.reasons}
+    if Reason.INCOMPLETE_RUN in reasons:
         yield Advice(text="The run ended early. Repeat it to its end.", command=record.command)
         return
-    if spec.application is None and "the machine was overloaded" in results.why:
+    if spec.application is None and Reason.OVERLOAD in reasons:
         text = "The machine was overloaded. Stop other programs, or lower the rate."
         yield from _suggest(record, text, rate=spec.rate / 2 or Spec().rate)
-    if spec.application is None and "the checker exceeded its" in results.why:
+    if spec.application is None and Reason.BUDGET in reasons:
         text = "The checker exceeded its budget. Fewer clients make the history easier to check."
         yield from _suggest(record, text, concurrency=max(3, spec.concurrency // 2))
-    if "under maxmemory-policy" in results.why:
+    if Reason.EVICTION in reasons:
         yield from _memory_advice(record, "Evicted keys cannot be distinguished from lost writes.")
     injected = results.tested.faults if results.tested else {}
     for kind in record.deployment.refused_faults if record.deployment else ():
@@ -131,10 +129,14 @@ def _missing_evidence_advice(record: RunRecord, results: Results) -> Iterator[Ad
             text = f"The servers do not seem to permit {kind}. Allow it, or choose another fault."
             yield Advice(text=text)
             return
-    failed = _ALWAYS_FAILED.search(results.why)
-    if failed and int(failed["tried"].replace(",", "")) >= int(failed["needed"]):
-        text = f"Every {failed['f']} operation failed in the same way, so more time will not help."
-        if failed["error"].startswith("OOM "):
+    coverage = results.claims.get("coverage")
+    if coverage is not None and "always_failed" in coverage.evidence:
+        failed = msgspec.convert(coverage.evidence["always_failed"], AlwaysFailed)
+        text = (
+            f"Every {failed.operation} operation failed in the same way, "
+            "so more time will not help."
+        )
+        if failed.error.startswith("OOM "):  # the server's error code
             yield from _memory_advice(record, text)
         else:
             yield Advice(text=f"{text} Check the client and the server's settings and logs.")

@@ -26,7 +26,7 @@ import msgspec
 
 from harness.errors import HistoryError, UsageError
 from harness.history.files import read_history
-from harness.history.migrations import upgrade_run_record
+from harness.history.migrations import upgrade_results, upgrade_run_record
 from harness.history.operations import History
 from harness.history.record import Hashes, Results, RunRecord
 from harness.inputs.files import to_utf8
@@ -95,7 +95,9 @@ class Run:
         write_json(self.results, results)
 
     def read_results(self) -> Results:
-        return self._read_json(self.results, Results, "does not contain a verdict")
+        results = self._read_json(self.results, Results, "does not contain a verdict")
+        upgrade_results(results)
+        return results
 
     def write_hashes(self, hashes: Hashes) -> None:
         write_json(self.hashes, hashes)

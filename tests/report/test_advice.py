@@ -21,6 +21,7 @@ from harness.cli.commands import cli
 from harness.errors import UsageError
 from harness.history import events, remedies
 from harness.history.operations import History, Op
+from harness.history.reasons import Reason
 from harness.history.record import (
     FailoverRecord,
     NodeCoverage,
@@ -93,11 +94,12 @@ def record_of(options: str) -> RunRecord:
     return msgspec.json.decode(msgspec.json.encode(record), type=RunRecord)
 
 
-def results_of(valid, *failovers: FailoverRecord, why: str = "", check: str = "set") -> Results:
+def results_of(valid, *failovers: FailoverRecord, reasons=(), check: str = "set") -> Results:
     tested = Scope(operations={"read": 1}, nodes=NodeCoverage(), faults={}, failovers=[*failovers])
     lost = ViolationRecord(claim=check, id="lost-write", kind="lost", sentence="")
     return Results(
-        valid=valid, why=why, expect="valid", claims={check: Verdict(valid=valid, why=why)},
+        valid=valid, why="", expect="valid",
+        claims={check: Verdict(valid=valid, why="", reasons=reasons)},
         tested=tested, violations=[lost] if valid is False else [],
     )  # fmt: skip
 
@@ -112,7 +114,7 @@ def suggested_commands(record: RunRecord) -> Iterator[str]:
     """Yield the commands of all verdicts, and a command for each option in a sentence."""
     spec = record.spec
     loss = results_of(False, FAILOVER, check="kept-writes" if spec.is_recorded else "set")
-    unknown = results_of("unknown", why="the machine was overloaded; the checker exceeded its time")
+    unknown = results_of("unknown", reasons=(Reason.OVERLOAD, Reason.BUDGET))
     empty = judge(Recorded(History([]), record), record, workload_of(record))
     outage = Verdict(valid=True, why="", evidence={"available": 0.1})
     sentences = [
@@ -123,8 +125,8 @@ def suggested_commands(record: RunRecord) -> Iterator[str]:
     outcomes = [
         results_of(True), loss, results_of(False, check="availability"), unknown,
         msgspec.structs.replace(loss, by_settings=True),
-        results_of("unknown", why="the run did not complete"),
-        results_of("unknown", why="n1 evicted 9 keys under maxmemory-policy allkeys-lru"),
+        results_of("unknown", reasons=(Reason.INCOMPLETE_RUN,)),
+        results_of("unknown", reasons=(Reason.EVICTION,)),
         *([failed_application()] if spec.is_recorded else []),
     ]  # fmt: skip
     for results in outcomes:
@@ -182,7 +184,7 @@ def test_every_suggestion_resolves_in_rare_cases(options: str, expected: str) ->
     assert any(expected in command for command in commands)
     for command in commands:
         parts_of(command)
-    interrupted = next_step(record, results_of("unknown", why="the run did not complete"))
+    interrupted = next_step(record, results_of("unknown", reasons=(Reason.INCOMPLETE_RUN,)))
     assert (interrupted.command, "ended early" in interrupted.text) == (record.command, True)
 
 
@@ -223,8 +225,10 @@ def test_a_longer_run_is_not_suggested_if_every_attempt_fails_alike(errors, expe
         history.append(Op(2 * i, i, "invoke", 0, "add", [0, i]))
         history.append(Op(2 * i + 1, i, "fail", 0, "add", [0, i], error=error))
     history.extend(events.operations(events.Ended(), None, len(history), len(history)))
-    why = Coverage(minimum={"add": 20}, faults=[], final=False).check(Recorded(history)).why
-    assert expected in next_step(record, results_of("unknown", why=why)).text
+    check = Coverage(minimum={"add": 20}, faults=[], final=False).check(Recorded(history))
+    results = results_of("unknown")
+    results.claims["coverage"] = msgspec.structs.replace(check, why="reworded")
+    assert expected in next_step(record, results).text
 
 
 @pytest.mark.parametrize("limit", ["--option maxmemory=4mb", ""])
@@ -232,8 +236,8 @@ def test_evictions_get_advice_about_the_memory_limit(limit: str) -> None:
     record = record_of(f"--nodes 1 {limit}")
     evicted = events.operations(events.Evicted(node="n1", keys=9, policy="allkeys-lru"), None, 0, 0)
     lost = {"set": Verdict(valid=False, why="")}
-    why = excuse_interference(lost, ["set"], Recorded(History([*evicted])))["set"].why
-    step = next_step(record, results_of("unknown", why=why))
+    reasons = excuse_interference(lost, ["set"], Recorded(History([*evicted])))["set"].reasons
+    step = next_step(record, results_of("unknown", reasons=reasons))
     assert step.text.startswith("Evicted keys")
     assert bool(step.command) is bool(limit)
     assert "maxmemory" not in step.command

@@ -15,6 +15,7 @@ from harness.checkers.isolation.levels import forbidden_anomalies
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.checkers.witness import Diagnosis, Witness, as_evidence, diagnosis_of_anomaly
 from harness.history.operations import History, Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 
 # These models are checked as isolation levels, with each operation as a transaction.
@@ -199,7 +200,9 @@ class Consistency:
             why = f"not {name}: {result.why}" if result.valid is False else result.why
             return Verdict(valid=result.valid, why=why, evidence=evidence)
         if not sessions.saw_writes:
-            return Verdict(valid=UNKNOWN, why=NO_WRITE_SEEN, evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why=NO_WRITE_SEEN, evidence=evidence, reasons=(Reason.NO_WRITE_SEEN,)
+            )
         why = f"{count} operations satisfy {name}"
         return Verdict(valid=True, why=why, evidence=evidence)
 

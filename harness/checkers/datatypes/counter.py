@@ -10,6 +10,7 @@ from harness.checkers.findings import Findings, at_node, process_of, seconds
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
@@ -145,18 +146,22 @@ class CounterAccounting:
                 valid=UNKNOWN,
                 why="the run has no final reads, so it is unknown whether increments were lost",
                 evidence=evidence,
+                reasons=(Reason.NO_FINAL_READS,),
             )
         if unread:
             why = (
                 f"no final read succeeded for {format_count(len(unread), 'key')}, so it is unknown "
                 "whether increments were lost"
             )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.NO_FINAL_READS,)
+            )
         if not acknowledged:
             return Verdict(
                 valid=UNKNOWN,
                 why="no increment was acknowledged, so there was nothing to check",
                 evidence=evidence,
+                reasons=(Reason.TOO_FEW_OPERATIONS,),
             )
         return Verdict(
             valid=True,

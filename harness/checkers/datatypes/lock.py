@@ -13,6 +13,7 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.keyed_values import acquisition_of, key_of, number_of
 from harness.history.operations import Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.models.lease import IncreasingLease, Lease
@@ -108,6 +109,7 @@ class FencingTokens:
                     "were retained"
                 ),
                 evidence=evidence,
+                reasons=(Reason.NO_FINAL_READS,),
             )
         if not any(len(lock_grants) > 1 for lock_grants in grants.values()):
             why = NO_GRANTS_TO_COMPARE
@@ -120,6 +122,7 @@ class FencingTokens:
                     "token was retained"
                 ),
                 evidence=evidence,
+                reasons=(Reason.NO_FINAL_READS,),
             )
         why = f"fencing tokens increased monotonically across {count:,} lock grants"
         return Verdict(valid=True, why=why, evidence=evidence)

@@ -26,6 +26,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
 from harness.history.keyed_values import key_of, number_of, payload_of
 from harness.history.operations import Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
@@ -122,6 +123,7 @@ class QueueAccounting:
                 valid=UNKNOWN,
                 why="the run has no final reads, so it is unknown whether elements were lost",
                 evidence=evidence,
+                reasons=(Reason.NO_FINAL_READS,),
             )
         if unread:
             why = (
@@ -129,13 +131,17 @@ class QueueAccounting:
                 "so it is unknown "
                 "whether elements were lost"
             )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.NO_FINAL_READS,)
+            )
         if not evidence["acknowledged"] or not evidence["popped"]:
             why = (
                 "no push was acknowledged, or no element was popped; a verdict needs at least one "
                 "of each"
             )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.TOO_FEW_OPERATIONS,)
+            )
         return Verdict(
             valid=True,
             evidence=evidence,

@@ -14,6 +14,7 @@ from harness.checkers.findings import (
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.keyed_values import elements_of, key_of, membership_of, number_of
 from harness.history.operations import Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
@@ -123,17 +124,22 @@ class SetAccounting:
             return replace(verdict, judged=self._judged)
         if final is None:
             return self._unknown_verdict(
-                "the run has no final reads, so it is unknown whether elements were lost", evidence
+                "the run has no final reads, so it is unknown whether elements were lost",
+                evidence,
+                Reason.NO_FINAL_READS,
             )
         if unread:
             return self._unknown_verdict(
                 f"no final read succeeded for {format_count(len(unread), 'key')}, so it is unknown "
                 "whether elements were lost",
                 evidence,
+                Reason.NO_FINAL_READS,
             )
         if not acknowledged:
             return self._unknown_verdict(
-                "no add was acknowledged, so there was nothing to check", evidence
+                "no add was acknowledged, so there was nothing to check",
+                evidence,
+                Reason.TOO_FEW_OPERATIONS,
             )
         why = self._why_valid(acknowledged, format_count(sum(map(len, reads.values())), "read"))
         return Verdict(valid=True, judged=self._judged, why=why, evidence=evidence)
@@ -148,8 +154,10 @@ class SetAccounting:
             return f"in {reads}, no unacknowledged element was read and later lost"
         return f"{reads} returned no duplicate element and no element that was never added"
 
-    def _unknown_verdict(self, why: str, evidence: dict[str, Any]) -> Verdict:
-        return Verdict(valid=UNKNOWN, judged=self._judged, why=why, evidence=evidence)
+    def _unknown_verdict(self, why: str, evidence: dict[str, Any], reason: Reason) -> Verdict:
+        return Verdict(
+            valid=UNKNOWN, judged=self._judged, why=why, evidence=evidence, reasons=(reason,)
+        )
 
 
 def _check_contains(

@@ -9,6 +9,7 @@ from harness.checkers.isolation.checker import NO_COMMIT_REASON, Levels
 from harness.checkers.isolation.levels import implied_levels
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 
 STRONGEST_LEVEL = "strict-serializable"
@@ -49,7 +50,12 @@ class StrongestLevel:
     def check(self, recorded: Recorded, /) -> Verdict:
         levels = Levels(recorded.primary_pairs, grouped=True)
         if not levels.committed:
-            return Verdict(valid=UNKNOWN, judged=False, why=NO_COMMIT_REASON)
+            return Verdict(
+                valid=UNKNOWN,
+                judged=False,
+                why=NO_COMMIT_REASON,
+                reasons=(Reason.TOO_FEW_OPERATIONS,),
+            )
         limits = levels.find_level_bounds()
         evidence = {**limits._asdict(), "anomalies": levels.anomalies}
         if limits.holds == [STRONGEST_LEVEL]:

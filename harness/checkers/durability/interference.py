@@ -13,6 +13,7 @@ from msgspec import structs, to_builtins
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import UnrecordedTrafficSeen
 from harness.history.events import Evicted
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 
@@ -27,7 +28,13 @@ class UnrecordedTraffic:
         for event in recorded.events.of(UnrecordedTrafficSeen):
             evidence = to_builtins(event.what)
             if reason := describe_unrecorded_writes(event.what):
-                return Verdict(valid=UNKNOWN, judged=False, why=reason, evidence=evidence)
+                return Verdict(
+                    valid=UNKNOWN,
+                    judged=False,
+                    why=reason,
+                    evidence=evidence,
+                    reasons=(Reason.UNRECORDED_WRITES,),
+                )
             if event.what.readers:
                 why = (
                     "other programs bypassed the recording proxy, but did not write: "
@@ -54,12 +61,21 @@ def excuse_interference(
     )
     reason = evictions or next(filter(None, unrecorded), "")
     excuse = f"{reason}, which may explain this anomaly, so it does not count as a violation"
+    code = Reason.EVICTION if evictions else Reason.UNRECORDED_WRITES
     return {
-        name: structs.replace(v, valid=UNKNOWN, why=f"{excuse}: {v.why}")
-        if reason and name in data_checks and v.valid is False
-        else v
-        for name, v in claims.items()
+        name: _excused(verdict, excuse, code) if reason and name in data_checks else verdict
+        for name, verdict in claims.items()
     }
+
+
+def _excused(verdict: Verdict, excuse: str, code: Reason) -> Verdict:
+    """Return a verdict with its failures made unknown, including that of its strict result."""
+    if (strict := verdict.strict) is not None and strict.valid is False:
+        strict = structs.replace(strict, valid=UNKNOWN, why=f"{excuse}: {strict.why}")
+        verdict = structs.replace(verdict, strict=strict)
+    if verdict.valid is not False:
+        return verdict
+    return structs.replace(verdict, valid=UNKNOWN, why=f"{excuse}: {verdict.why}", reasons=(code,))
 
 
 def describe_unrecorded_writes(seen: UnrecordedTrafficSeen) -> str:

@@ -14,6 +14,7 @@ from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import Primaries
 from harness.history.faults import has_tag
 from harness.history.operations import Op
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES
@@ -75,6 +76,7 @@ class LossInSeconds:
                 valid=UNKNOWN,
                 judged=judged,
                 why="the run has no final reads, so data loss could not be measured",
+                reasons=(Reason.NO_FINAL_READS,),
             )
         ledger = Ledger.by_effects(recorded.primary_pairs, self._workload)
         ledger = ledger.where(lambda write: write.effects[0][1] in keys)

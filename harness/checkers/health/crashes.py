@@ -28,7 +28,9 @@ from harness.history.events import (
     InvariantBroken,
     ProcessEnded,
 )
+from harness.history.migrations import reports_lost_log
 from harness.history.observations import LOGS
+from harness.history.reasons import Reason
 from harness.history.record import ResolvedSpec
 from harness.history.recorded import Recorded
 from harness.history.sentences import join_with_and
@@ -62,7 +64,6 @@ _DISK_ERROR: Final = re.compile(r"(?i)\bto disk\b|no space left|input/output err
 _OUT_OF_MEMORY: Final = "Out Of Memory allocating"
 ENVIRONMENTS_WITHOUT_LOGS: Final = ("external", "ssh-service")
 # The reasons for an unknown verdict that releases up to 0.4 recorded for a missing log.
-_LOST_LOG: Final = re.compile(r"cannot read the server logs|the log file of \S+ was deleted")
 UNEXPLAINED_CORRUPTION = TYPES["unexplained-corruption"]
 UNDETECTED_CORRUPTION = TYPES["undetected-corruption"]
 INVARIANT_BROKEN = TYPES["invariant-broken"]
@@ -90,7 +91,11 @@ class Crashes:
         if findings:
             return findings.verdict({"unproven": unproven} if unproven else {})
         if unproven:
-            return Verdict(valid=UNKNOWN, why="; ".join(dict.fromkeys(unproven)))
+            return Verdict(
+                valid=UNKNOWN,
+                why="; ".join(dict.fromkeys(unproven)),
+                reasons=(Reason.SERVER_ERROR,),
+            )
         exited = [e.what.process for e in recorded.events.of(ProcessEnded)]
         if exited:  # the check `coverage` reports the details
             why = (
@@ -98,7 +103,7 @@ class Crashes:
                 "neither the log "
                 "nor the exit code shows a crash, so the cause is unknown"
             )
-            return Verdict(valid=UNKNOWN, why=why)
+            return Verdict(valid=UNKNOWN, why=why, reasons=(Reason.SERVER_ERROR,))
         if recorded.record is None or recorded.record.environment.environment == "external":
             why = (
                 "crashes cannot be detected, because the exit codes and logs of these servers are "
@@ -112,6 +117,7 @@ class Crashes:
                     "the run ended before exit codes and logs were checked for crashes, so it is "
                     "unknown whether a server crashed"
                 ),
+                reasons=(Reason.INCOMPLETE_RUN,),
             )
         return Verdict(valid=True, why="no server process crashed")
 
@@ -271,7 +277,7 @@ def _why_logs_are_missing(recorded: Recorded) -> str | None:
         return "the logs of these servers are not available"
     if not recorded.events.of(Ended):
         return "the run ended before the logs were read"
-    if any(_LOST_LOG.match(event.what.what) for event in recorded.events.of(Doubt)):
+    if any(reports_lost_log(event.what) for event in recorded.events.of(Doubt)):
         return "a server's log could not be read"
     return None
 

@@ -13,6 +13,7 @@ from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Healed
 from harness.history.operations import Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
 
@@ -39,6 +40,7 @@ class Performance:
                 valid=UNKNOWN,
                 judged=judged,
                 why="no operation completed, so throughput and latency could not be measured",
+                reasons=(Reason.TOO_FEW_OPERATIONS,),
             )
         # Healing and the final reads are not under load, so they are excluded from the throughput.
         until = next((event.time for event in recorded.events.of(Healed)), recorded.ended_at)
@@ -62,6 +64,7 @@ class Performance:
                 valid=UNKNOWN,
                 evidence=evidence,
                 why="no operation was executed, so --max-p99 could not be checked",
+                reasons=(Reason.TOO_FEW_OPERATIONS,),
             )
         slowest = {f: quantiles(v)["p99"] for f, v in waited.items()}
         f = max(slowest, key=slowest.__getitem__)
@@ -75,7 +78,9 @@ class Performance:
             unstalled = _wait_times_ms(recorded, Stalls(recorded))
             if all(quantiles(each)["p99"] <= limit_ms for each in unstalled.values()):
                 why = f"the machine was overloaded, and stalls of the harness explain this: {why}"
-                return Verdict(valid=UNKNOWN, evidence=evidence, why=why)
+                return Verdict(
+                    valid=UNKNOWN, evidence=evidence, why=why, reasons=(Reason.OVERLOAD,)
+                )
         return Verdict(valid=slowest[f] <= limit_ms, evidence=evidence, why=why)
 
 

@@ -34,7 +34,9 @@ from harness.formats.layout import AlternativeMapping
 from harness.formats.records import mapping_hint
 from harness.history.columns import freeze, split_key_value
 from harness.history.operations import History
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.models.base import UnknownOperation
 from harness.models.initial import PerKey
 from harness.native import _core
 
@@ -142,7 +144,7 @@ def _check_once(
             if isinstance(e, BudgetExceeded)
             else "the checker ran out of memory"
         )
-        verdict = Verdict(valid=UNKNOWN, why=f"not decided: {spent}")
+        verdict = Verdict(valid=UNKNOWN, why=f"not decided: {spent}", reasons=(Reason.BUDGET,))
         recorded = Recorded(History())  # so that a report does not read the file again
     except HistoryError as e:
         raise UsageError(str(e)) from e
@@ -160,7 +162,7 @@ def _check_once(
         why = str(e) if found is None else found.why  # a reference to `e` would form a cycle
         hint = (
             "; to map an operation name to a supported one, pass --operation WORD=OPERATION"
-            if " supports " in why
+            if (isinstance(e, UnknownOperation) if found is None else found.has_unknown_name)
             else ""
         )
         raise UsageError(f"{file}: cannot be checked with model {how.model}: {why}{hint}") from e

@@ -25,6 +25,7 @@ from harness.checkers.witness import has_unwritten_value, witnesses
 from harness.errors import HistoryError, UsageError
 from harness.history.columns import freeze
 from harness.history.operations import Op, Pair
+from harness.history.reasons import Reason
 from harness.history.sentences import MAX_VALUE_CHARS, format_value
 
 MAX_OPERATIONS: Final = 10_000  # only the start of a longer history is checked again
@@ -79,13 +80,11 @@ def _try_assumptions(
 
     partial = ""
     for each in _assumptions(subject, subject.pairs[:MAX_OPERATIONS]):
-        from harness.checkers.consistency.checker import NO_WRITE_SEEN  # slow, and rarely needed
-
         whole = recheck(each.pairs, each).valid if len(subject.pairs) <= MAX_OPERATIONS else UNKNOWN
         if whole is True:
             return f"the history is valid if {each.condition}"
         start = recheck(_up_to_counterexample(subject, each.pairs, shown), each)
-        if not partial and (start.valid is True or start.why == NO_WRITE_SEEN):
+        if not partial and (start.valid is True or Reason.NO_WRITE_SEEN in start.reasons):
             rest = ", although not every violation," if whole is False else ""
             partial = f"this counterexample{rest} disappears if {each.condition}"
     return partial

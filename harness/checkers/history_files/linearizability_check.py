@@ -14,12 +14,13 @@ from harness.checkers.history_files.named_models import (
     UnsupportedOperation,
     first_misfit,
 )
-from harness.checkers.linearizability.checker import NO_COUNTEREXAMPLE_REASON, check_columns
+from harness.checkers.linearizability.checker import check_columns
 from harness.checkers.linearizability.outcome import Budget, default_budget
 from harness.checkers.model_names import (
     WEAK_MODELS,
 )
 from harness.checkers.verdict import Verdict
+from harness.history.reasons import Reason
 from harness.history.sentences import format_value
 from harness.models import Model
 from harness.models.initial import PerKey
@@ -30,7 +31,7 @@ UNBOUNDED_CONFIGURATIONS: Final = 1 << 60  # a limit on search states that is ne
 def check_linearizable(subject: HistoryUnderCheck, model: str, meter: Meter) -> Verdict:
     instance = named_models.model(model, subject.initial, WEAK_MODELS)
     verdict = _run_search(subject, instance, meter, model)
-    if verdict.why.endswith(NO_COUNTEREXAMPLE_REASON) and (
+    if Reason.NO_COUNTEREXAMPLE in verdict.reasons and (
         found := first_unsupported_operation(subject, model)
     ):
         # A value of the wrong type is more likely a recording error than a violation.

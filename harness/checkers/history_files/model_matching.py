@@ -35,6 +35,7 @@ from harness.checkers.model_names import ALL_MODELS as ALL_MODELS
 from harness.checkers.model_names import LOG_MODEL
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.errors import UsageError
+from harness.history.reasons import Reason
 from harness.models.transactions import Transactions
 from harness.registry import load, names
 from harness.verdicts import VERDICT_NAMES
@@ -83,6 +84,7 @@ class _ModelMatcher:
             return Verdict(
                 valid=UNKNOWN,
                 why="no operation completed successfully, so there is nothing to check",
+                reasons=(Reason.TOO_FEW_OPERATIONS,),
             )
         if is_log:
             log = self._check_with_time_share(1, LOG_MODEL)
@@ -251,7 +253,7 @@ class _ModelMatcher:
                 with limited_by_time(self._subject.how.seconds):
                     return check(model)
         except BudgetExceeded as e:
-            return _unknown_verdict(f"the checker exceeded its {e} budget")
+            return _unknown_verdict(f"the checker exceeded its {e} budget", Reason.BUDGET)
 
 
 def _candidate_model_names(subject: HistoryUnderCheck) -> list[str]:
@@ -296,8 +298,8 @@ def _sort_best_first(found: Verdicts) -> Verdicts:
     return dict(sorted(found.items(), key=lambda item: VERDICTS_BEST_FIRST.index(item[1].valid)))
 
 
-def _unknown_verdict(why: str) -> Verdict:
-    return Verdict(valid=UNKNOWN, why=f"not decided: {why}")
+def _unknown_verdict(why: str, *reasons: Reason) -> Verdict:
+    return Verdict(valid=UNKNOWN, why=f"not decided: {why}", reasons=reasons)
 
 
 def _strongest_valid_models(found: Verdicts, implied: Callable[[str], Sequence[str]]) -> list[str]:
@@ -331,7 +333,7 @@ def _combine_verdicts(found: Verdicts, holds: Sequence[str], operations: int) ->
         why += f"; not decided: {', '.join(undecided)}"
     if first.valid is not True:
         evidence |= {k: v for k, v in first.evidence.items() if k in COUNTEREXAMPLE_FIELDS}
-    return Verdict(valid=first.valid, why=why, evidence=evidence)
+    return Verdict(valid=first.valid, why=why, evidence=evidence, reasons=first.reasons)
 
 
 def model_lines(verdict: Verdict) -> list[str]:

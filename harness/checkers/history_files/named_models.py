@@ -90,10 +90,12 @@ class UnsupportedOperation(NamedTuple):
     Attributes:
         position: The index of the operation's invocation in the history.
         why: The error message, which names the operation.
+        has_unknown_name: The model has no operation of this name.
     """
 
     position: int
     why: str
+    has_unknown_name: bool = False
 
 
 def has_operations(model: Model, names: Iterable[str]) -> bool:
@@ -160,5 +162,7 @@ def _describe_unsupported(pair: Pair, value: Any, error: Exception) -> Unsupport
     )
     index = pair.invoke.index
     return UnsupportedOperation(
-        index, f"operation {index}, {pair.invoke.f} {format_value(value)}: {why}"
+        index,
+        f"operation {index}, {pair.invoke.f} {format_value(value)}: {why}",
+        has_unknown_name=isinstance(error, UnknownOperation),
     )

@@ -25,6 +25,7 @@ from harness.checkers.isolation.outcome import LevelResult
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import History, Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.models.initial import PerKey
 from harness.native import _core
@@ -209,7 +210,12 @@ class Levels:
             "reads": self.reads,
         }
         if not self.committed:
-            return Verdict(valid=UNKNOWN, why=NO_COMMIT_REASON, evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN,
+                why=NO_COMMIT_REASON,
+                evidence=evidence,
+                reasons=(Reason.TOO_FEW_OPERATIONS,),
+            )
         result = self.check_and_name(level)
         valid, why = result.valid, result.why
         if result.operations:

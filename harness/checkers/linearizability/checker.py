@@ -23,7 +23,11 @@ from harness.checkers.linearizability.deciders import (
     needs_search,
     simplest_equivalent_model,
 )
-from harness.checkers.linearizability.declared import model_for_counterexample, suggestion
+from harness.checkers.linearizability.declared import (
+    UNCONFIRMED_REASON,
+    model_for_counterexample,
+    suggestion,
+)
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import (
     Budget,
@@ -41,6 +45,7 @@ from harness.checkers.linearizability.problem import (
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, Columns, columns_of, freeze
 from harness.history.operations import History, Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.models.base import (
@@ -219,7 +224,9 @@ def unknown_unless_write_observed(
         "no operation observed the effect of a write, so the run could not have detected a "
         "violation"
     )
-    return Verdict(valid=UNKNOWN, why=why, evidence=verdict.evidence)
+    return Verdict(
+        valid=UNKNOWN, why=why, evidence=verdict.evidence, reasons=(Reason.NO_WRITE_SEEN,)
+    )
 
 
 def check(
@@ -299,7 +306,8 @@ def check_columns(
         except (Exception, BudgetExceeded) as e:
             where = f"key {names[invalid[0]]}: " if columns.keys else ""
             why = f"{where}not linearizable; {_why_no_counterexample(e)}"
-            return Verdict(valid=False, why=why, evidence=evidence)
+            reasons = () if isinstance(e, BudgetExceeded) else (Reason.NO_COUNTEREXAMPLE,)
+            return Verdict(valid=False, why=why, evidence=evidence, reasons=reasons)
         evidence["witnesses"] = [w.as_json() for w in found[:witnesses]]
         return Verdict(valid=False, why=found[0].sentence, evidence=evidence)
     if undecided:
@@ -307,10 +315,14 @@ def check_columns(
         hard = {str(names[k]): hardness(columns, keys.rows[k], outcomes[k]) for k in first}
         evidence["hard"] = hard
         why = _why_undecided(columns, model, outcomes, hard)
-        return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        is_spent = any(outcomes[k].how in (*BUDGETS, UNCONFIRMED_REASON) for k in undecided)
+        reason = Reason.BUDGET if is_spent else Reason.INSUFFICIENT_EVIDENCE
+        return Verdict(valid=UNKNOWN, why=why, evidence=evidence, reasons=(reason,))
     if all(ret == OPEN for ret in columns.ret):
         why = "no operation completed successfully, so there is nothing to check"
-        return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+        return Verdict(
+            valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.TOO_FEW_OPERATIONS,)
+        )
     checked = f"{format_count(operations, 'operation')} on {format_count(evidence['keys'], 'key')}"
     why = f"{checked} {'is' if operations == 1 else 'are'} linearizable"
     return Verdict(valid=True, why=why, evidence=evidence)

@@ -25,6 +25,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Settled
 from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Read, Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES, ViolationType
@@ -251,7 +252,9 @@ class LostReads:
         everything = recorded.node_reads + recorded.primary_reads
         final_values = final_elements(recorded)
         if final_values is None:
-            return Verdict(valid=UNKNOWN, judged=False, why=NO_FINAL_READS)
+            return Verdict(
+                valid=UNKNOWN, judged=False, why=NO_FINAL_READS, reasons=(Reason.NO_FINAL_READS,)
+            )
         lost: dict[tuple[Hashable, Any], Read] = {}
         for r in sorted(everything, key=lambda r: r.ret):
             final_of_key = final_values.get(r.key, set())
@@ -327,7 +330,7 @@ class Converged:
     def check(self, recorded: Recorded, /) -> Verdict:
         start, healed = recorded.final_index, recorded.healed_at
         if start is None or healed is None:
-            return Verdict(valid=UNKNOWN, why=NO_FINAL_READS)
+            return Verdict(valid=UNKNOWN, why=NO_FINAL_READS, reasons=(Reason.NO_FINAL_READS,))
         if any(event.error is not None for event in recorded.events.of(Settled)):
             return Verdict(
                 valid=UNKNOWN,
@@ -335,6 +338,7 @@ class Converged:
                     "it is unknown whether the nodes converged: their data was not compared, "
                     "because recovery after the faults did not complete"
                 ),
+                reasons=(Reason.NOT_RECOVERED,),
             )
         final_reads = [p for p in recorded.pairs if p.invoke.index >= start and p.invoke.node]
         last = _last_read_by_node_and_key(r for r in recorded.node_reads if r.call >= start)
@@ -357,6 +361,7 @@ class Converged:
             "differing_keys": len(differing),
             "missing": [list(map(str, m)) for m in missing[:20]],
             "within_s": round(took_s, 3),
+            "after_faults": bool(recorded.events.faults()),
             "bound_s": self._bound_s,
         }
         if differing and read_after_s < self._bound_s:

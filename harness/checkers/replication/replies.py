@@ -7,6 +7,7 @@ from typing import Any
 from harness.checkers.findings import Findings, keys_of
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.history.wording import format_plain_value
@@ -39,6 +40,7 @@ class WellFormedReplies:
                 valid=UNKNOWN,
                 why="no operation received a reply, so there was nothing to check",
                 evidence=evidence,
+                reasons=(Reason.TOO_FEW_OPERATIONS,),
             )
         return Verdict(
             valid=True,

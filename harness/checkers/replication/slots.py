@@ -6,6 +6,7 @@ from collections import Counter
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import SlotsRepaired, SlotsSeen
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 
@@ -65,7 +66,9 @@ class SlotOwnership:
                 "it is unknown whether slot ownership would converge: a lease or failover timeout "
                 "may be too short for this network"
             )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.NOT_RECOVERED,)
+            )
         if len(views) > 1:
             cause = "nodes disagree"
             by_node = "; ".join(f"{node}: {owners}" for node, owners in sorted(seen.owners.items()))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import RoutesSeen
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 
@@ -23,7 +24,9 @@ class CorrectTopology:
                 f"the primaries were still changing {after}, so the topology that nodes report "
                 "could not be checked: try a longer lease or failover timeout"
             )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.NOT_RECOVERED,)
+            )
         if seen.wrong:
             more = (
                 (f"; and {format_count(seen.count - 1, 'more wrong reply', 'more wrong replies')}")

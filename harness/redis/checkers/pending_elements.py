@@ -25,6 +25,7 @@ from harness.history.keyed_values import (
     removal_of,
 )
 from harness.history.operations import Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.redis.checkers.blocking_order import elements_outnumber_pops, pop_end_indices
@@ -91,7 +92,9 @@ class HeldElements:
                 f"{format_count(counts['unread'], 'queue')}, so it is unknown whether delivered "
                 "elements were retained"
             )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.NO_FINAL_READS,)
+            )
         if not counts["kept"]:
             why = (
                 "no element remained in a processing list or pending for a consumer at the end of "

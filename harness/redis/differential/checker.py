@@ -10,6 +10,7 @@ from typing import Any, Final
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.differential_events import EXTRA_REPLY, REPLIES, MismatchFound, RoundsCompared
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 from harness.violations import TYPES
@@ -72,9 +73,18 @@ class NoMismatches:
         if findings:
             return findings.verdict(evidence)
         if totals is None:
-            return Verdict(valid=UNKNOWN, why="the run ended before its last comparison")
+            return Verdict(
+                valid=UNKNOWN,
+                why="the run ended before its last comparison",
+                reasons=(Reason.INCOMPLETE_RUN,),
+            )
         if totals.occurred is None and REPLIES in self._comparisons:
-            return Verdict(valid=UNKNOWN, judged=False, why="the run predates this check")
+            return Verdict(
+                valid=UNKNOWN,
+                judged=False,
+                why="the run predates this check",
+                reasons=(Reason.NOT_RECORDED,),
+            )
         compared, omitted = evidence["comparisons"], self._own(totals.omitted)
         problems = list(self._own(totals.problems).values()) or [
             f"no comparison of the {SUBJECTS[each]} was conclusive"

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.application_events import Replayed
 from harness.history.observations import OPERATIONS, BlindSpot
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.redis.application.checking.formatting import describe_command, describe_reply
@@ -85,7 +86,7 @@ class WithConfirmation:
             f"{describe_reply(first)}, which the model rejects, but a fault-free server of the "
             "same binary returns it too"
         )
-        return replace(verdict, valid=UNKNOWN, why=why)
+        return replace(verdict, valid=UNKNOWN, why=why, reasons=(Reason.HARNESS_PROBLEM,))
 
 
 def _confirmation_outcome(recorded: Recorded) -> tuple[str, str]:
