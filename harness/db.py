@@ -119,6 +119,8 @@ class Features:
         any_node: Every node accepts every operation, although the database has a leader.
         min_lease_ms: The shortest TTL that the database grants for a lock. If it is set, leases may
             expire late, but never early.
+        unsupported_workloads: The workloads to refuse, each with the feature that it needs and the
+            database lacks.
 
         alarms: Log messages that indicate a crash. They make a run unknown.
         crash_patterns: Regular expressions for log lines that prove a crash, which is a violation.
@@ -169,6 +171,7 @@ class Features:
     consistency: str = ""
     any_node: bool = False
     min_lease_ms: int = 0
+    unsupported_workloads: Mapping[str, str] = field(default_factory=dict)
 
     alarms: Sequence[str] = ()
     crash_patterns: Sequence[str] = ()

@@ -58,6 +58,10 @@ class RedisModel(OperatorFailover):
     settings: Mapping[str, str] = describe_options(Settings)
     bugs = BUGS.descriptions()
     promise_under = staticmethod(promise_under)
+    unsupported_workloads: Mapping[str, str] = {
+        "messages": "Pub/Sub",
+        "dialogues": "blocking commands",
+    }
     hunting = Hunting(
         workloads=(
             "register",
@@ -87,8 +91,8 @@ class RedisModel(OperatorFailover):
             "min-replicas-max-lag": ("1", "10"),
             "repl-ping-replica-period": ("0.1", "3"),
         },
-        # The model implements neither COMMAND nor SUBSCRIBE, which these workloads need.
-        lacks=frozenset({"commands", "dialogues", "messages", "blocking", "differential"}),
+        # `commands` needs COMMAND or --answers-as, and the next two need real servers.
+        lacks=frozenset({"commands", "blocking", "differential", *unsupported_workloads}),
         weaknesses=(
             Weakness(faults=frozenset({"failover"}), keeps=GUARANTEED_CHECKS),
             Weakness(
