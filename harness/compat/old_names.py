@@ -530,7 +530,7 @@ NAMES: Final = {
     "harness.checkers.claims.aborts:NEEDLESS": "harness.redis.checkers.watch_aborts:NEEDLESS_ABORT",
     "harness.checkers.claims.acknowledged:Measured": "harness.checkers.durability.acknowledged:Measurement",
     "harness.checkers.claims.acknowledged:OfAcknowledged": "harness.checkers.durability.acknowledged:AcknowledgedOnly",
-    "harness.checkers.claims.acknowledged:Separable": "harness.checkers.durability.acknowledged:ListReadWorkload",
+    "harness.checkers.claims.acknowledged:Separable": "harness.checkers.durability.acknowledged:ReadsWholeKeys",
     "harness.checkers.claims.acknowledged:Telling": "harness.checkers.durability.acknowledged:ReportsDependencies",
     "harness.checkers.claims.acknowledged:TellsDependencies": "harness.checkers.durability.acknowledged:ReportsDependencies",
     "harness.checkers.claims.application:KeptWrites": "harness.redis.application.checking.checks:AcknowledgedWritesChecker",

@@ -152,6 +152,9 @@ class Bank(KeyedWorkload):
         """Return the writes that a read reveals: the appends of the transfer numbers in it."""
         return self._append_effects(op, listed_transfers(op)) if op.f == "read" else []
 
+    def effects_by_key(self, op: Op) -> dict[str, list[Effect]]:
+        return {self.keys_of(op)[-1]: self.effects(op) or self.shown(op)}
+
     def _append_effects(self, op: Op, numbers: list[int]) -> list[Effect]:
         name = self.keys_of(op)[-1]
         return [(self.append_action, name, str(number)) for number in numbers]

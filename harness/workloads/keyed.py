@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Set
+from collections.abc import Mapping
 from functools import cache
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from harness.checkers.durability.ledger import Effect
 from harness.generators import Generator
@@ -103,11 +102,9 @@ class ListWorkload(KeyedWorkload):
             [self._cached_effect(name, each) for each in elements_of(op)] if op.f == "read" else []
         )
 
-    def without(self, op: Op, effects: Set[Effect]) -> Op:
-        """Return a completed list read without the elements that the writes `effects` appended."""
-        key, elements = key_of(op), elements_of(op)
-        shown = zip(elements, self.shown(op), strict=True)
-        return replace(op, value=[key, [each for each, effect in shown if effect not in effects]])
+    def effects_by_key(self, op: Op) -> dict[str, list[Effect]]:
+        # A binding's `effects` may include writes to other keys, which no read shows.
+        return {self.keys_of(op)[0]: ListWorkload.effects(self, op) or self.shown(op)}
 
     def _effect(self, name: str, element: int) -> Effect:
         return self.append_action, name, str(element)

@@ -208,6 +208,17 @@ class TransactionWorkload(Workload):
             if each is not None
         ]
 
+    def effects_by_key(self, op: Op) -> dict[str, list[Effect]]:
+        group, steps = op.value
+        by_key: dict[str, list[Effect]] = {}
+        for step in steps:
+            key, alone = self._key_name(group, step[1]), replace(op, value=[group, [step]])
+            if op.f in self.reads:
+                by_key[key] = self.shown(alone)
+            else:
+                by_key.setdefault(key, []).extend(self.effects(alone))
+        return by_key
+
     def _effect(self, group: int, k: int, value: int) -> Effect:
         return self.writes, self._key_name(group, k), str(value)
 

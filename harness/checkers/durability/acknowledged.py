@@ -5,14 +5,16 @@ that too few replicas have, and that a failover loses.
 
 For example, client 1 sets x = 1 and waits for the replicas. Client 2 reads x = 1, and then a
 failover loses the write before it is acknowledged. The write concern was not violated, so the read
-is removed from the history before the checker runs.
+is removed from the history before the checker runs. A reply is either ignored or checked as the
+server sent it, so a write concern cannot introduce a violation.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence, Set
-from itertools import accumulate
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import accumulate, pairwise
 from typing import Protocol, runtime_checkable
 
 from msgspec.structs import replace
@@ -20,7 +22,7 @@ from msgspec.structs import replace
 from harness.checkers.durability.ledger import Effect, Ledger, TraceableWorkload, Write
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.columns import OPEN
-from harness.history.operations import History, Op
+from harness.history.operations import History, Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 
@@ -61,11 +63,14 @@ class AppendOnlyWorkload(Protocol):
 
 
 @runtime_checkable
-class ListReadWorkload(Protocol):
-    """A workload whose reads return lists of what was written."""
+class ReadsWholeKeys(Protocol):
+    """A workload that never deletes, and whose reads return whole lists or several registers.
 
-    def without(self, op: Op, effects: Set[Effect], /) -> Op:
-        """Return a completed read as it would be if some writes had not happened yet."""
+    Such a read can show an unconfirmed write and the loss of a confirmed write at once.
+    """
+
+    def effects_by_key(self, op: Op, /) -> Mapping[str, Sequence[Effect]]:
+        """Return the changes that a write makes, or that a completed read shows, in order."""
         ...
 
 
@@ -75,7 +80,8 @@ class AcknowledgedOnly:
     Such a reply is called exposed. A write is confirmed when it is acknowledged, when a final read
     shows it, or when an acknowledged write has observed it, because the replicas of that write also
     have all earlier writes. An operation that did not write confirms nothing: a write concern
-    covers only the writes of its own connection.
+    covers only the writes of its own connection. An exposed read is still checked if no loss of
+    unconfirmed writes could explain it.
     """
 
     def __init__(
@@ -93,49 +99,40 @@ class AcknowledgedOnly:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         confirmed = _Confirmations(recorded, self._workload)
-        final = recorded.final_index
-        changed: dict[int, Op | None] = {}
-        exposed = 0
-        for p in recorded.primary_pairs:
-            if p.type != "ok" or p.done is None or self._workload.wrote(p.done):
-                continue
-            if final is not None and p.invoke.index >= final:
-                continue
-            if p.done.f in self._workload.blind:
-                if confirmed.all_confirmed_by(p.done):
-                    continue
-                missing: set[Effect] = set()
-            elif not (missing := confirmed.unconfirmed_writes(p.done)):
-                continue
-            exposed += 1
-            changed |= self._replacements(p.invoke, p.done, missing)
+        exposed = confirmed.exposed(recorded)
+        changed: dict[int, Op | None] = {}  # by index; None deletes an entry
+        for p in exposed:
+            done = p.outcome
+            # An operation that may have written cannot be deleted, so its outcome becomes unknown.
+            if self._workload.wrote(done) is None:
+                changed[done.index] = replace(done, type="info", value=p.invoke.value)
+            else:
+                changed[p.invoke.index] = changed[done.index] = None
+        # Without the exposed replies, a run may seem to have had only one primary. The reads that
+        # were addressed to that node must not become subject to the check.
+        checked = {p.invoke.index for p in recorded.at_the_only_primary}
+        for p in recorded.pairs:
+            if p.done and p.done.role == "primary" and p.invoke.index not in checked:
+                changed[p.invoke.index] = changed[p.done.index] = None
         remaining = (changed.get(op.index, op) for op in recorded.history)
         history = History(op for op in remaining if op is not None)
         verdict = self._checker.check(Recorded(history, recorded.record, fenced=recorded.fenced))
+        if exposed and verdict.valid == UNKNOWN:
+            # The ignored replies may be the only evidence, or may make the search feasible.
+            complete = self._checker.check(recorded)
+            if complete.valid is True:
+                verdict, exposed = complete, []
         why = (
-            f"ignoring {format_count(exposed, 'reply', 'replies')} that may depend on "
+            f"ignoring {format_count(len(exposed), 'reply', 'replies')} that may depend on "
             "writes which the "
             "write concern had not confirmed: "
         )
         return replace(
             verdict,
             why=f"{why if exposed else ''}{verdict.why}",
-            evidence={**verdict.evidence, "exposed": exposed},
+            evidence={**verdict.evidence, "exposed": len(exposed)},
             judged=verdict.judged and (self._alone or verdict.valid != UNKNOWN),
         )
-
-    def _replacements(self, invoke: Op, done: Op, missing: Set[Effect]) -> dict[int, Op | None]:
-        """Rewrite the history entries of an operation that depends on unconfirmed writes.
-
-        Returns the new entries by index; None deletes an entry. `missing` holds the writes that the
-        reply observed, but that the write concern did not protect yet.
-        """
-        if missing and isinstance(self._workload, ListReadWorkload):
-            return {done.index: self._workload.without(done, missing)}
-        # An operation that may have written cannot be deleted, so its outcome becomes unknown.
-        if self._workload.wrote(done) is None:
-            return {done.index: replace(done, type="info", value=invoke.value)}
-        return {invoke.index: None, done.index: None}
 
 
 class _Confirmations:
@@ -217,16 +214,31 @@ class _Confirmations:
         effects = self._workload.effects(write.op)
         return max((self._confirmed_at.get(effect, OPEN) for effect in effects), default=OPEN)
 
-    def unconfirmed_writes(self, done: Op) -> set[Effect]:
-        """Return the writes that a reply observed before the write concern protected them."""
-        return {
-            effect
-            for effect in self._workload.shown(done)
-            if effect in self._effects_of_same_write
-            and self._confirmed_at.get(effect, OPEN) > done.index
-        }
+    def exposed(self, recorded: Recorded) -> list[Pair]:
+        """Return the operations whose replies the write concern does not cover."""
+        workload, final = self._workload, recorded.final_index
+        exposed = [
+            p
+            for p in recorded.at_the_only_primary
+            if p.type == "ok" and (final is None or p.invoke.index < final)
+            if not workload.wrote(p.outcome) and self._depends_on_unconfirmed(p.outcome)
+        ]
+        if not exposed or not isinstance(workload, ReadsWholeKeys):
+            return exposed
+        required = _RequiredContents(recorded, workload, workload.reads, self._confirmed_at)
+        return [p for p in exposed if p.invoke.f not in workload.reads or required.allow(p)]
 
-    def all_confirmed_by(self, done: Op) -> bool:
+    def _depends_on_unconfirmed(self, done: Op) -> bool:
+        """Return whether a reply may have observed a write before that write was confirmed."""
+        if done.f in self._workload.blind:
+            return not self._all_confirmed_by(done)
+        return any(
+            effect in self._effects_of_same_write
+            and self._confirmed_at.get(effect, OPEN) > done.index
+            for effect in self._workload.shown(done)
+        )
+
+    def _all_confirmed_by(self, done: Op) -> bool:
         """Return whether the write concern protected all earlier writes to a reply's keys.
 
         They must have been protected before that reply.
@@ -234,6 +246,47 @@ class _Confirmations:
         for key in self._workload.keys_of(done):
             count = bisect_left(self._invoked.get(key, ()), done.index)
             if count and self._all_confirmed_at[key][count - 1] > done.index:
+                return False
+        return True
+
+
+class _RequiredContents:
+    """What a read of whole keys must return, whichever unconfirmed writes are lost."""
+
+    def __init__(
+        self,
+        recorded: Recorded,
+        workload: ReadsWholeKeys,
+        reads: frozenset[str],
+        confirmed_at: Mapping[Effect, int],
+    ) -> None:
+        self._workload, self._confirmed_at = workload, confirmed_at
+        self._are_lists = isinstance(workload, AppendOnlyWorkload)
+        self._invoked: dict[str, dict[Effect, int]] = {}  # by key, the writes that did not fail
+        neighbours: set[tuple[Effect, Effect]] = set()
+        for p in recorded.at_the_only_primary:
+            if p.invoke.f not in reads and p.type != "fail":
+                for key, effects in workload.effects_by_key(p.outcome).items():
+                    self._invoked.setdefault(key, {}).update(dict.fromkeys(effects, p.invoke.index))
+            elif p.type == "ok":
+                for effects in workload.effects_by_key(p.outcome).values():
+                    neighbours.update(pairwise([(), *effects]))
+        # A failover only removes the end of a list, so an element has one predecessor in all reads.
+        self._predecessors = Counter(effect for _, effect in neighbours)
+
+    def allow(self, read: Pair) -> bool:
+        """Return whether a read lacks no confirmed write, and invents or reorders nothing."""
+        confirmed_at, start, end = self._confirmed_at, read.invoke.index, read.outcome.index
+        for key, shown in self._workload.effects_by_key(read.outcome).items():
+            invoked = self._invoked.get(key, {})
+            if any(invoked.get(each, OPEN) > end or self._predecessors[each] > 1 for each in shown):
+                return False
+            # A register's value may have overwritten each write that began before its confirmation.
+            overwritten = -1 if self._are_lists or not shown else confirmed_at.get(shown[0], OPEN)
+            if any(
+                invoked[absent] > overwritten and confirmed_at.get(absent, OPEN) < start
+                for absent in invoked.keys() - shown
+            ):
                 return False
         return True
 

@@ -38,13 +38,20 @@ class Violation(NamedTuple):
 
 
 class LogAnalysis:
-    """Compares the operations on one log."""
+    """Compares the operations on one log.
 
-    def __init__(self, log: Log) -> None:
+    Args:
+        acknowledged_only: The record of an indeterminate append may vanish, so it proves nothing
+            about other replies.
+    """
+
+    def __init__(self, log: Log, *, acknowledged_only: bool = False) -> None:
         self._log = log
+        appends = log.appends.items() if acknowledged_only else ()
+        self._unconfirmed = {v for v, a in appends if a.outcome == "info"}
         self._acknowledged = {v: a for v, a in log.appends.items() if a.outcome == "ok"}
         # Unlike a set, a dict keeps the records almost sorted, and independent of string hashes.
-        known = dict.fromkeys(chain.from_iterable([poll.records for poll in log.polls]))
+        known = dict.fromkeys(chain.from_iterable(map(self._binding_records, log.polls)))
         self._polled = {value: position for position, value in known}
         unique = len(self._polled) == len(known)
         self._unread: list[Append] = []
@@ -102,6 +109,12 @@ class LogAnalysis:
             "unread": len(missing) - trimmed,
         }
 
+    def _binding_records(self, poll: Poll) -> list[Record]:
+        """Return the records of a poll with which all other replies must agree."""
+        if not self._unconfirmed:
+            return poll.records
+        return [record for record in poll.records if record[1] not in self._unconfirmed]
+
     @cached_property
     def _sources(self) -> dict[Record, Source]:
         """Map each record to its acknowledged append, or else to the first poll that had it."""
@@ -109,7 +122,7 @@ class LogAnalysis:
             (a.position, v): a for v, a in self._acknowledged.items() if a.position is not None
         }
         for poll in sorted(self._log.polls, key=lambda poll: poll.ret):
-            for record in poll.records:
+            for record in self._binding_records(poll):
                 sources.setdefault(record, poll)
         return sources
 
@@ -143,7 +156,7 @@ class LogAnalysis:
 
     def _gaps(self, poll: Poll, records: list[Record]) -> Iterator[tuple[str, slice]]:
         """Yield each range of `records` that a poll passed over, with the type of violation."""
-        bounds: list[float] = sorted(map(POSITION, poll.records))
+        bounds: list[float] = sorted(map(POSITION, self._binding_records(poll)))
         if poll.after is not None:
             bounds = [poll.after, *bounds[bisect_right(bounds, poll.after) :]]
         trimmed = self._start(poll) - 1

@@ -26,19 +26,22 @@ class OrderedLog:
     Args:
         acknowledged_only: Ignore the records of indeterminate appends. With asynchronous
             replication, readers receive records that the write concern does not protect yet.
+            An explicit --consistency overrides this.
     """
 
     def __init__(self, *, acknowledged_only: bool = False) -> None:
         self._acknowledged_only = acknowledged_only
 
     def check(self, recorded: Recorded, /) -> Verdict:
+        is_strict = recorded.record is not None and recorded.record.spec.consistency
         with gc_disabled():
-            logs = Logs(operations_of(recorded.primary_pairs))
-            for log in logs.by_key.values() if self._acknowledged_only else ():
-                exposed = {value for value, each in log.appends.items() if each.outcome == "info"}
-                for poll in log.polls:
-                    poll.records = [each for each in poll.records if each[1] not in exposed]
-            return check_logs(logs, recorded, lambda call: recorded.by_index[call], is_run=True)
+            return check_logs(
+                Logs(operations_of(recorded.primary_pairs)),
+                recorded,
+                lambda call: recorded.by_index[call],
+                is_run=True,
+                acknowledged_only=self._acknowledged_only and not is_strict,
+            )
 
 
 def operations_of(pairs: Iterable[Pair]) -> Iterator[Operation]:
@@ -46,7 +49,12 @@ def operations_of(pairs: Iterable[Pair]) -> Iterator[Operation]:
 
 
 def check_logs(
-    logs: Logs, recorded: Recorded, pair_at: Callable[[int], Pair], *, is_run: bool
+    logs: Logs,
+    recorded: Recorded,
+    pair_at: Callable[[int], Pair],
+    *,
+    is_run: bool,
+    acknowledged_only: bool = False,
 ) -> Verdict:
     """Return the verdict on some logs.
 
@@ -55,10 +63,11 @@ def check_logs(
         pair_at: Returns the operation with an invocation index.
         is_run: Whether every log with an acknowledged record needs a final read. A run repeats
             that read until the nodes agree, which `copies` checks, so earlier reads may lag.
+        acknowledged_only: See `OrderedLog`.
     """
     counts, found = Counter[str](), list[tuple[Hashable, Violation]]()
     for key, log in logs.by_key.items():
-        analysis = LogAnalysis(log)
+        analysis = LogAnalysis(log, acknowledged_only=acknowledged_only)
         found += [(key, each) for each in analysis.violations(real_time=logs.real_time)]
         if not is_run:
             found += [(key, each) for each in analysis.stale_reads()]

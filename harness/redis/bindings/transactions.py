@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import redis.exceptions as rx
@@ -340,15 +340,6 @@ class RedisListAppend(ListAppend, RedisTransactions):
     append_action = "RPUSH"
     required_commands = f"RPUSH LRANGE {TRANSACTION}"
     optional_commands = {**RedisTransactions.optional_commands, "appends by LMOVE": "LMOVE"}
-
-    def without(self, op: Op, effects: Set[tuple[str, ...]]) -> Op:
-        """Return a read's result without the elements that the logged writes `effects` appended."""
-        group, steps = op.value
-        filtered = [
-            [kind, k, [v for v in seen if self._effect(group, k, v) not in effects]]
-            for kind, k, seen in steps
-        ]
-        return replace(op, value=[group, filtered])
 
 
 async def _is_read_only(connection: RedisConnection) -> bool:

@@ -294,3 +294,30 @@ def test_a_transaction_is_confirmed_as_a_whole() -> None:
     verdict = judge(sequential_history(*rows), run_record).claims["acknowledged"]
     assert verdict.valid is True, verdict.why
     assert verdict.evidence["exposed"] == 0
+
+
+@pytest.mark.parametrize(
+    ("elements", "valid"),
+    [((1, 2, 3), True), ((1, 3), False), ((2, 1, 3), False), ((1, 2, 3, 3), False),
+     ((1, 2, 3, 9), False)],
+)  # fmt: skip
+@pytest.mark.parametrize("workload", ["sessions", "replica-reads"])
+def test_an_unconfirmed_element_excuses_no_other_defect(workload, elements, valid) -> None:
+    rows = [append(1, 1), append(2, 2), append(3, 3, "info"), read_list(*elements)]
+    run_record = make_run_record(workload=workload, write_concern="wait=2")
+    results = judge(sequential_history(*rows, final=[(0, [1, 2])]), run_record)
+    assert results.claims["acknowledged"].valid is valid
+
+
+@pytest.mark.parametrize(("value", "valid"), [(2, True), (1, False), (None, False)])
+def test_an_unconfirmed_register_does_not_hide_a_loss_in_another(value, valid) -> None:
+    rows = [
+        txn("txn", "ok", ["w", 0, 1]),
+        txn("txn", "ok", ["w", 0, 2]),
+        txn("txn", "info", ["w", 1, 3]),
+        txn("read", "ok", ["r", 0, value], ["r", 1, 3]),
+        txn("txn", "ok", ["w", 0, 4]),
+    ]
+    history = sequential_history(*rows, final=[(0, [["r", 0, 4], ["r", 1, None]])])
+    run_record = make_run_record(workload="rw-register", write_concern="wait=2")
+    assert judge(history, run_record).claims["acknowledged"].valid is valid
