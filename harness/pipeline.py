@@ -42,7 +42,7 @@ from harness.running.execution.runner import Runner
 from harness.running.phases import Phase, RecordingWorkload
 from harness.running.resolution.resolving import complete_record, recorded_guarantees, workload_of
 from harness.spec import APPLICATION, Spec
-from harness.verdicts import UNKNOWN, worst
+from harness.verdicts import UNKNOWN, USAGE, worst
 from harness.workloads.base import Workload
 
 # The exceptions that checkers raise when a history was recorded by a different workload.
@@ -64,13 +64,18 @@ WITHOUT_VALUES = (
 
 @dataclass(frozen=True)
 class CheckedRun:
-    """A checked run, with the data that its report needs."""
+    """A checked run, with the data that its report needs.
+
+    Attributes:
+        error: The first exception of a checker, which has made only its own check unknown.
+    """
 
     run: Run
     record: RunRecord
     recorded: Recorded
     results: Results
     workload: Workload
+    error: Exception | None = None
 
 
 def run(
@@ -89,7 +94,7 @@ def run(
 
     After Ctrl-C, the servers are stopped and the partial history is checked and reported before
     `KeyboardInterrupt` is raised again. A second Ctrl-C aborts the check, which can be repeated
-    later.
+    later. A checker's exception is raised after the other results and the report are written.
 
     `before_checking` is called once the run has stopped, and may raise `KeyboardInterrupt` to skip
     the checks. See `execute` for the other arguments.
@@ -112,9 +117,11 @@ def _check_and_report(
 ) -> Results:
     try:
         before_checking()
-        checked = _confirm_by_replay(judge(folder, say), say, replays)
+        checked = _confirm_by_replay(_check_and_store(folder, say), say, replays)
         say("writing the report")
         report(checked)
+        if checked.error is not None:
+            raise checked.error
     except BaseException:
         # Remove an application's private values even if the check fails or is interrupted.
         with contextlib.suppress(HarnessError, *WORKLOAD_MISMATCH_ERRORS):
@@ -148,15 +155,16 @@ def _confirm_by_replay(checked: CheckedRun, notify: Notify, replays: int) -> Che
     refuted = workload.refuted(recorded)
     _append_event(folder, recorded, replayed)
     if workload.refuted(recorded) != refuted:
-        return _confirm_by_replay(judge(folder, notify), notify, replays - 1)
+        return _confirm_by_replay(_check_and_store(folder, notify), notify, replays - 1)
     # The replay refuted no further counterexample, so the search result that the workload has
     # cached is still correct.
+    errors: list[Exception] = []
     results = judge_recorded(
-        recorded, applicable_record(checked.record, recorded), workload, (), notify
+        recorded, applicable_record(checked.record, recorded), workload, (), notify, errors
     )
     results.warnings = checked.results.warnings
     folder.write_results(results)
-    return replace(checked, results=results)
+    return replace(checked, results=results, error=next(iter(errors), None))
 
 
 def _append_event(folder: Run, recorded: Recorded, event: events.RunEventPayload) -> None:
@@ -213,7 +221,14 @@ def _write_hashes(folder: Run, env: CanReplay) -> None:
 
 
 def judge(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
-    """Check a stored run and write results.json. Raises `HistoryError`."""
+    """Check a stored run and write results.json. Raises `HistoryError`, or a checker's error."""
+    checked = _check_and_store(folder, say)
+    if checked.error is not None:
+        raise checked.error
+    return checked
+
+
+def _check_and_store(folder: Run, say: Notify) -> CheckedRun:
     fingerprint = Fingerprint(folder)
     checked = _check_stored_run(folder, say)
     _store_results(checked, fingerprint)
@@ -222,13 +237,22 @@ def judge(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
 
 def _store_results(checked: CheckedRun, fingerprint: Fingerprint) -> None:
     """Write results.json, and the fingerprint unless the results depend on a user's code."""
+    if checked.error is not None and _has_complete_results(checked.run):
+        return
     checked.run.write_results(checked.results)
     spec = checked.record.spec
-    if spec.is_recorded or ":" in spec.workload:
+    if spec.is_recorded or ":" in spec.workload or checked.error is not None:
         return
     packages = {each.__module__.partition(".")[0] for each in type(checked.workload).__mro__}
     if packages <= {*PACKAGES, *sys.stdlib_module_names}:
         fingerprint.save()
+
+
+def _has_complete_results(folder: Run) -> bool:
+    try:
+        return folder.read_results().error_code is None
+    except HarnessError:
+        return False
 
 
 def _check_stored_run(folder: Run, notify: Notify) -> CheckedRun:
@@ -236,10 +260,11 @@ def _check_stored_run(folder: Run, notify: Notify) -> CheckedRun:
     record = complete_record(folder.read_record())
     workload = workload_of(record)
     recorded, warnings = _load_history(folder, record, workload)
+    errors: list[Exception] = []
     results = judge_recorded(
-        recorded, applicable_record(record, recorded), workload, warnings, notify
+        recorded, applicable_record(record, recorded), workload, warnings, notify, errors
     )
-    return CheckedRun(folder, record, recorded, results, workload)
+    return CheckedRun(folder, record, recorded, results, workload, next(iter(errors), None))
 
 
 def _load_history(folder: Run, record: RunRecord, workload: Workload) -> tuple[Recorded, list[str]]:
@@ -259,14 +284,19 @@ def load_checked_run(folder: Run) -> CheckedRun:
 
 
 def load_or_recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
-    """Like `recheck_run`, but reuse the stored results of a long run if they are current."""
-    return load_checked_run(folder) if Fingerprint(folder).matches() else recheck_run(folder, say)
+    """Like a partial `recheck_run`, but reuse the results of a long run if they are current."""
+    if Fingerprint(folder).matches():
+        return load_checked_run(folder)
+    return recheck_run(folder, say, partial=True)
 
 
-def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
+def recheck_run(
+    folder: Run, say: Notify = lambda text: None, *, partial: bool = False
+) -> CheckedRun:
     """Check a stored run again, even if its folder is read-only.
 
     A run that was recorded without positions or a ledger keeps the stored results that need them.
+    With `partial`, a checker's exception is returned in `CheckedRun.error` instead of raised.
 
     Raises:
         UsageError: The history is unreadable or does not match the workload.
@@ -277,7 +307,12 @@ def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     except HistoryError as e:
         raise UsageError(str(e)) from e
     except WORKLOAD_MISMATCH_ERRORS as e:
-        raise UsageError(f"{folder.history} does not match the workload in test.json: {e}") from e
+        raise _mismatch(folder, e) from e
+    if isinstance(checked.error, WORKLOAD_MISMATCH_ERRORS):
+        checked.results.error_code = USAGE
+        checked = replace(checked, error=_mismatch(folder, checked.error))
+    if checked.error is not None and not partial:
+        raise checked.error
     checked = replace(checked, results=_with_stored_client_results(checked))
     checked = replace(checked, results=_with_stored_results(checked))
     try:
@@ -285,6 +320,10 @@ def recheck_run(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
     except HistoryError as e:
         checked.results.warnings.append(f"the verdict could not be saved: {e}")
     return checked
+
+
+def _mismatch(folder: Run, error: Exception) -> UsageError:
+    return UsageError(f"{folder.history} does not match the workload in test.json: {error}")
 
 
 def _with_stored_client_results(checked: CheckedRun) -> Results:

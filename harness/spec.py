@@ -19,7 +19,7 @@ from harness.inputs.deployment_options import environment_of as environment_of
 from harness.inputs.deployment_options import named_node_count, node_naming_option
 from harness.inputs.description import EMBEDDED_DRIVER, Description
 from harness.inputs.fault_parameters import format_nemesis, parameter_text, parse_nemesis
-from harness.inputs.quantities import parse_duration_s, split_list
+from harness.inputs.quantities import parse_duration_s, parse_gate, split_list
 from harness.registry import plugins
 
 DEFAULT_NODE_COUNT = 3
@@ -176,6 +176,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         dns_ttl_s: How long the application may cache the address of its endpoint, which is then a
             host name; None for an IP address.
         key_prefix: The text before the run's unique prefix in the names of keys and channels.
+        gate: The ids of the only checks that decide the exit code; empty for all required checks.
     """
 
     target: str = DEFAULT_TARGET
@@ -241,6 +242,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     workload_options: dict[str, str] = {}
     tls_key: str | None = None
     key_prefix: str | None = None
+    gate: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         for name in self.__struct_fields__:
@@ -259,6 +261,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             environment=environment_of(self.environment, self.place, self.addresses),
             workload=self.workload or default_workload(self.application, self.driver),
             application_must_pass=self.application_must_pass or bool(self.fail_on),
+            gate=parse_gate(self.gate),
         )
         self._parse_nemesis()
         commands = (" ".join(name.upper().split()) for name in ",".join(self.without).split(","))
@@ -591,6 +594,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             args += ["--driver", self.client_program]
         if self.without:
             args += ["--without", ",".join(self.without)]
+        if self.gate:
+            args += ["--gate", ",".join(self.gate)]
         for service in self.application_services:
             args += ["--application-service", service]
         for check in self.fail_on:

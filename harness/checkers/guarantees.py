@@ -7,7 +7,7 @@ violation before the first such fault still makes the run invalid.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from msgspec import structs
 
@@ -29,6 +29,7 @@ def apply_guarantees(
     guarantees: Mapping[str, Promise],
     recorded: Recorded,
     workload_checkers: Mapping[str, Checker],
+    requested: Collection[str] = (),
 ) -> dict[str, Verdict]:
     """Return the verdicts, with failures that the target's guarantees allow only reported.
 
@@ -40,6 +41,7 @@ def apply_guarantees(
         recorded: The history.
         workload_checkers: The checkers to run again on the part of the history that precedes the
             first fault without a guarantee.
+        requested: The checks that the user explicitly requires, which are never excused.
     """
     kinds = {kind for kind, guarantee in guarantees.items() if not guarantee.binds}
     faults = [
@@ -51,6 +53,7 @@ def apply_guarantees(
     failed = [
         n for n, v in claims.items() if v.judged and v.valid is False and n not in NEVER_EXCUSED
     ]
+    failed = [name for name in failed if name not in requested]
     if not faults or not failed:
         return dict(claims)
     kind, earlier = faults[0].what.fault, History(recorded.history[: faults[0].index])

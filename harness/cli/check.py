@@ -17,8 +17,10 @@ from harness.checkers.model_names import (
     ALL_MODELS,
     WEAK_MODELS,
 )
+from harness.cli.check_gate import PassRule
 from harness.cli.completion import name_completer
 from harness.cli.field_mapping import field_options, mapping_options
+from harness.cli.gate_options import BASELINE_OPTION, GATE_OPTION
 from harness.cli.output.checks import Row, error_row, print_csv, print_json, print_rows
 from harness.cli.output.screen import VERBOSE_OPTION
 from harness.cli.output.text import LiveLine
@@ -41,6 +43,11 @@ if TYPE_CHECKING:
     from harness.pipeline import CheckedRun
     from harness.report.history_page import CheckedHistory
 
+MERGE_WARNING = (
+    "warning: these files have different clients and look like parts of one history; "
+    "each was checked alone: pass --merge to check them together\n"
+)
+
 
 @click.command(
     name="check",
@@ -55,6 +62,7 @@ if TYPE_CHECKING:
         "Reading files": "--format --field --operation --outcome --independent --initial "
         "--initial-per-key --nil-is-a-value --differed",
         "Limits": "--time-limit --memory",
+        "Exit code": "--gate --baseline",
         "Output": "--verbose --json --csv --junit",
     },
     examples={
@@ -176,6 +184,8 @@ if TYPE_CHECKING:
 @click.option(
     "--csv", "form", flag_value="csv", help="Print CSV: a header and one line per history."
 )
+@GATE_OPTION
+@BASELINE_OPTION
 @VERBOSE_OPTION
 def command(
     files: tuple[Path, ...],
@@ -187,6 +197,8 @@ def command(
     differed: str,
     form: str | None,
     merge: bool,
+    gate: tuple[str, ...],
+    baseline: Path | None,
     **params: Any,
 ) -> int:
     """Check recorded histories, including those of other tools.
@@ -213,9 +225,10 @@ def command(
             "without --model, --report accepts only one run, because each run has its own report; "
             "check the runs one at a time, or remove --report"
         )
+    rule = PassRule(gate, baseline)
     if form == "csv":
         print_csv(None)
-    checker = _BatchChecker(reading, report, explain=explain, several=len(paths) > 1)
+    checker = _BatchChecker(reading, report, rule, explain=explain, several=len(paths) > 1)
     alone, report_path = len(paths) == 1 and form is None, None
     # All files share one progress line, because a memory limit may prevent starting more threads.
     with LiveLine() as live:
@@ -231,10 +244,7 @@ def command(
             if form is not None:
                 (print_json if form == "json" else print_csv)(row)
         if _look_like_per_client_logs(checker.processes):
-            live(
-                "warning: these files have different clients and look like parts of one history; "
-                "each was checked alone: pass --merge to check them together\n"
-            )
+            live(MERGE_WARNING)
         try:
             report_path = checker.write_report(live)
         finally:  # print the verdicts even if the HTML report cannot be written
@@ -242,11 +252,17 @@ def command(
             if form is None:
                 print_rows(checker.rows, report_path)
     if junit is not None:
-        from harness.report.junit import Suite, write_junit
-
-        create_folder_of("--junit", junit)
-        write_junit(junit, [Suite(name=row.file, results=row.results) for row in checker.rows])
+        _write_junit(junit, checker.rows)
+    if checker.error is not None:
+        raise checker.error
     return worst_code([row.exit_code for row in checker.rows])
+
+
+def _write_junit(path: Path, rows: Sequence[Row]) -> None:
+    from harness.report.junit import Suite, write_junit
+
+    create_folder_of("--junit", path)
+    write_junit(path, [Suite(name=r.file, results=r.results, forgiven=r.known) for r in rows])
 
 
 def _check_options_without_model(params: dict[str, Any], *, maps_fields: bool) -> None:
@@ -302,6 +318,7 @@ class _BatchChecker:
 
     Attributes:
         rows: The output row of each file.
+        error: The first exception of a run's checker.
         report_entries: The histories to show in the HTML report.
         processes: The client processes of each file that could be merged with others.
     """
@@ -310,16 +327,19 @@ class _BatchChecker:
         self,
         file_options: HistoryFileOptions | None,
         report: Path | None,
+        rule: PassRule,
         *,
         explain: bool,
         several: bool,
     ) -> None:
         self.rows: list[Row] = []
+        self.error: Exception | None = None
         self.report_entries: list[CheckedHistory] = []
         self.processes: list[frozenset[str]] = []
         self._printed_notes: set[str] = set()
         self._file_options = file_options
         self._report = report
+        self._rule = rule
         self._explain = explain
         self._several = several
 
@@ -374,8 +394,12 @@ class _BatchChecker:
                 from harness.report.page import write_report
 
                 live("writing the report")
-                write_report(self._report, run.record, run.results, run.recorded)
-            return Row(file=str(path), results=run.results, operations=len(run.recorded.table))
+                write_report(
+                    self._report, run.record, run.results.with_gate(self._rule.gate), run.recorded
+                )
+            self.error = self.error or run.error
+            row = Row(file=str(path), results=run.results, operations=len(run.recorded.table))
+            return self._rule.apply(row, run.record.spec)
         if how.model == ALL_MODELS:
             from harness.checkers.history_files.model_matching import check_all, model_lines
 
@@ -408,8 +432,9 @@ class _BatchChecker:
 
             load_faults(subject)
             lines += fault_lines(subject, verdict) if self._explain else []
-        return Row(file=name, results=results, operations=found.operations, explanation=lines,
-                   notes=subject.known_layout.notes)  # fmt: skip
+        row = Row(file=name, results=results, operations=found.operations, explanation=lines,
+                  notes=subject.known_layout.notes)  # fmt: skip
+        return self._rule.apply(row, None)
 
     def _add_to_report(
         self, name: str, verdict: Verdict, recorded: Recorded | None, orders: Sequence[Witness] = ()
@@ -434,11 +459,14 @@ def _recheck_run(path: Path, report_progress: Callable[[str], None]) -> CheckedR
     from harness.results import find_run
 
     try:
-        return pipeline.recheck_run(find_run(path), report_progress)
+        run = pipeline.recheck_run(find_run(path), report_progress, partial=True)
+        if isinstance(run.error, RecursionError | MemoryError):
+            raise run.error
     except RecursionError:
         raise UsageError(f"{path}: a value is nested too deeply") from None
     except MemoryError:
         raise UsageError(f"{path}: not enough memory to check this run") from None
+    return run
 
 
 def _parse_json_or_string(text: str) -> Any:

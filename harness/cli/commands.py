@@ -13,12 +13,12 @@ import click
 
 from harness.cli.help import GroupedHelp, Row
 from harness.cli.output.screen import PipeSafeStdout, echo_prose
-from harness.errors import HarnessError, Interrupted, Unreachable, UsageError, hide_url_passwords
+from harness.errors import HarnessError, Interrupted, hide_url_passwords
 from harness.inputs import user_errors as users_code
 from harness.inputs.unknown_names import nearest_names
 from harness.manual import with_installed_pages
 from harness.printing import echo
-from harness.verdicts import CRASH, INTERRUPTED, UNREACHABLE, USAGE
+from harness.verdicts import CRASH, INTERRUPTED, USAGE
 
 # By command name: (`module[:function]` in this package, the first line of the command's docstring).
 # The line is repeated here so that the help needs no imports. A command without a module comes from
@@ -155,16 +155,12 @@ def run_command(args: list[str], *, after_imports: Callable[[], None] | None = N
     except click.UsageError as e:
         where = f" (see `{e.ctx.command_path} --help`)" if e.ctx is not None else ""
         return _report_error(USAGE, " ".join(e.format_message().split()) + where)
-    except UsageError as e:
-        return _report_error(USAGE, str(e))
     except Interrupted as e:
         return _report_error(INTERRUPTED, str(e))
     except (click.Abort, KeyboardInterrupt):
         return _report_error(INTERRUPTED, "interrupted")
-    except Unreachable as e:
-        return _report_error(UNREACHABLE, str(e))
     except HarnessError as e:
-        return _report_error(CRASH, str(e))
+        return _report_error(users_code.exit_code_of(e), str(e))
     except SystemExit as e:  # click exits after shell completion, and after a broken pipe
         if os.environ.get("_HARNESS_COMPLETE") and isinstance(e.code, int):
             return e.code

@@ -7,6 +7,7 @@ from pathlib import Path
 import click
 
 from harness.cli.background import NAME_OPTION
+from harness.cli.gate_options import GATE_OPTION
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import OUTPUT_GROUPS, Command
@@ -30,8 +31,9 @@ from harness.testing.state_file import find_database
     },
 )
 @NAME_OPTION
+@GATE_OPTION
 @output_options
-def command(name: str | None, outputs: Outputs) -> int:
+def command(name: str | None, gate: tuple[str, ...], outputs: Outputs) -> int:
     """Stop the background database and check the recorded commands.
 
     The database is the one that `harness up` started. The exit code is 0 if the recorded history is
@@ -43,4 +45,4 @@ def command(name: str | None, outputs: Outputs) -> int:
     with LiveLine(quiet=outputs.form != "text") as line:
         line(f"stopping {database.name} and checking the recorded commands")
         run = find_run(Path(stop_background_database(database).run))
-    return outputs.add(run_index, run.read_results(), run).code
+    return outputs.add(run_index, run.read_results().with_gate(gate), run).code

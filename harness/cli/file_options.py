@@ -50,6 +50,7 @@ OFTEN_MISPLACED: Final = (
     *MATRIX_AXES, "time-limit", "seed", "runs", "junit", "nodes", "expect", "env", "rate",
     "concurrency", "application", "max-unavailable", "max-loss", "max-recovery", "max-p99",
     "require-ok", "write-concern", "application-must-pass", "fail-on", "may-lose", "must-keep",
+    "gate",
 )  # fmt: skip
 APPLICATION_FLAGS: Final = (
     "--application",

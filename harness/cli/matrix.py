@@ -16,6 +16,7 @@ from harness.campaigns.matrix import STATE, Matrix, MatrixState, read_matrix, re
 from harness.campaigns.workers import workers
 from harness.cli.completion import name_completer, name_list_completer
 from harness.cli.file_options import CommandWithTestFile
+from harness.cli.gate_options import GATE_OPTION
 from harness.cli.output import screen
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import RESULTS, LiveLine
@@ -47,7 +48,7 @@ MATRIX_OPTIONS = frozenset(
         flag: f"options of `harness run` go after --: harness matrix -- {flag} …"
         for group in run_options.grouped_options().values()
         for option in group
-        if option.name not in MATRIX_OPTIONS
+        if option.name not in {*MATRIX_OPTIONS, "gate"}
         for flag in option.opts
     },
     groups={
@@ -125,6 +126,7 @@ MATRIX_OPTIONS = frozenset(
     metavar="[FOLDER]",
     help="Continue the latest interrupted matrix, or the matrix in FOLDER.",
 )
+@GATE_OPTION
 @output_options
 @RESULTS
 @click.argument("options", nargs=-1, type=click.UNPROCESSED, metavar="[FILE] [-- RUN_OPTIONS]")
@@ -135,6 +137,7 @@ def command(
     jobs: int | None,
     scheduler: str | None,
     resume: str | None,
+    gate: tuple[str, ...],
     options: tuple[str, ...],
     **params: tuple[str, ...] | int | None,
 ) -> int:
@@ -147,6 +150,8 @@ def command(
     """
     if options and not options[0].startswith("-"):
         options = options[1:]  # the test file, which has already been translated into options
+    if gate:  # each run stores the gate, so that --resume keeps it
+        options = ("--gate", ",".join(gate), *options)
     if outputs.form == "text" and not screen.is_verbose():
         outputs.form = "brief"
     axes = {name: value for name, value in params.items() if value not in (None, ())}
@@ -154,7 +159,7 @@ def command(
         if axes or file is not None or options:
             raise UsageError(
                 "--resume reuses the original options: remove --target, --workload, --nemesis, "
-                "--seed, --runs, --file and any options after --"
+                "--seed, --runs, --gate, --file and any options after --"
             )
         folder = STATE.find(resume, results_dir)
         state, folder = read_state(folder), folder.resolve()

@@ -85,7 +85,7 @@ SYSTEM_OPTIONS = ("--target", "--binary", "--command", "--nodes", "--application
 # Help groups for the options that all commands with a verdict share.
 OUTPUT_GROUPS = {
     "Output": "--verbose --quiet --json --junit --summary --results",
-    "Exit code": "--expect --allow-unknown --baseline",
+    "Exit code": "--gate --expect --allow-unknown --baseline",
 }
 # Each entry lists flags with a similar meaning, in harness or in other tools, for "did you mean"
 # suggestions. Matching by spelling alone would suggest `--fault-command` for `--fault`.

@@ -38,4 +38,6 @@ def command(run: Path) -> int:
         line("writing the report")
         pipeline.report(checked_run)
     echo(display_path(checked_run.run.report))
+    if checked_run.error is not None:
+        raise checked_run.error
     return 0

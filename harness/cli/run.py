@@ -18,6 +18,7 @@ from harness.cli.application_options import (
 )
 from harness.cli.completion import name_completer, name_list_completer
 from harness.cli.file_options import TEST_FILE_ARGUMENT, CommandWithTestFile
+from harness.cli.gate_options import GATE_OPTION
 from harness.cli.interrupts import Interrupts
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import RESULTS, LiveLine
@@ -477,6 +478,7 @@ def require_single_value(
 )
 @click.option("--repeat", type=click.Choice(["until-invalid"]), hidden=True)  # a released spelling
 @click.option("--trace", is_flag=True, help="Write every event of a simulated run to trace.log.")
+@GATE_OPTION
 @output_options
 @RESULTS
 def command(
@@ -523,11 +525,17 @@ def command(
             raise outputs.interrupted_between_runs()
         spec = make_spec(seed, **given)
         folder = plan_run(results_dir, spec.directory_name)
-        results, interrupted = _execute_run(spec, folder, password, outputs, trace=trace)
+        try:
+            results, interrupted = _execute_run(spec, folder, password, outputs, trace=trace)
+        except Exception:
+            # A checker's exception leaves the results of the other checks.
+            if folder.report.exists() and (partial := folder.read_results()).error_code:
+                outputs.add(index, partial, folder)
+            raise
         failed = outputs.add(index, results, folder).code == FAILED
-        if failed and results.application_exit_code == FAILED:
-            return True
-        return results.valid is False and (failed or spec.expect == "invalid")
+        if spec.expect == "valid":
+            return failed
+        return results.valid is False or (failed and results.application_exit_code == FAILED)
 
     for is_invalid in run_seeds(run_seed, first_seed, test_count or (None if until_invalid else 1)):
         if until_invalid and is_invalid:

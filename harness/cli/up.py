@@ -18,6 +18,7 @@ from harness.cli.application_options import (
 from harness.cli.background import NAME_OPTION
 from harness.cli.completion import name_completer
 from harness.cli.file_options import TEST_FILE_ARGUMENT, CommandWithTestFile
+from harness.cli.gate_options import GATE_OPTION
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Time
 from harness.cli.server_options import (
@@ -71,8 +72,8 @@ SECRET_VARIABLES = (
     },
     groups={
         "Common options": "--target --nodes --name --export --reuse",
-        "Checks at `harness down`": "--application-must-pass --fail-on --write-concern --max-loss "
-        "--may-lose --must-keep --max-unavailable",
+        "Checks at `harness down`": "--gate --application-must-pass --fail-on --write-concern "
+        "--max-loss --may-lose --must-keep --max-unavailable",
         "Faults": "--fault-command",
         **SERVER_GROUPS,
         "Output": "--json --keep-values --results",
@@ -126,6 +127,7 @@ SECRET_VARIABLES = (
 @KEY_PREFIX_OPTION
 @APPLICATION_MUST_PASS_OPTION
 @FAIL_ON_OPTION
+@GATE_OPTION
 @click.option(
     "--write-concern",
     default=None,

@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.history.deployment import DeploymentComparison
+from harness.history.requirements import Requirements
 from harness.history.results import ApplicationResult as ApplicationResult
 from harness.history.results import FailoverRecord as FailoverRecord
 from harness.history.results import FaultCoverage as FaultCoverage
@@ -206,6 +207,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         follow_ups: The changes to `spec` that advice may suggest, by purpose; see
             `running.building.follow_ups`.
         deployment: Existing servers before and after a run with faults; otherwise None.
+        requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
     """
 
     format: int = FORMAT
@@ -233,6 +235,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     overtime_faults: list[PlannedFault] = []
     follow_ups: dict[str, dict[str, Any]] = {}
     deployment: DeploymentComparison | None = None
+    requirements: Requirements | None = None
 
     @property
     def whole_plan(self) -> Plan:

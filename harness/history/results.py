@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Container, Sequence
+from typing import Any, Final
 
 import msgspec
 
 from harness.history.deployment import DeploymentComparison
-from harness.verdicts import CODES, PASSED, UNKNOWN, Basis, Valid, worst, worst_code
+from harness.history.reasons import Reason
+from harness.history.requirements import Requirements
+from harness.verdicts import CODES, PASSED, UNKNOWN, VERDICT_NAMES, Basis, Valid, worst, worst_code
+
+# These checks decide whether a run tested enough, so no gate passes without them.
+EVIDENCE_CHECKS: Final = ("coverage", "judged-keys", "error-replies")
 
 
 class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -43,6 +49,25 @@ class Verdict(msgspec.Struct, kw_only=True):
     reasons: tuple[str, ...] = ()
     basis: Basis | None = None
     strict: StrictResult | None = None
+
+    def as_required(self) -> Verdict:
+        """Return the result that counts if the user names this check."""
+        result = self.strict or self
+        return msgspec.structs.replace(
+            self, valid=result.valid, why=result.why, judged=not self.of_application,
+            headline=None if self.strict else self.headline, strict=None,
+        )  # fmt: skip
+
+    def assert_valid(self) -> None:
+        """Raise `AssertionError` if the result is invalid or unknown. `"unknown"` is truthy."""
+        if self.valid is not True:
+            raise AssertionError(f"{VERDICT_NAMES[self.valid]}: {self.why}")
+
+
+def missing_check(option: str) -> Verdict:
+    """Return the result of a check that an option requires, but that did not run."""
+    why = f"{option} requires this check, but it did not run; see `harness list checks`"
+    return Verdict(valid=UNKNOWN, why=why, reasons=(Reason.NOT_RUN,))
 
 
 class NodeCoverage(msgspec.Struct, kw_only=True, omit_defaults=True):
@@ -215,6 +240,8 @@ class Results(msgspec.Struct, kw_only=True):
         measurements: The other figures by which targets are compared, such as latency.
         guarantees: What the target guarantees under the faults that relate to a failure.
         deployment: Existing servers before and after a run with faults; otherwise None.
+        requirements: What the run had to satisfy; None in earlier releases.
+        error_code: The exit code for an exception in a checker; None if there was none.
     """
 
     valid: Valid
@@ -232,6 +259,26 @@ class Results(msgspec.Struct, kw_only=True):
     measurements: list[PrincipalResult] = []
     guarantees: list[str] = []
     deployment: DeploymentComparison | None = None
+    requirements: Requirements | None = None
+    error_code: int | None = None
+
+    @property
+    def gate(self) -> tuple[str, ...]:
+        """The checks that --gate names."""
+        return self.requirements.gate if self.requirements else ()
+
+    @property
+    def gated_claims(self) -> dict[str, Verdict]:
+        """All checks, with those that --gate names as required."""
+        return {n: c.as_required() if n in self.gate else c for n, c in self.claims.items()}
+
+    def with_gate(self, checks: Sequence[str]) -> Results:
+        """Return a copy in which only these checks decide the exit code, if there are any."""
+        if not checks:
+            return self
+        replace = msgspec.structs.replace
+        requirements = replace(self.requirements or Requirements(), gate=tuple(checks))
+        return replace(self, requirements=requirements)
 
     @property
     def required_checks(self) -> dict[str, Verdict]:
@@ -247,9 +294,69 @@ class Results(msgspec.Struct, kw_only=True):
         return CODES[worst(check.valid for check in self.required_checks.values())]
 
     @property
+    def deciding_checks(self) -> dict[str, Verdict]:
+        """The results that decide the exit code, by id.
+
+        With `--expect invalid`, the result `expected-invalid` replaces the database's checks.
+        """
+        checks = self._gated_checks() if self.gate else self._default_checks()
+        database = {name: check for name, check in checks.items() if not check.of_application}
+        if self.expect == "invalid" and (not self.gate or database.keys() & set(self.gate)):
+            valid = worst(check.valid for check in database.values())
+            cited = next(check for check in reversed(database.values()) if check.valid == valid)
+            why = cited.why if self.gate else self.headline or self.why
+            expected = Verdict(
+                valid=UNKNOWN if valid == UNKNOWN else not valid,
+                why=f"expected to be invalid: {why}",
+            )
+            others = {name: check for name, check in checks.items() if name not in database}
+            checks = {"expected-invalid": expected, **others}
+        return checks | {n: c for n, c in self.claims.items() if Reason.CHECKER_ERROR in c.reasons}
+
+    def _default_checks(self) -> dict[str, Verdict]:
+        checks = {name: check for name, check in self.claims.items() if check.judged}
+        # A program may create results whose verdict does not follow from their checks.
+        if not checks or worst(check.valid for check in checks.values()) != self.valid:
+            checks = {"verdict": Verdict(valid=self.valid, why=self.why)}
+        application = self.application
+        if application is not None and application.required and not self.required_checks:
+            checks["application"] = Verdict(valid=UNKNOWN, why=application.why, of_application=True)
+        return checks | self.required_checks
+
+    def _gated_checks(self) -> dict[str, Verdict]:
+        claims = self.gated_claims
+        evidence = {n: c for n, c in claims.items() if n in EVIDENCE_CHECKS and c.judged}
+        return evidence | {name: claims.get(name, missing_check("--gate")) for name in self.gate}
+
+    def exit_codes(
+        self, known: Container[str] = (), *, allow_unknown: bool = False
+    ) -> dict[str, int]:
+        """Return the exit code of each deciding check. The worst is the run's exit code.
+
+        This is the pass rule, which every output follows.
+
+        Args:
+            known: The checks whose failure a baseline accepts.
+        """
+        codes = {}
+        for name, check in self.deciding_checks.items():
+            is_accepted = allow_unknown if check.valid == UNKNOWN else name in known
+            codes[name] = PASSED if is_accepted else CODES[check.valid]
+            if self.error_code is not None and Reason.CHECKER_ERROR in check.reasons:
+                codes[name] = self.error_code
+        return codes
+
+    @property
     def exit_code(self) -> int:
-        """The worse of the exit codes for the verdict and for the application's result."""
-        return worst_code([self.verdict_exit_code, self.application_exit_code])
+        """The exit code of `harness run`, without a baseline and without --allow-unknown."""
+        return worst_code(self.exit_codes().values())
+
+    def assert_passed(self) -> None:
+        """Raise `AssertionError` unless the exit code is 0. An unknown result does not pass."""
+        checks = self.deciding_checks
+        if failed := [name for name, code in self.exit_codes().items() if code != PASSED]:
+            lines = (f"{n} is {VERDICT_NAMES[checks[n].valid]}: {checks[n].why}" for n in failed)
+            raise AssertionError("\n".join(lines))
 
     @property
     def verdict_exit_code(self) -> int:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import re
+from collections.abc import Sequence
 from decimal import Decimal
 
 from harness.errors import UsageError
@@ -78,6 +79,15 @@ def parse_byte_size(text: str | int, what: str) -> int:
     if size != int(size):
         raise UsageError(f"{what} {text}: expected a size such as 100, 10kB or 1MB")
     return int(size)
+
+
+def parse_gate(given: str | Sequence[str]) -> tuple[str, ...]:
+    """Return the check ids in the comma-separated values of --gate. Raises `UsageError`."""
+    texts = [given] if isinstance(given, str) else given
+    ids = tuple(dict.fromkeys(filter(None, map(str.strip, ",".join(texts).split(",")))))
+    if texts and not ids:
+        raise UsageError("--gate is empty: name a check, such as linearizable")
+    return ids
 
 
 def split_list(text: str) -> list[str]:

@@ -15,7 +15,18 @@ import sys
 from pathlib import Path
 from types import ModuleType
 
+from harness.errors import HarnessError, Unreachable, UsageError
 from harness.inputs.search_path import is_installed, name_conflict_advice
+from harness.verdicts import CRASH, UNREACHABLE, USAGE
+
+
+def exit_code_of(error: Exception) -> int:
+    """Return the exit code of a command that ends with an exception."""
+    if isinstance(error, Unreachable):
+        return UNREACHABLE
+    if isinstance(error, HarnessError):
+        return USAGE if isinstance(error, UsageError) else CRASH
+    return USAGE if locate_user_error(error) else CRASH
 
 
 def locate_user_error(error: BaseException) -> str | None:

@@ -21,7 +21,7 @@ from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
 from harness.judging.application_result import possible_of
 from harness.spec import Spec
-from harness.verdicts import CODES, PASSED, UNDECIDED, worst, worst_code
+from harness.verdicts import PASSED, worst_code
 
 
 class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -43,8 +43,10 @@ class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     nemesis: str = "*"
     why: str = ""
 
-    def applies_to(self, spec: Spec) -> bool:
-        """Return whether this entry applies to a run."""
+    def applies_to(self, spec: Spec | None) -> bool:
+        """Return whether this entry applies to a run or, without a spec, to a history file."""
+        if spec is None:
+            return self.target == self.workload == self.nemesis == "*"
         # The faults may be in any order. An entry without parameters applies to all their values.
         names, parameters = parse_nemesis(self.nemesis)
         faults, patterns = spec.faults.split(","), names.split(",")
@@ -135,37 +137,30 @@ class Gate:
     allow_unknown: bool = False
     baseline: Sequence[KnownFailure] = ()
 
-    def outcome(self, spec: Spec, results: Results) -> Outcome:
-        """Return the outcome of a run, which passes if every failure in it is known."""
-        claims = {name: claim for name, claim in results.claims.items() if claim.judged}
-        claims |= results.required_checks
-        entries = (
-            [] if spec.expect == "invalid" else [k for k in self.baseline if k.applies_to(spec)]
-        )
+    def outcome(self, spec: Spec | None, results: Results) -> Outcome:
+        """Return the outcome of a run, or of a history file, which has no spec."""
+        claims = results.deciding_checks
+        entries = [k for k in self.baseline if results.expect != "invalid" and k.applies_to(spec)]
         matches = [(k, k.claims(claims)) for k in entries]
         known = {name: k for k, ids in matches for name in ids if claims[name].valid is False}
         clean = {n for n, claim in claims.items() if claim.valid is True and not possible_of(claim)}
-        passed = [k for k, ids in matches if ids and clean.issuperset(ids)]
-        code, why, headline = results.exit_code, results.why, results.headline or results.why
+        codes = results.exit_codes(known)
+        worst = worst_code(codes.values())
+        cause = "" if worst == PASSED else next(name for name in codes if codes[name] == worst)
+        why, headline = results.why, results.headline or results.why
         application = results.application
-        if application is not None and code != results.verdict_exit_code:
+        if cause and (known or results.gate or results.error_code):
+            claim = claims[cause]
+            why, headline = f"{cause}: {claim.why}", f"{cause}: {claim.headline or claim.why}"
+            if application is not None and not claim.of_application:
+                headline += f". {application.headline}"
+        elif cause and application is not None and claims[cause].of_application:
             why = f"{application.label}: {application.why}"
-        if known:
-            others = {name: claim for name, claim in claims.items() if name not in known}
-            remaining = worst(claim.valid for claim in others.values())
-            # No baseline excuses an application that must pass but could not be checked at all.
-            unchecked = PASSED if results.required_checks else results.application_exit_code
-            code = worst_code([CODES[remaining], unchecked])
-            if remaining is not True:
-                first, claim = next(each for each in others.items() if each[1].valid == remaining)
-                why = f"{first}: {claim.why}"
-                headline = f"{first}: {claim.headline or claim.why}"
-                if application is not None and not claim.of_application:
-                    headline += f". {application.headline}"
-        if code == UNDECIDED and self.allow_unknown:
-            code = PASSED
-        optional = [name for name, claim in results.claims.items() if claim.of_application]
-        absent = [k for k, ids in matches if not ids and not k.claims(optional)]
         return Outcome(
-            code=code, why=why, headline=headline, known=known, passed=passed, absent=absent
+            code=worst_code(results.exit_codes(known, allow_unknown=self.allow_unknown).values()),
+            why=why,
+            headline=headline,
+            known=known,
+            passed=[k for k, ids in matches if ids and clean.issuperset(ids)],
+            absent=[k for k in entries if not k.claims(results.claims)],
         )

@@ -23,8 +23,9 @@ from harness.checkers.scope import (
     scope_of,
     unaffected_clocks,
 )
-from harness.checkers.verdict import UNKNOWN, Verdict, worst
+from harness.checkers.verdict import UNKNOWN, Checker, Valid, Verdict, worst
 from harness.environments.nodes import node_names
+from harness.errors import HistoryError
 from harness.history import remedies
 from harness.history.events import (
     BugHit,
@@ -34,14 +35,21 @@ from harness.history.events import (
 from harness.history.faults import REPLIED
 from harness.history.observations import ServiceExamined
 from harness.history.operations import CRASHED
+from harness.history.reasons import Reason
 from harness.history.record import Promise, ResolvedSpec, Results, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_effect, format_count, join_with_and
+from harness.inputs.user_errors import describe_exception, exit_code_of, locate_user_error
 from harness.judging.application_result import with_application_result
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
 from harness.judging.principal import with_principal_results
+from harness.judging.requirements import (
+    apply_requests,
+    resolve_requirements,
+    unchecked_model_warnings,
+)
 from harness.judging.selection import checkers_of_workload, common_checkers
 from harness.judging.violation_time import may_involve_restart
 from harness.spec import Spec
@@ -71,13 +79,18 @@ def judge(
     workload: Workload,
     warnings: Sequence[str] = (),
     say: Callable[[str], None] = lambda text: None,
+    errors: list[Exception] | None = None,
 ) -> Results:
     """Run the workload's checks and the generic checks, and return the run's results.
 
     `say` receives progress messages. A history that another workload recorded may raise
-    `ValueError`, `TypeError`, `LookupError` or `AttributeError`.
+    `ValueError`, `TypeError`, `LookupError` or `AttributeError`. If `errors` is passed, a checker's
+    exception is appended to it instead, and makes only that check unknown.
     """
     spec = record.spec
+    requirements = record.requirements or resolve_requirements(
+        spec, workload, workload.options.promises
+    )
     scope = scope_of(recorded, workload, record.nodes or node_names(spec.node_count))
     workload_checkers = checkers_of_workload(workload, recorded, record)
     common = common_checkers(workload_checkers, workload, recorded, record, scope)
@@ -85,7 +98,7 @@ def judge(
     checked = {}
     for number, (name, checker) in enumerate(checkers.items(), 1):
         say(f"checking {number} of {len(checkers)}: {title(name)}")
-        checked[name] = checker.check(recorded)
+        checked[name] = _run_checker(checker, recorded, errors)
     checked, unobserved = apply_blind_spots(checked, checkers, recorded)
     # Neither evictions nor persistence settings excuse a check that tolerates data loss.
     lossy = {
@@ -95,16 +108,14 @@ def judge(
     # Neither other clients nor the target's guarantees excuse a failure of the application.
     of_application = {name: check for name, check in checked.items() if check.of_application}
     of_database = {name: check for name, check in checked.items() if not check.of_application}
-    claims = excuse_interference(of_database, data_checks, recorded)
+    claims = apply_requests(excuse_interference(of_database, data_checks, recorded), requirements)
     guarantees = (record.asked or ResolvedSpec()).under
-    claims = apply_guarantees(claims, guarantees, recorded, workload_checkers) | of_application
+    claims = apply_guarantees(
+        claims, guarantees, recorded, workload_checkers, requirements.requested
+    )
+    claims |= of_application
     valid = worst(v.valid for v in claims.values() if v.judged)
-    # The explanation starts with the first check that has the run's verdict. Put `coverage` first
-    # if it is unknown: a run that tested too little is often why other checks are unknown.
-    if valid == claims["coverage"].valid == UNKNOWN:
-        claims = {"coverage": claims["coverage"], **claims}
-    if claims["crashes"].valid is False:  # a crash often causes the other violations
-        claims = {"crashes": claims["crashes"], **claims}
+    claims = _causes_first(claims, valid)
     decisive = {n: f"{n}: {v.why}" for n, v in claims.items() if v.judged and v.valid == valid}
     first = next(iter(decisive), "")
     why = decisive[first] if valid is False else "; ".join(decisive.values())
@@ -113,11 +124,8 @@ def judge(
     by_settings = by_settings and may_involve_restart(
         Results(valid=valid, why=why, expect=spec.expect, claims=claims), recorded
     )
-    why = (
-        f"the target's settings allow data loss when a node is killed: {why}"
-        if by_settings
-        else why
-    )
+    if by_settings:
+        why = f"the target's settings allow data loss when a node is killed: {why}"
     if spec.beyond_tolerance and valid is False:
         why = f"the faults may have exceeded the target's fault tolerance: {why}"
     bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)
@@ -126,12 +134,34 @@ def judge(
     results = Results(
         valid=valid, why=why, expect=spec.expect, claims=claims, warnings=notes, bug_hits=bug_hits,
         by_settings=by_settings, tested=scope, deployment=record.deployment,
+        requirements=requirements, error_code=exit_code_of(errors[0]) if errors else None,
     )  # fmt: skip
     results = with_headlines(results, recorded)
     results = with_principal_results(results, workload, workload_checkers, recorded)
     results.guarantees = _related_guarantees(guarantees, results, recorded)
     results.warnings += expected_loss_warnings(results, record, fenced=recorded.fenced)
     return with_application_result(results, spec)
+
+
+def _run_checker(checker: Checker, recorded: Recorded, errors: list[Exception] | None) -> Verdict:
+    try:
+        return checker.check(recorded)
+    except Exception as e:
+        if errors is None or isinstance(e, HistoryError):  # no check can trust a damaged history
+            raise
+        errors.append(e)
+        why = f"the checker raised an exception: {locate_user_error(e) or describe_exception(e)}"
+        return Verdict(valid=UNKNOWN, why=why, reasons=(Reason.CHECKER_ERROR,))
+
+
+def _causes_first(claims: dict[str, Verdict], valid: Valid) -> dict[str, Verdict]:
+    """Order the checks for the explanation, which starts with the first that has the verdict."""
+    # A run that tested too little is often why other checks are unknown.
+    if valid == claims["coverage"].valid == UNKNOWN:
+        claims = {"coverage": claims["coverage"], **claims}
+    if claims["crashes"].valid is False:  # a crash often causes the other violations
+        claims = {"crashes": claims["crashes"], **claims}
+    return claims
 
 
 def _scope_caveats(
@@ -145,6 +175,7 @@ def _scope_caveats(
     driver_errors = count_driver_errors(recorded)
     caveats = [
         *driver_errors.warnings(),
+        *unchecked_model_warnings(record.spec, checked),
         *barely_tested(scope, record),
         *unaffected_clocks(recorded),
         *EmptyShardFaults(recorded, workload.reads).warnings(),

@@ -43,6 +43,7 @@ from harness.report.explanations import ViolationGroup, explained
 from harness.report.guide import GuideSection, read_section
 from harness.report.logs import Logs, logs
 from harness.report.operation_columns import Operations, operations
+from harness.report.pass_rule import describe_gate, describe_requirements
 from harness.report.scope import lines
 from harness.report.staleness import StalenessPlot, staleness_plot
 from harness.report.timeline import Timeline, timeline
@@ -97,6 +98,8 @@ class Document(msgspec.Struct, kw_only=True):
             lists them.
         guides: The sections of the manual that those checks cite, by reference.
         principal, guarantees: See `Results`.
+        required: The requirements, as a phrase.
+        gate: The result of --gate, without a baseline; empty without that option.
     """
 
     record: RunRecord
@@ -129,6 +132,8 @@ class Document(msgspec.Struct, kw_only=True):
     principal: list[PrincipalResult] = []
     guarantees: list[str] = []
     staleness: StalenessPlot | None = None
+    required: str = ""
+    gate: str = ""
 
     def embedded(self) -> Document:
         """Return the copy to embed in the HTML page, without data that its script ignores."""
@@ -153,8 +158,10 @@ def document(
     terms = lost_writes(results)
     nodes = _node_names(record, recorded)
     lanes = axis(recorded, nodes, results)
-    when = violation_interval(results, recorded)
-    groups = explained(results, recorded, None if when is None else when.loss)
+    # A measurement that fails the gate needs its counterexample, although the run is valid.
+    gated = msgspec.structs.replace(results, claims=results.gated_claims)
+    when = violation_interval(gated, recorded)
+    groups = explained(gated, recorded, None if when is None else when.loss)
     report = Document(
         record=record,
         verdict=VERDICT_NAMES[results.valid],
@@ -166,10 +173,12 @@ def document(
         guarantees=results.guarantees,
         staleness=staleness_plot(results, recorded),
         expect=results.expect,
+        required=describe_requirements(results),
+        gate=describe_gate(results, results.exit_code),
         warnings=_warnings(record, results),
         claims=[
             _claim_row(name, claim, has_application=results.application is not None)
-            for name, claim in results.claims.items()
+            for name, claim in gated.claims.items()
         ],
         explained=groups,
         tested=results.tested,

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
-from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.checkers.verdict import Verdict
 from harness.checkers.witness import witnesses
 from harness.errors import HistoryError, UsageError
 from harness.history.record import Results
@@ -20,6 +20,7 @@ from harness.judging.application_result import result_name, with_guide
 from harness.printing import escape_unprintable
 from harness.report.scope import lines
 from harness.results import write_whole
+from harness.verdicts import FAILED, PASSED
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -52,8 +53,7 @@ def write_junit(path: Path, suites: Sequence[Suite]) -> None:
 
     An invalid check is a failure with its counterexample as text, an unknown check is an error, and
     an allowed failure is skipped. With `--expect invalid`, the overall verdict replaces the
-    database's checks. An application's check that does not pass is skipped, unless the application
-    must pass.
+    database's checks. A check that neither passes nor decides the exit code is skipped.
     """
     root = ET.Element("testsuites")
     names: dict[str, int] = {}
@@ -69,15 +69,10 @@ def write_junit(path: Path, suites: Sequence[Suite]) -> None:
 
 def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     results = suite.results
-    if results.expect == "invalid":
-        expected = Verdict(
-            valid=UNKNOWN if results.valid == UNKNOWN else results.verdict_exit_code == 0,
-            why=f"expected to be invalid: {results.headline or results.why}",
-        )
-        claims = {"expected-invalid": expected}
-    else:
-        claims = {n: v for n, v in results.claims.items() if v.judged}
-    claims |= {n: v for n, v in results.claims.items() if v.of_application}
+    codes = results.exit_codes(suite.forgiven, allow_unknown=suite.allow_unknown)
+    claims = {n: v for n, v in results.claims.items() if v.judged and results.expect != "invalid"}
+    claims |= results.deciding_checks
+    claims |= {n: v for n, v in results.claims.items() if v.of_application and n not in claims}
     element = ET.Element(
         "testsuite", name=name, id=id, package="harness", hostname="localhost",
         timestamp=suite.began.strftime("%Y-%m-%dT%H:%M:%S"), time=f"{suite.seconds or 0:.3f}",
@@ -94,7 +89,7 @@ def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     output += [f"warning: {warning}" for warning in results.warnings]
     for claim, verdict in claims.items():
         case = ET.SubElement(element, "testcase", classname=name, name=claim, time="0.000")
-        kind = _problem_tag(suite, claim, verdict)
+        kind = _problem_tag(verdict, codes.get(claim, PASSED))
         if kind is None:
             output.append(f"{claim}: {verdict.why}")
             continue
@@ -113,22 +108,19 @@ def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     return element
 
 
-def _problem_tag(suite: Suite, claim: str, verdict: Verdict) -> str | None:
+def _problem_tag(verdict: Verdict, code: int) -> str | None:
     """Return the name of the XML element for a check that did not pass; None if it passed."""
     if verdict.valid is True:
         return None
-    if verdict.of_application and claim not in suite.results.required_checks:
-        return "skipped"
-    if verdict.valid is False:
-        return "skipped" if claim in suite.forgiven else "failure"
-    return "skipped" if suite.allow_unknown else "error"
+    return {PASSED: "skipped", FAILED: "failure"}.get(code, "error")
 
 
 def _message(results: Results, claim: str, verdict: Verdict) -> str:
     message = verdict.headline or verdict.why
-    if verdict.of_application and claim not in results.required_checks:
-        return f"{result_name(verdict.valid)} (allowed without --application-must-pass): {message}"
-    return message
+    if claim in results.deciding_checks:
+        return message
+    reason = "not named by --gate" if results.gate else "allowed without --application-must-pass"
+    return f"{result_name(verdict.valid)} ({reason}): {message}"
 
 
 def _failure_details(verdict: Verdict) -> Iterator[str]:

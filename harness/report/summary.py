@@ -27,6 +27,8 @@ class Row(NamedTuple):
         passes: Whether the job passes regardless of the verdict, as for a known failure.
         findings: The details of the application's result.
         next: What a valid run did not exercise.
+        required: The run's requirements.
+        gate: The result of --gate, if that option was passed.
     """
 
     name: str
@@ -40,6 +42,8 @@ class Row(NamedTuple):
     findings: Sequence[str] = ()
     principal: Sequence[PrincipalResult] = ()
     next: Advice | None = None
+    required: str = ""
+    gate: str = ""
 
 
 def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: bool = True) -> None:
@@ -56,14 +60,19 @@ def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: b
     if (application := row.application) is not None:
         label = application.description
         if application.valid is not True:
-            is_allowed = row.passes or not application.required
+            is_allowed = row.passes or not (application.required or row.gate)
             label = f"**{label}**{' (allowed)' if is_allowed else ''}"
         mark += f", {label}"
+    if not row.passes and (row.gate or "**" not in mark or mark.endswith("(allowed)")):
+        mark += ", **fails the job**"
     seed = "" if row.seed is None else str(row.seed)
     # The headline of a run with an application has two sentences.
-    why = _format_cell("; ".join([*notes, row.why]), 1 if application is None else 2)
+    why = _format_cell(
+        "; ".join(filter(None, [row.gate, *notes, row.why])), 1 if application is None else 2
+    )
     why += "".join(f"<br>{_format_cell(str(each))}" for each in row.principal)
     why += "".join(f"<br>{_format_cell(finding, 2)}" for finding in row.findings)
+    why += f"<br>Required: {_format_cell(row.required)}" if row.required else ""
     if row.next is not None:
         why += f"<br>Next: {_format_cell(row.next.text)}"
         why += f" <code>{_escape_markdown(row.next.command)}</code>" if row.next.command else ""

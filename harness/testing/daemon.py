@@ -153,7 +153,11 @@ class BackgroundDatabase:
         except Exception as e:
             if not self._state.url:
                 raise
-            self._update_state(ended=True, error=_serialize_error(e))
+            # The results include a checker's exception, so `harness down` can show them all.
+            if self._folder.report.exists() and self._folder.read_results().error_code:
+                self._update_state(ended=True)
+            else:
+                self._update_state(ended=True, error=_serialize_error(e))
         else:
             self._update_state(ended=True)
         finally:

@@ -131,7 +131,7 @@ def _convert_option(field: str, value: Any, name: str) -> Any:
         return parse_byte_size(value, name)
     if isinstance(value, str) and field == "keys":
         return parse_whole_number(value, name)
-    if isinstance(value, str) and field in ("fail_on", "may_lose", "must_keep", "without"):
+    if isinstance(value, str) and field in ("fail_on", "may_lose", "must_keep", "without", "gate"):
         return (value,)
     if field == "fault_commands":
         return dict(value) if several and all(len(each) == 2 for each in value) else value

@@ -22,7 +22,7 @@ from harness.cli.output.text import colour_of
 from harness.history.results import Results
 from harness.history.sentences import format_count
 from harness.printing import COLOUR, Styled, echo, echo_data, escape_unprintable
-from harness.verdicts import USAGE, VERDICT_NAMES
+from harness.verdicts import USAGE, VERDICT_NAMES, worst_code
 
 NUMERIC_COLUMNS: Final = (2, 4)  # indices of the right-aligned table columns
 MAX_COLUMN_WIDTH: Final = 60  # A longer file name misaligns only its own row.
@@ -37,6 +37,8 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
         explanation: The lines to print below the verdict.
         failed: Whether an error prevented the check; `results` has the reason.
         notes: How the file was interpreted.
+        known: The checks whose failure a baseline accepts.
+        rule: The lines on the requirements, the baseline and the gate.
     """
 
     file: str
@@ -45,6 +47,8 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     explanation: Sequence[str] = ()
     failed: bool = False
     notes: Sequence[str] = ()
+    known: Sequence[str] = ()
+    rule: Sequence[str] = ()
 
     @property
     def verdict(self) -> str:
@@ -67,7 +71,7 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def exit_code(self) -> int:
-        return USAGE if self.failed else self.results.exit_code
+        return USAGE if self.failed else worst_code(self.results.exit_codes(self.known).values())
 
     @property
     def claims(self) -> Mapping[str, tuple[Valid, str]]:
@@ -148,7 +152,7 @@ def _print_details(row: Row, *, whole: bool = False) -> None:
         from harness.cli.output.verdict import print_checks
 
         print_checks(row.results.claims)
-    for line in row.explanation:
+    for line in (*row.explanation, *row.rule):
         first, *others = screen.wrap_text(line, 6) if screen.is_terminal() else [line]
         echo("    ", first)
         for other in others:
@@ -205,7 +209,7 @@ def print_table(rows: Sequence[Row]) -> None:
         colour = COLOUR.get(row[0], "red") if n else None
         echo(Styled(verdict, colour), "  ", "  ".join(others).rstrip())
     for r in rows:
-        if not r.passed or screen.is_verbose():
+        if not r.passed or r.exit_code or screen.is_verbose():
             text = r.why if r.why.startswith(f"{r.file}:") else f"{r.file}: {r.why}"
             echo()
             if screen.is_terminal():
@@ -231,6 +235,7 @@ def print_json(row: Row) -> None:
         "verdict": row.verdict,
         "why": row.why,
         "exit_code": row.exit_code,
+        "requirements": msgspec.to_builtins(row.results.requirements),
         "application": msgspec.to_builtins(row.results.application),
         "operations": row.operations,
         "holds": list(row.strongest_models),

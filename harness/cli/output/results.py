@@ -17,6 +17,7 @@ import click
 import msgspec
 
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.cli.gate_options import BASELINE_OPTION
 from harness.cli.output import screen
 from harness.cli.output.screen import VERBOSE_OPTION, closing_block, copyable_line
 from harness.cli.output.verdict import (
@@ -36,6 +37,7 @@ from harness.judging.application_result import format_result_counts, guide_of, w
 from harness.judging.baseline import Gate, Outcome, read_baseline
 from harness.printing import COLOUR, command_line, display_path, echo, echo_json
 from harness.report.junit import Suite, write_junit
+from harness.report.pass_rule import describe_gate, describe_requirements
 from harness.report.summary import Row, append_summary
 from harness.results import Run, is_replaceable
 from harness.verdicts import INTERRUPTED, PASSED, VERDICT_NAMES, worst
@@ -52,13 +54,7 @@ OPTIONS = [
         is_flag=True,
         help="Exit with code 0 instead of 2 if the verdict is unknown.",
     ),
-    click.option(
-        "--baseline",
-        type=click.Path(path_type=Path),
-        default=None,
-        help="TOML file of known failures that do not affect the exit code. Each [[known]] table "
-        "names a check (claim), and optionally a target, workload and nemesis.",
-    ),
+    BASELINE_OPTION,
     click.option(
         "--junit",
         type=click.Path(path_type=Path),
@@ -216,6 +212,7 @@ class Outputs:
             "seed": str(spec.seed), "verdict": VERDICT_NAMES[results.valid], "report": report,
             "again": record.command, "version": record.target.version,
             "faults": label_faults(spec.faults, results.tested),
+            "required": describe_requirements(results),
         }  # fmt: skip
         application = results.application
         if application is not None:
@@ -228,9 +225,11 @@ class Outputs:
         is_clean = results.valid is True and (application is None or application.valid is True)
         row = Row(
             run.name, spec.seed, VERDICT_NAMES[results.valid], outcome.headline, report,
-            again="" if is_clean else record.command, passes=outcome.code == PASSED,
+            again="" if is_clean and outcome.code == PASSED else record.command,
+            passes=outcome.code == PASSED,
             application=application, findings=_application_findings(results),
-            principal=results.principal,
+            principal=results.principal, required=describe_requirements(results),
+            gate=describe_gate(results, outcome.code),
             next=suggested_step(results, record) if self.summary else None,
         )  # fmt: skip
         self._append_summary_row(
@@ -245,16 +244,18 @@ class Outputs:
     def _print_run(
         self, results: Results, folder: Run, record: RunRecord, outcome: Outcome
     ) -> None:
-        new_failure = bool(outcome.known) and outcome.code != PASSED
+        new_failure = bool(outcome.known) and outcome.code != PASSED and not results.gate
+        gate = describe_gate(results, outcome.code, outcome.headline)
         if self.form == "text":
             remarks = [f"Not in the baseline: {outcome.headline}"] if new_failure else []
-            if outcome.known and not new_failure:
+            if outcome.known and not new_failure and not gate:
                 remarks = ["The baseline lists every failed check, so this run passes."]
             if len(self._checked_runs) > 1 and screen.is_terminal():
                 echo()
-            print_verdict(results, folder, record, known=outcome.notes, remarks=remarks)
+            print_verdict(results, folder, record, known=outcome.notes, remarks=remarks, gate=gate)
         else:
-            print_brief_verdict(results, record, wrap=self.form == "brief" and screen.is_terminal())
+            wrap = self.form == "brief" and screen.is_terminal()
+            print_brief_verdict(results, record, wrap=wrap, gate=gate)
             for note in outcome.notes:
                 echo(f"  known     {note}")
         if new_failure and not (self.form == "text" and screen.is_terminal()):
@@ -351,6 +352,9 @@ class Outputs:
         if interrupted:
             valid = worst([valid, UNKNOWN])
             reasons.insert(0, "Interrupted.")
+        elif any(results.gate for results, _, _ in self._checked_runs):
+            passed = sum(each.code == PASSED for each in self.finished)
+            reasons.append(f"--gate passed {passed} of {format_count(len(self.finished), 'run')}.")
         elif worst_runs and not errors and all(each.code == PASSED for each in self.finished):
             reasons.append("Every run passes, because of --expect, --baseline or --allow-unknown.")
         totals = ": ".join(filter(None, (runs, self._verdict_counts())))
@@ -424,6 +428,7 @@ def _json_summary(
         "headline": outcome.headline,
         "why": outcome.why,
         "exit_code": outcome.code,
+        "requirements": msgspec.to_builtins(results.requirements),
         "application": msgspec.to_builtins(results.application),
         "claims": {name: _json_check(claim) for name, claim in results.claims.items()},
         "tested": msgspec.to_builtins(results.tested),

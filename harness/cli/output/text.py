@@ -121,6 +121,11 @@ def _truncate_to_width(line: str, columns: int) -> str:
 
 
 def colour_of(runs: Iterable[Results]) -> str:
-    """Return the colour of the worst result, so that a failed application is never green."""
-    found = [each.valid for run in runs for each in (run, run.application) if each is not None]
+    """Return the colour of the worst result, so that a failed application or gate is never green."""
+    found = [
+        each.valid
+        for run in runs
+        for each in (run, run.application, *(run.deciding_checks.values() if run.gate else ()))
+        if each is not None
+    ]
     return COLOUR[VERDICT_NAMES[worst(found)]]

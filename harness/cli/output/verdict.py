@@ -29,6 +29,7 @@ from harness.judging.headline import accepted_losses
 from harness.manual import with_installed_pages
 from harness.printing import Styled, command_line, display_path, echo
 from harness.report.advice import Advice, next_step
+from harness.report.pass_rule import describe_requirements
 from harness.report.scope import lines as scope_lines
 from harness.results import Run
 from harness.spec import APPLICATION
@@ -58,6 +59,7 @@ def print_verdict(
     known: Sequence[str] = (),
     remarks: Sequence[str] = (),
     interrupted: bool = False,
+    gate: str = "",
 ) -> None:
     """Print the verdict, its reason, the report's path and the commands that repeat the run.
 
@@ -65,6 +67,7 @@ def print_verdict(
         known: Notes about the known failures that the baseline file lists.
         remarks: Sentences to print with the final verdict on a terminal.
         interrupted: Whether Ctrl-C stopped the run. The final verdict then says so first.
+        gate: The result of --gate.
     """
     if screen.is_terminal():
         reasons = [
@@ -72,6 +75,7 @@ def print_verdict(
             *headline_sentences(results),
             *map(str, results.principal),
             *remarks,
+            gate,
         ]
         _print_for_terminal(results, folder, record, known, reasons)
         return
@@ -80,6 +84,8 @@ def print_verdict(
         echo(f"  {results.headline}")
     for label, texts in (
         ("result", [str(each) for each in results.principal]),
+        ("gate", [gate] if gate else []),
+        ("required", _requirement_lines(results)),
         ("program", _application_lines(results, record)),
         ("drawn", _random_choices(record)),
         ("tested", _coverage_lines(results)),
@@ -122,6 +128,7 @@ def _print_for_terminal(
     anomalies = [] if verbose else _anomaly_lines(checks)
     warnings = _other_warnings(results, checks if verbose else {})
     notes = [
+        *_labelled_paragraphs("required", _requirement_lines(results)),
         *_labelled_paragraphs("program", _application_lines(results, record)),
         *_labelled_paragraphs(Styled("warning", "yellow"), warnings),
         *_labelled_paragraphs("known", known),
@@ -136,7 +143,7 @@ def _print_for_terminal(
         link_lines += copyable_line("", step.command) if step.command else []
     guarantees = _labelled_paragraphs("guarantee", results.guarantees)
     subject = _describe_run(results, record)
-    counts = check_counts(results.claims if results.application else checks)
+    counts = check_counts(results.gated_claims if results.application else checks)
     end = closing_block(
         VERDICT_NAMES[results.valid], subject, *reasons, counts, colour=colour_of([results])
     )
@@ -189,7 +196,7 @@ def _exit_code_notes(results: Results) -> list[str]:
     """Return a note if the application failed without an effect on the exit code."""
     application = results.application
     failed = any(each.of_application and each.valid is False for each in results.claims.values())
-    if application is None or application.required or not failed:
+    if application is None or application.required or results.gate or not failed:
         return []
     return [
         f"the {application.subject} failed, but this affects the exit code only with "
@@ -274,8 +281,9 @@ def check_counts(checks: Mapping[str, Verdict]) -> str:
 
 
 def print_checks(checks: Mapping[str, Verdict]) -> None:
-    """Print a line for each check, for piped output. `--verbose` appends the titles."""
-    for name, check in checks.items():
+    """Print a line for each check, failures first, for piped output. `--verbose` adds titles."""
+    rank = {"failed": 0, "unknown": 1}
+    for name, check in sorted(checks.items(), key=lambda each: rank.get(_check_status(*each), 2)):
         mark = VERDICT_NAMES[check.valid] if check.judged else _check_status(name, check)
         suffix = f" [{_check_title(name, check)}]" if screen.is_verbose() else ""
         echo(f"  {mark:8}  {name}: {_reason(check)}", suffix)
@@ -289,7 +297,9 @@ def _reason(check: Verdict) -> str:
     return with_installed_pages(with_guide(finding_of(check), check) if is_finding else check.why)
 
 
-def print_brief_verdict(results: Results, record: RunRecord, *, wrap: bool = False) -> None:
+def print_brief_verdict(
+    results: Results, record: RunRecord, *, wrap: bool = False, gate: str = ""
+) -> None:
     """Print the verdict of a run and its reason in one line, or with `wrap` in one paragraph."""
     application = results.application
     is_clean = (
@@ -301,10 +311,12 @@ def print_brief_verdict(results: Results, record: RunRecord, *, wrap: bool = Fal
     if application is not None:  # the line already ends with the application's label
         repeated = f": The {application.label}: "
         reason = f": {reason.removeprefix(repeated)}" if reason.startswith(repeated) else reason
+    reason += f"; {gate}" if gate else ""
     if wrap:
         word = VERDICT_NAMES[results.valid]
         label = Styled(word, colour_of([results]), bold=True)
-        principal = map(str, results.principal)
+        principal = [*map(str, results.principal)]
+        principal += [f"Required: {each}" for each in _requirement_lines(results)]
         screen.show(paragraph(label, _describe_run(results, record) + reason, *principal))
     else:
         _print_first_line(results, record, reason)
@@ -351,7 +363,7 @@ def _describe_faults(record: RunRecord, results: Results) -> str:
 def _checks_to_list(results: Results, record: RunRecord) -> dict[str, Verdict]:
     """Return the checks without the application's exit code, which has its own line."""
     own_line = APPLICATION if record.spec.application is not None else None
-    return {name: check for name, check in results.claims.items() if name != own_line}
+    return {name: check for name, check in results.gated_claims.items() if name != own_line}
 
 
 def _application_lines(results: Results, record: RunRecord) -> list[str]:
@@ -366,6 +378,10 @@ def _random_choices(record: RunRecord) -> list[str]:
     if spec.world is None:
         return []
     return [f"{format_count(spec.node_count, 'node')}, faults {','.join(record.faults)}"]
+
+
+def _requirement_lines(results: Results) -> list[str]:
+    return [text] if (text := describe_requirements(results)) else []
 
 
 def _coverage_lines(results: Results) -> list[str]:

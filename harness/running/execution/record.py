@@ -9,6 +9,7 @@ import msgspec
 from harness.history.record import DiscoveredServers, Promise, ResolvedSpec, RunRecord
 from harness.history.shadowed_faults import SHADOWABLE, USER_COMMAND
 from harness.inputs.suggestions import options_of
+from harness.judging.requirements import resolve_requirements
 from harness.running.building.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.running.execution.compatibility import compatibility_of
@@ -47,6 +48,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
             str(each): options_of(each) for each in (loss_warning, *remedies, sooner) if each
         },
         follow_ups=run.follow_ups,
+        requirements=resolve_requirements(spec, run.workload, target.features.promises),
         asked=_resolved_spec(run),
         found=_discovered_configuration(run) if started else None,
     )

@@ -1,0 +1,50 @@
+"""Describes a run's requirements and the result of its gate, in the same words for every output."""
+
+from __future__ import annotations
+
+from harness.history.results import Results
+from harness.history.sentences import format_count, join_with_and
+from harness.verdicts import FAILED, PASSED
+from harness.violations.checks import CHECKS
+
+
+def describe_requirements(results: Results) -> str:
+    """Return a phrase such as `set, loss (--max-loss 2s) and 6 other checks`; "" without a run."""
+    requirements = results.requirements
+    if requirements is None:
+        return ""
+    required = [name for name, check in results.claims.items() if check.judged]
+    parts = [
+        n for n in requirements.guaranteed if n in required and n not in requirements.requested
+    ]
+    parts += [f"{name} ({option})" for name, option in requirements.requested.items()]
+    others = len(required) - len(parts)
+    parts += [f"{name} (--gate)" for name in results.gate if name not in required]
+    if requirements.application:
+        parts.append(f"the application's checks ({' '.join(requirements.application)})")
+    if others > 0:
+        parts.append(format_count(others, "other check" if parts else "check"))
+    text = join_with_and(parts)
+    if requirements.tolerated:
+        text += f", with {' '.join(requirements.tolerated)}"
+    return text
+
+
+def describe_gate(results: Results, code: int, why: str = "") -> str:
+    """Return the result of --gate, given the exit code and its reason; "" without that option."""
+    if not results.gate:
+        return ""
+    result = {PASSED: "passed", FAILED: "failed"}.get(code, "is unknown")
+    reason = f": {why}" if why and code != PASSED else ""
+    parts = [f"--gate {','.join(results.gate)} {result} (exit code {code}){reason}"]
+    for name in results.gate:
+        check, definition = results.claims.get(name), CHECKS.get(name)
+        if check is None or definition is None or check.judged or check.valid is not True:
+            continue
+        # A gate that cannot fail would otherwise look like evidence.
+        if not definition.can_fail:
+            parts.append(f"{name} has no limit, so it cannot fail")
+        elif definition.limit:
+            flag = "--" + definition.limit.removesuffix("_s").replace("_", "-")
+            parts.append(f"{name} can fail only with {flag}")
+    return "; ".join(parts)
