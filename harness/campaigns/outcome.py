@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 import msgspec
@@ -13,10 +13,12 @@ from harness import pipeline
 from harness.campaigns.clues import Clues, clues_of
 from harness.campaigns.independent import fingerprint, independent_violations
 from harness.campaigns.load import cpu_time
-from harness.campaigns.unexpected import unexpected_violations
+from harness.campaigns.unexpected import requested_checks, unexpected_violations
 from harness.campaigns.unused_commands import CommandWatch
 from harness.errors import HarnessError, UsageError
 from harness.history.events import FaultBegan, ProcessEnded
+from harness.history.reasons import Reason
+from harness.history.results import Results
 from harness.judging.baseline import KnownFailure
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
@@ -26,7 +28,7 @@ from harness.results import Run
 from harness.spec import Spec
 from harness.verdicts import FAILED, UNDECIDED, UNKNOWN, Valid
 from harness.violations import ViolationType, type_of
-from harness.violations.titles import CLIENT_TITLES
+from harness.violations.checks import checks_that_warn
 
 # Workers receive the password in this environment variable, since a `Spec` never contains it.
 PASSWORD_ENV_VAR = "HARNESS_PASSWORD"
@@ -82,6 +84,18 @@ class RunFailure(msgspec.Struct, frozen=True, omit_defaults=True):
     clues: Clues = Clues()
 
 
+class UnknownCause(msgspec.Struct, frozen=True):
+    """Why a run is inconclusive.
+
+    Attributes:
+        code: The `Reason`, or the id of an unknown check that states no reason.
+        why: The explanation of that check.
+    """
+
+    code: str
+    why: str
+
+
 class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """The summary of a run.
 
@@ -105,6 +119,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         unused_commands: The commands that no server executed; None if that was not measured.
         known_bugs: The server's known bugs that checks excused or avoided.
         occurred_bugs: The known bugs that occurred; None if the release did not record that.
+        unknown_cause: None for a conclusive run, after an `error`, and in earlier releases.
     """
 
     spec: Spec
@@ -126,6 +141,11 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     unused_commands: list[str] | None = None
     known_bugs: list[str] = []
     occurred_bugs: list[str] | None = None
+    unknown_cause: UnknownCause | None = None
+
+    @property
+    def is_inconclusive(self) -> bool:
+        return self.verdict == UNKNOWN or self.application_undecided or bool(self.unknown_cause)
 
     @property
     def guidance(self) -> list[str]:
@@ -148,7 +168,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
 
     def without_accepted(self, baseline: Sequence[KnownFailure]) -> Outcome:
         """Return the outcome without the application's failures that the baseline lists."""
-        failed = [claim for claim, _ in self.violations if claim in CLIENT_TITLES]
+        failed = [claim for claim, _ in self.violations if claim in checks_that_warn()]
         accepted = {name for k in baseline if k.applies_to(self.spec) for name in k.claims(failed)}
         violations = [(claim, kind) for claim, kind in self.violations if claim not in accepted]
         headline = self.headline
@@ -160,8 +180,11 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-def run_one(spec: Spec, folder: Path) -> Outcome:
-    """Execute and check a run in a new folder. Raises `UsageError` for an impossible spec."""
+def run_one(spec: Spec, folder: Path, fixed: Collection[str] | None = None) -> Outcome:
+    """Execute and check a run in a new folder. Raises `UsageError` for an impossible spec.
+
+    `fixed` names the fields of the spec that the user chose; None means all.
+    """
     run, watch = Run(folder), CommandWatch()
     began_cpu, began = cpu_time(), time.monotonic()
     with collect_marks() as reached:
@@ -169,7 +192,7 @@ def run_one(spec: Spec, folder: Path) -> Outcome:
             pipeline.execute(
                 spec, run, password=os.environ.get(PASSWORD_ENV_VAR), phases=watch.phases
             )
-            outcome = outcome_of(pipeline.judge(run))
+            outcome = outcome_of(pipeline.judge(run), fixed)
         except UsageError:
             raise
         except HarnessError as e:  # for example, the target does not start
@@ -181,10 +204,10 @@ def run_one(spec: Spec, folder: Path) -> Outcome:
     )  # fmt: skip
 
 
-def outcome_of(judged: CheckedRun) -> Outcome:
-    """Summarize a checked run."""
+def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> Outcome:
+    """Summarize a checked run. See `run_one` for `fixed`."""
     results, record = judged.results, judged.record
-    found = unexpected_violations(judged) if results.valid is False else []
+    found = unexpected_violations(judged, fixed) if results.valid is False else []
     worst = results.claims[found[0].claim].headline if found else None
     signatures = [Signature.of(each) for each in found]
     application = results.application
@@ -207,7 +230,28 @@ def outcome_of(judged: CheckedRun) -> Outcome:
         faults=sorted({e.what.fault for e in judged.recorded.events.of(FaultBegan) if e.happened}),
         known_bugs=_bug_labels(judged, "known_bugs", "avoided_bugs"),
         occurred_bugs=_bug_labels(judged, "known_bugs"),
+        unknown_cause=None if found else _unknown_cause(results, requested_checks(results, fixed)),
     )
+
+
+def _unknown_cause(results: Results, requested: Collection[str]) -> UnknownCause | None:
+    """Return the most fundamental reason why a run without an unexpected violation is unknown."""
+    # A failure by design does not answer what the user asked.
+    deciding = {
+        name: check
+        for name, check in results.claims.items()
+        if check.judged and (results.valid == UNKNOWN or name in requested)
+    }
+    if results.application_exit_code == UNDECIDED:
+        deciding |= results.required_checks
+    causes = [
+        UnknownCause(str(code), check.why)
+        for name, check in deciding.items()
+        if check.valid == UNKNOWN
+        for code in check.reasons or [name]
+    ]
+    ranks = {reason.value: rank for rank, reason in enumerate(Reason)}
+    return min(causes, key=lambda cause: ranks.get(cause.code, len(ranks)), default=None)
 
 
 def _bug_labels(judged: CheckedRun, *fields: str) -> list[str]:

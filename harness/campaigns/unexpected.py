@@ -2,14 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
+from harness.history.results import Results
 from harness.hunting import RunFacts, hunt_config_of
 from harness.judging.violations import Violation, violations
 from harness.pipeline import CheckedRun
+from harness.spec import FLAGS
 
 
-def unexpected_violations(judged: CheckedRun) -> list[Violation]:
+def requested_checks(results: Results, fixed: Collection[str] | None) -> set[str]:
+    """Return the checks that the user's options require, as opposed to generated options.
+
+    `fixed` names the fields of the spec that the user chose; None means all.
+    """
+    requested = results.requirements.requested if results.requirements else {}
+    generated = {f"--{FLAGS[name]}" for name in FLAGS if fixed is not None and name not in fixed}
+    return {name for name, options in requested.items() if generated.isdisjoint(options.split())}
+
+
+def unexpected_violations(
+    judged: CheckedRun, fixed: Collection[str] | None = None
+) -> list[Violation]:
     """Return a run's violations, the most severe first, except those of checks that the target
-    fails by design under the run's faults and options. An automatic failover counts as a fault."""
+    fails by design under the run's faults and options. An automatic failover counts as a fault.
+
+    The `requested_checks` never fail by design.
+    """
     results, spec = judged.results, judged.record.spec
     hunting = hunt_config_of(spec.target, spec.program)
     failovers = (results.tested.failovers if results.tested else None) or ()
@@ -20,4 +39,9 @@ def unexpected_violations(judged: CheckedRun) -> list[Violation]:
         failovers=[(each.old, each.new) for each in failovers],
     )
     found = violations(results, judged.recorded)
-    return [v for v in found if not hunting.excuses(v.claim, run, lost=v.rank == "lost")]
+    requested = requested_checks(results, fixed)
+    return [
+        v
+        for v in found
+        if v.claim in requested or not hunting.excuses(v.claim, run, lost=v.rank == "lost")
+    ]

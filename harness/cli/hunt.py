@@ -134,7 +134,7 @@ def command(
     also has, such as --workload, applies to every run; the workload, faults and settings that you
     omit are chosen at random. FILE is a test file, as for `harness run`.
 
-    The exit code is 0 if no violation was found, 1 if one was found, and 2 if every run was
+    The exit code is 1 if a violation was found. Otherwise it is 0, or 2 if most runs were
     inconclusive. With --application-must-pass, a failed application counts as a violation.
     """
     budget: dict[str, Any] = {} if runs is for_s is None else {"runs": runs, "for_s": for_s}

@@ -35,6 +35,7 @@ from harness.campaigns.shrinking.real_trials import ReproductionRate, can_repeat
 from harness.campaigns.shrinking.shrink import REAL_BUDGET_S, shrink
 from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
 from harness.errors import ChoiceRefused, Unreachable, UsageError
+from harness.history.sentences import format_count
 from harness.inputs.user_errors import describe_exception
 from harness.judging.baseline import KnownFailure
 from harness.results import Run
@@ -90,13 +91,14 @@ class HuntState(msgspec.Struct, kw_only=True):
         spent_s: The part of the time budget that is used.
         crashed: The number of runs without a violation in which a process exited unexpectedly.
         applications: The number of runs with each result of the application.
-        undecided: The number of runs with a verdict whose application must pass, but has an
-            unknown result.
+        undecided: The number of runs with a verdict in which a requested check, or the result of
+            an application that must pass, is unknown.
         cpu_s: The CPU time of the runs with their local servers, plus `overhead_cpu_s`.
         overhead_cpu_s: The CPU time of minimizations and of the hunt's own process.
         shrinking_s: The wall-clock time that workers have spent on minimizations.
         jobs: The highest number of parallel jobs.
-        unknown_reasons: The number of unknown runs by reason, the most frequent first.
+        unknown_reasons: The number of inconclusive runs by reason, the most frequent first.
+        unknown_examples: The explanation of the first run with each reason code.
         known_bugs: The server's known bugs that any run excused or avoided.
         occurred_bugs: The known bugs that occurred in a run, and were excused.
         avoided_bugs: The known bugs that were only avoided.
@@ -128,6 +130,11 @@ class HuntState(msgspec.Struct, kw_only=True):
     bug_summaries: dict[str, str] = {}
     avoided: dict[str, int] = {}
     refused: dict[str, str] = {}
+    unknown_examples: dict[str, str] = {}
+
+    def describe_reason(self, reason: str) -> str:
+        example = self.unknown_examples.get(reason)
+        return f"{reason}, for example: {example}" if example else reason
 
     def describe_bug(self, label: str) -> str:
         return ": ".join(filter(None, [label, self.bug_summaries.get(label)]))
@@ -150,11 +157,29 @@ class HuntState(msgspec.Struct, kw_only=True):
     def conclusive_runs(self) -> int:
         return self.runs - self.verdicts[VERDICT_NAMES[UNKNOWN]] - self.undecided
 
+    @property
+    def lack_of_evidence(self) -> str:
+        """Why the runs cannot show the absence of violations; empty if at least half can."""
+        if not self.conclusive_runs:
+            return "No run was conclusive"
+        inconclusive = self.runs - self.conclusive_runs
+        if inconclusive > self.conclusive_runs:
+            return f"{inconclusive:,} of {self.runs:,} runs were inconclusive"
+        return ""
+
+    @property
+    def commonest_cause(self) -> str:
+        """A sentence about the most frequent of `unknown_reasons`; empty if there is none."""
+        for reason, count in self.unknown_reasons.items():
+            runs = format_count(count, "run")
+            return f"Most common cause ({runs}): {self.describe_reason(reason)}"
+        return ""
+
     def verdict(self, *, interrupted: bool = False) -> Valid:
         """Return the verdict of the hunt. An interrupted hunt is at best unknown."""
         if self.groups:
             return False
-        return True if self.conclusive_runs and not interrupted else UNKNOWN
+        return UNKNOWN if self.lack_of_evidence or interrupted else True
 
     def label(self, *, interrupted: bool = False) -> str:
         """Return the name of the verdict, or `failed` if only an application failed."""
@@ -304,7 +329,7 @@ class Hunt:
                 else:
                     spec = self._specs[number] = self._avoidance.apply(spec)
                     last_started = number
-                    yield Job(number, partial(isolated, run_job, spec))
+                    yield Job(number, partial(isolated, run_job, spec, self._options.fixed))
                 number += 1
             else:
                 yield None
@@ -425,7 +450,7 @@ class Hunt:
         state.verdicts[VERDICT_NAMES[outcome.verdict]] += 1
         if label := outcome.application:
             state.applications[label] = state.applications.get(label, 0) + 1
-        state.undecided += outcome.application_undecided and outcome.verdict != UNKNOWN
+        state.undecided += outcome.is_inconclusive and outcome.verdict != UNKNOWN
         state.error = outcome.error or state.error
         state.spent_s = entry.spent_s
         state.cpu_s += outcome.cpu_s
@@ -434,8 +459,10 @@ class Hunt:
         state.avoided = dict(Counter(state.avoided) + Counter(avoided_in(outcome.spec)))
         state.unexercised.record(outcome, self._generator.choices_in(outcome.spec))
         self._durations[entry.number] = outcome.wall_s or outcome.spec.time_limit_s
-        if outcome.verdict == UNKNOWN:
+        if outcome.is_inconclusive:
             reason = unknown_reason(outcome)
+            if outcome.unknown_cause:
+                state.unknown_examples.setdefault(reason, outcome.unknown_cause.why)
             is_first = reason not in state.unknown_reasons
             if is_first and files and not outcome.violations and not outcome.crashed:
                 self._groups.store_unknown(outcome.spec.seed, files)
@@ -461,12 +488,12 @@ class Hunt:
 # --- jobs, which run in a worker process
 
 
-def run_job(spec: Spec) -> tuple[Outcome, bytes]:
+def run_job(spec: Spec, fixed: Sequence[str] | None = None) -> tuple[Outcome, bytes]:
     """Return the outcome of a run, and its files if they may be stored."""
     with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
-        outcome = run_one(spec, Path(folder) / "run")
+        outcome = run_one(spec, Path(folder) / "run", fixed)
         # A simulated run can be repeated, but a real run's files are its only evidence.
-        is_unexplained = outcome.verdict == UNKNOWN and spec.environment != SIMULATED
+        is_unexplained = outcome.is_inconclusive and spec.environment != SIMULATED
         is_notable = outcome.violations or outcome.crashed or (is_unexplained and not outcome.error)
         return outcome, pack(Path(outcome.folder)) if is_notable else b""
 

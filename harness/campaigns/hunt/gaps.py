@@ -9,6 +9,7 @@ import msgspec
 
 from harness.campaigns.outcome import Outcome
 from harness.judging.headline import INCONCLUSIVE
+from harness.verdicts import UNKNOWN
 
 
 class Unexercised(msgspec.Struct, kw_only=True):
@@ -62,7 +63,15 @@ def _without(names: list[str], used: Collection[str]) -> list[str]:
 
 
 def unknown_reason(outcome: Outcome) -> str:
-    """Return the first clause of an unknown run's reason, without its nodes and numbers."""
+    """Return the name by which inconclusive runs are grouped.
+
+    Errors and the runs of earlier releases have no reason code. They are grouped by the first
+    clause of their message, without its nodes and numbers.
+    """
+    if outcome.unknown_cause:
+        return outcome.unknown_cause.code
+    if outcome.verdict != UNKNOWN:
+        return "the application's result is unknown"
     reason = outcome.reason.removeprefix(f"{INCONCLUSIVE}: ")
     reason = re.sub(r"\bn\d+((, | and )n\d+)*\b", "a node", reason)
     # An introduction, such as `on the scratch servers: `, is not a reason by itself.

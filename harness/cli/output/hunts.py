@@ -104,7 +104,13 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
         echo(f"crashed     {crashes}: {display_path(folder / CRASHED)}")
     _print_cost_and_gaps(state)
     _print_unknown_and_error(state, folder)
+    if state.lack_of_evidence and not state.groups:
+        echo(f"verdict     unknown: {_why_unknown(state)}")
     echo(f"report      {display_path(folder / PAGE)}")
+
+
+def _why_unknown(state: HuntState) -> str:
+    return f"{state.lack_of_evidence}. {state.commonest_cause}".rstrip()
 
 
 def _print_rows(label: str, rows: Sequence[str], *, copyable: bool = False) -> None:
@@ -144,7 +150,10 @@ def _print_cost_and_gaps(state: HuntState) -> None:
         _print_rows("known", [f"{status}:", *(f"- {bug}" for bug in bugs)])
     avoided = [f"{trigger} in {format_count(n, 'run')}" for trigger, n in state.avoided.items()]
     _print_rows("avoided", [f"triggers of failures: {', '.join(avoided)}"] if avoided else [])
-    reasons = [f"{format_count(n, 'run')}: {why}" for why, n in state.unknown_reasons.items()]
+    reasons = [
+        f"{format_count(n, 'run')}: {state.describe_reason(why)}"
+        for why, n in state.unknown_reasons.items()
+    ]
     if more := reasons[MAX_LISTED:]:
         reasons[MAX_LISTED:] = [f"and {format_count(len(more), 'more reason')}"]
     if sum(state.unknown_reasons.values()) > 1:  # the latest unknown run is printed in full
@@ -186,12 +195,10 @@ def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interru
     if state.groups:
         kinds = format_count(len(state.groups), "distinct failure")
         reason = f"Found {kinds}. The first: {state.groups[0].headline}"
-    elif state.conclusive_runs:
-        reason = f"No {'unexpected ' if state.by_design else ''}violation was found."
-    elif state.undecided:
-        reason = "The application's result is unknown in every run that reached a verdict."
+    elif state.lack_of_evidence:
+        reason = _why_unknown(state)
     else:
-        reason = "No run reached a valid or invalid verdict."
+        reason = f"No {'unexpected ' if state.by_design else ''}violation was found."
     if interrupted:
         reason = f"Interrupted. {reason}"
     subject = f"{state.asked.spec.system}, {_format_hunt_totals(state)}"

@@ -63,7 +63,7 @@ class ScriptedExecutor(ThreadPoolExecutor):
         self._rng = random.Random(seed)
 
     def submit(self, call):
-        _, spec = call.args
+        spec = call.args[1]
 
         def run() -> tuple[Outcome, bytes]:
             time.sleep(self._rng.random() / 300)
