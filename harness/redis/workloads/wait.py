@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import Checker
+from harness.db import Database
 from harness.errors import UsageError
 from harness.generators import NANOS, AnyOf, Context, Generator, On, Step, invocation, split_workers
 from harness.history.exchanges import Exchange
@@ -134,6 +135,15 @@ class Wait(KeyedWorkload, UsesCommands):
         super().__init__(options)
         self._values = options.values
         self._members: dict[str, set[str]] = {}  # all nodes that each shard has had
+
+    def require_target(self, target: Database, /) -> None:
+        # Existing servers may have replicas that --nodes does not list.
+        shards = target.topology().shards if self.options.owned else ()
+        if shards and all(len(shard.nodes) == 1 for shard in shards):
+            raise UsageError(
+                "--workload wait needs a replica to acknowledge its writes, but no primary has "
+                "one; increase --nodes"
+            )
 
     def generator(self) -> Generator:
         n = self.options.concurrency
