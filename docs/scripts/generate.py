@@ -25,6 +25,7 @@ from harness.nemesis import catalogue
 from harness.registry import load, names
 from harness.running.resolution.resolving import workload_class
 from harness.violations import TYPES, ViolationType
+from harness.violations.checks import CHECKS, ROLE_HEADINGS
 from harness.workloads.base import WorkloadOptions
 
 DOCS = Path(__file__).resolve().parents[1]
@@ -75,6 +76,19 @@ def violations_table() -> str:
 
     rows = ([f"`{each.id}`", each.rank, describe_violation(each)] for each in TYPES.values())
     return markdown_table(("id", "rank", "meaning"), rows)
+
+
+def check_sections() -> str:
+    """Return a section for each role, with an index and the definition of each check."""
+    parts = []
+    for role, heading in ROLE_HEADINGS.items():
+        checks = [check for _, check in sorted(CHECKS.items()) if check.role == role]
+        parts += [f"## {heading.capitalize()}", ", ".join(f"[`{c.id}`](#{c.id})" for c in checks)]
+        for check in checks:
+            facts = "\n".join(f"- {label}: {text}" for label, text in check.facts().items())
+            parts += [f"### {check.id}", f"**{check.title}.** {check.question}", facts]
+            parts.append(check.details)
+    return "\n\n".join(filter(None, parts)) + "\n"
 
 
 def list_faults_excluded_from_all() -> str:
@@ -150,6 +164,7 @@ def example_code(name: str) -> str:
 
 TABLES: Mapping[str, Callable[[], str]] = {
     "faults": faults_table,
+    "checks": check_sections,
     "violations": violations_table,
     "faults outside all": list_faults_excluded_from_all,
     "promises": guarantees_table,

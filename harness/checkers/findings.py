@@ -15,6 +15,7 @@ from harness.history.columns import freeze
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_action
+from harness.verdicts import Basis
 from harness.violations import ViolationType, format_violation_count, type_of
 from harness.violations.wording import (
     answered_by,
@@ -88,6 +89,7 @@ class Finding(msgspec.Struct, kw_only=True):
         heading: The start of the run's one-line verdict, if the type defines a heading.
         summary: The rest of that line.
         reproduction: A minimized counterexample, as lines for the database's command-line client.
+        basis: What the violation rests on; None leaves that to its type or its check.
     """
 
     id: str = ""
@@ -104,6 +106,7 @@ class Finding(msgspec.Struct, kw_only=True):
     heading: str = ""
     summary: str = ""
     reproduction: list[str] = []
+    basis: Basis | None = None
 
 
 class Findings:

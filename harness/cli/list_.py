@@ -1,4 +1,4 @@
-"""`harness list`: prints the available targets, workloads, faults and models."""
+"""`harness list`: prints the available targets, workloads, faults, models and checks."""
 
 from __future__ import annotations
 
@@ -24,11 +24,13 @@ from harness.errors import HarnessError, UsageError
 from harness.history.files import gc_disabled
 from harness.hunting import bugs_of
 from harness.inputs.deployment_options import DECLARED_OPTIONS, example_deployment
+from harness.manual import with_installed_pages
 from harness.nemesis import catalogue
 from harness.nemesis.availability import needs_application
 from harness.nemesis.protocol import Fault
 from harness.printing import Styled, echo
-from harness.registry import load, usable_names
+from harness.registry import did_you_mean, load, usable_names
+from harness.violations.checks import CHECKS, ROLE_HEADINGS
 
 # Five nodes are enough for every fault. The addresses are placeholders and are never contacted.
 EXAMPLE_NODE_COUNT = 5
@@ -36,7 +38,13 @@ PLACEHOLDER_ADDRESSES = ",".join(f"localhost:{port}" for port in range(1, EXAMPL
 Deployment = tuple[Database, Environment]
 Deployments = tuple[dict[str, list[Deployment]], dict[str, str]]
 UNAVAILABLE = "not available on this machine"
-KINDS = ("targets", "bugs", "environments", "workloads", "models", "faults")
+KINDS = ("targets", "bugs", "environments", "workloads", "models", "faults", "checks")
+
+
+def _complete_name(context: click.Context, option: click.Parameter, typed: str) -> list[str]:
+    if context.params.get("kind") == "checks":
+        return [name for name in CHECKS if name.startswith(typed)]
+    return name_completer("harness.faults")(context, option, typed)
 
 
 @click.command(
@@ -45,13 +53,12 @@ KINDS = ("targets", "bugs", "environments", "workloads", "models", "faults")
     examples={
         "List the faults that --nemesis accepts": "harness list faults",
         "Show a fault's parameters and requirements": "harness list faults partition",
+        "Show when a check applies, and what it rests on": "harness list checks stalled",
         "Show where each target can run": "harness list targets --verbose",
     },
 )
 @click.argument("kind", type=click.Choice(KINDS), required=False, metavar="[KIND]")
-@click.argument(
-    "name", required=False, metavar="[FAULT]", shell_complete=name_completer("harness.faults")
-)
+@click.argument("name", required=False, metavar="[NAME]", shell_complete=_complete_name)
 @click.option(
     "-v",
     "--verbose",
@@ -60,17 +67,22 @@ KINDS = ("targets", "bugs", "environments", "workloads", "models", "faults")
 )
 @gc_disabled()  # listing imports every plug-in, which creates many objects but little garbage
 def command(kind: str | None, name: str | None, verbose: bool) -> int:
-    """List the available targets, workloads, faults and models.
+    """List the available targets, workloads, faults, models and checks.
 
-    KIND is targets, bugs, environments, workloads, models or faults. Without KIND, everything is
-    listed; if that output is piped, each entry stays on one line. `harness list faults FAULT`
-    shows the parameters and requirements of one fault, with an example.
+    KIND is targets, bugs, environments, workloads, models, faults or checks. Without KIND,
+    everything is listed; if that output is piped, each entry stays on one line. NAME selects one
+    fault or check to describe in full.
     """
     width = shutil.get_terminal_size().columns - 1
     if name is not None:
-        if kind != "faults":
-            raise UsageError(f"only faults can be described by name: run `harness list {kind}`")
-        _print_fault(catalogue.fault(name), width)
+        if kind == "faults":
+            _print_fault(catalogue.fault(name), width)
+        elif kind == "checks":
+            _print_check(name, width)
+        else:
+            raise UsageError(
+                f"only faults and checks can be described by name: run `harness list {kind}`"
+            )
         return 0
     wraps = kind is not None or sys.stdout.isatty()
     found = (
@@ -101,6 +113,19 @@ def _print_fault(fault: Fault, width: int) -> None:
     for line in describe_fault(fault, format_deployments(supported) or UNAVAILABLE, options, width):
         plain = click.unstyle(line)
         echo(plain if plain == line else Styled(plain, bold=True))
+
+
+def _print_check(name: str, width: int) -> None:
+    if name not in CHECKS:
+        raise UsageError(
+            f"{name!r} is not a built-in check{did_you_mean(name, CHECKS)}; "
+            "run `harness list checks`"
+        )
+    check = CHECKS[name]
+    echo(Styled(f"{check.title} [{name}]", bold=True))
+    for line in format_two_columns([("Question", check.question), *check.facts().items()], width):
+        echo(line)
+    echo(with_installed_pages(f"See docs/reference/checks.md#{name}"))
 
 
 def sections(kind: str, located: Deployments | None) -> Iterator[tuple[str, list[Row]]]:
@@ -135,6 +160,14 @@ def sections(kind: str, located: Deployments | None) -> Iterator[tuple[str, list
         yield "workloads (--workload)", rows
     elif kind == "models":
         yield from _model_sections()
+    elif kind == "checks":
+        for role, heading in ROLE_HEADINGS.items():
+            rows = [
+                (name, f"{check.question} ({check.basis or 'never fails'})")
+                for name, check in sorted(CHECKS.items())
+                if check.role == role
+            ]
+            yield f"{heading} (--gate)", rows
     else:
         rows = []
         for fault in sorted(catalogue.all_faults(), key=lambda each: each.name):

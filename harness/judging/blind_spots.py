@@ -1,9 +1,8 @@
 """Makes a passed check unknown if something that the run could not see may have hidden a violation.
 
-This is the only place that applies that rule, so a check cannot forget it. A checker declares:
-
-    relies_on                     the kinds of observation that it needs; by default, the operations
-    could_hide(spot, recorded)    optionally, whether a particular blind spot of such a kind matters
+This is the only place that applies that rule, so a check cannot forget it. A check's definition,
+or a user's attribute `relies_on`, lists the kinds of observation that it needs. A checker's
+optional method `could_hide(spot, recorded)` returns whether a blind spot of such a kind matters.
 
 A failed check stays failed, because its proof consists of what the run did observe.
 """
@@ -19,9 +18,11 @@ from harness.checkers.health.hidden_outages import blind_spots_of_earlier_releas
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import blind_spots_of_faults
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
-from harness.history.observations import OBSERVATIONS, OPERATIONS, TIMING, BlindSpot
+from harness.history.observations import OBSERVATIONS, TIMING, BlindSpot
 from harness.history.recorded import Recorded
+from harness.history.results import StrictResult
 from harness.history.sentences import format_count
+from harness.violations.checks import observations_of
 
 MAX_LISTED: Final = 3
 
@@ -43,16 +44,23 @@ def apply_blind_spots(
     spots, adjusted = blind_spots_of(recorded), dict(verdicts)
     reported: set[BlindSpot] = set()
     for name, verdict in verdicts.items():
-        if verdict.valid is not True or not (verdict.judged or verdict.of_application):
+        if verdict.valid is not True:
             continue
-        if relevant := [spot for spot in spots if _could_change(checkers[name], spot, recorded)]:
+        relevant = [spot for spot in spots if _could_change(checkers[name], spot, recorded)]
+        if not relevant:
+            continue
+        why = "; ".join(_describe(relevant))
+        if verdict.judged or verdict.of_application:
             reported.update(relevant)
             adjusted[name] = structs.replace(
                 verdict,
                 valid=UNKNOWN,
-                why="; ".join(_describe(relevant)),
+                why=why,
                 evidence={**verdict.evidence, "blind_spots": to_builtins(relevant)},
             )
+        elif verdict.strict is None or verdict.strict.valid is True:
+            # A measurement keeps its result, but --gate can make it required later.
+            adjusted[name] = structs.replace(verdict, strict=StrictResult(valid=UNKNOWN, why=why))
     # Short stalls are normal, and an overloaded run has its own warning.
     others = [spot for spot in spots if spot not in reported and spot.observation != TIMING]
     return adjusted, _describe(others)
@@ -61,7 +69,7 @@ def apply_blind_spots(
 def _could_change(checker: Checker, spot: BlindSpot, recorded: Recorded) -> bool:
     if spot.observation not in OBSERVATIONS:  # a plug-in or a later release recorded it
         return True
-    if spot.observation not in getattr(checker, "relies_on", (OPERATIONS,)):
+    if spot.observation not in observations_of(checker):
         return False
     return not hasattr(checker, "could_hide") or checker.could_hide(spot, recorded)
 

@@ -30,20 +30,12 @@ from harness.checkers.scope import (
     untested,
 )
 from harness.checkers.verdict import Checker
-from harness.history.application_events import UnrecordedTrafficSeen
 from harness.history.attempts import ReportsAttempts
-from harness.history.events import (
-    InvariantBroken,
-    ReplicasCompared,
-    RoutesSeen,
-    Settled,
-    SlotsSeen,
-    StalePrimaryProbes,
-)
-from harness.history.observations import ServiceExamined
+from harness.history.events import ReplicasCompared
 from harness.history.record import ResolvedSpec, RunRecord, Scope
 from harness.history.recorded import Recorded
 from harness.spec import ALL
+from harness.violations.checks import CHECKS
 from harness.workloads.base import Scripted, Workload
 
 
@@ -79,35 +71,29 @@ def _generic_checkers(
 ) -> dict[str, Checker]:
     """Return the checks and measurements that are independent of the workload."""
     spec = record.spec
-    waited = any(p.done and p.done.everywhere for p in recorded.table.examples())
     wait_checker = WaitDurability(
         _faults_that_harm("memory", record), _faults_that_harm("slots", record)
     )
     recovers = Recovers(spec.max_recovery_s, getattr(workload, "wrote", None), workload.reads)
-    expects_recovery = record.faults or any(
-        isinstance(e.what, Settled | ServiceExamined) for e in recorded.events
-    )
     resolved = record.asked or ResolvedSpec()
     empty_shards = EmptyShardFaults(recorded, workload.reads)
     has_parts = getattr(workload.primary_part, "__func__", None) is not Workload.primary_part
-    broken_invariants = recorded.events.of(InvariantBroken)
-    return {
-        **({"invariants": Invariants()} if resolved.invariants or broken_invariants else {}),
+    candidates: dict[str, Checker] = {
+        "invariants": Invariants(),
         "replies": WellFormedReplies(),
-        # A recorded application may read from replicas on purpose.
-        **({} if spec.is_recorded else {"demoted": AnsweredByReplica()}),
-        **({} if isinstance(workload, Scripted) else {"copies": ReplicasMatchPrimary()}),
-        **({"consumers": ConsumersMatchPrimary()} if _has_consumer_groups(recorded) else {}),
-        **({"others": UnrecordedTraffic()} if recorded.events.of(UnrecordedTrafficSeen) else {}),
-        **({"slots": SlotOwnership()} if recorded.events.of(SlotsSeen) else {}),
-        **({"routes": CorrectTopology()} if recorded.events.of(RoutesSeen) else {}),
-        **({"one-primary": NoSplitBrain()} if recorded.events.of(StalePrimaryProbes) else {}),
-        **({"waited": wait_checker} if waited else {}),
+        "demoted": AnsweredByReplica(),
+        "copies": ReplicasMatchPrimary(),
+        "consumers": ConsumersMatchPrimary(),
+        "others": UnrecordedTraffic(),
+        "slots": SlotOwnership(),
+        "routes": CorrectTopology(),
+        "one-primary": NoSplitBrain(),
+        "waited": wait_checker,
         "crashes": Crashes(),
         "damage": UnexplainedDamage(_faults_that_harm("disks", record)),
-        **({"responsive": Responsive()} if Responsive.applies_to(recorded) else {}),
-        **({"fails-over": FailsOver()} if resolved.fails_over else {}),
-        **({"recovers": recovers} if expects_recovery else {}),
+        "responsive": Responsive(),
+        "fails-over": FailsOver(),
+        "recovers": recovers,
         "coverage": Coverage(
             minimum=workload.minimum if resolved.minimum is None else resolved.minimum,
             faults=_required_faults(record),
@@ -127,8 +113,37 @@ def _generic_checkers(
             attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
         ),
         "performance": Performance(spec.max_p99_s),
-        **({} if spec.application is None else {"application": ExitCode(spec.repeat_s)}),
+        "application": ExitCode(spec.repeat_s),
     }
+    present = {name for name, has in features_of_run(workload, recorded, record).items() if has}
+    present |= {getattr(event.what, "NAME", "") for event in recorded.events}
+    return {
+        name: checker
+        for name, checker in candidates.items()
+        if not CHECKS[name].when or present.intersection(CHECKS[name].when)
+        if _can_check(checker, recorded)
+    }
+
+
+def features_of_run(workload: Workload, recorded: Recorded, record: RunRecord) -> dict[str, bool]:
+    """Return whether a run has each feature that `CheckDefinition.when` can name besides events."""
+    resolved = record.asked or ResolvedSpec()
+    examples = recorded.table.examples()
+    return {
+        "automatic-failover": bool(resolved.fails_over),
+        "confirmed-everywhere": any(p.done and p.done.everywhere for p in examples),
+        "consumer-groups": any(e.what.groups for e in recorded.events.of(ReplicasCompared)),
+        "generated-operations": not record.spec.is_recorded,
+        "planned-faults": bool(record.faults),
+        "reports-invariants": bool(resolved.invariants),
+        "unscripted": not isinstance(workload, Scripted),
+        "with-application": record.spec.application is not None,
+    }
+
+
+def _can_check(checker: Checker, recorded: Recorded) -> bool:
+    """Return whether a history has a checker's input, which an earlier release may not record."""
+    return not hasattr(checker, "applies_to") or checker.applies_to(recorded)
 
 
 def checkers_of_workload(
@@ -144,8 +159,7 @@ def checkers_of_workload(
     checkers = {
         name: checker
         for name, checker in workload.claims().items()
-        # A history of an earlier release may lack the events that a newer check needs.
-        if not hasattr(checker, "applies_to") or checker.applies_to(recorded)
+        if _can_check(checker, recorded)
     }
     linearizable = checkers.get("linearizable")
     if record.spec.write_concern == "none" or recorded.fenced or linearizable is None:
@@ -157,11 +171,6 @@ def checkers_of_workload(
     }
     decisive["acknowledged"] = AcknowledgedOnly(linearizable, workload, alone=not decisive)
     return {**checkers, **decisive, "linearizable": Measurement(linearizable)}
-
-
-def _has_consumer_groups(recorded: Recorded) -> bool:
-    """Return whether the replica comparison included consumer groups of streams."""
-    return any(event.what.groups for event in recorded.events.of(ReplicasCompared))
 
 
 def _faults_that_harm(resource: str, record: RunRecord) -> list[str]:

@@ -27,6 +27,7 @@ from harness.history.record import Results, Verdict, ViolationRecord
 from harness.history.recorded import Recorded
 from harness.judging.causes import was_stopped
 from harness.models.transactions import in_group
+from harness.verdicts import Basis
 from harness.violations import RANKS, TYPES, Rank, ViolationType, type_of
 from harness.violations.wording import node_of, render, subject
 
@@ -78,6 +79,7 @@ class Violation(msgspec.Struct, frozen=True, kw_only=True):
     summary: str = ""
     finding: Finding | None = None
     witness: Witness | None = None
+    basis: Basis | None = None
 
     @property
     def type(self) -> ViolationType:
@@ -98,7 +100,7 @@ class Violation(msgspec.Struct, frozen=True, kw_only=True):
         return ViolationRecord(
             claim=self.claim, id=self.id, kind=self.kind, cause=self.cause, keys=list(self.keys),
             nodes=list(self.nodes), operations=[each.index for each in self.operations],
-            start_ns=self.start_ns, end_ns=self.end_ns, sentence=self.sentence,
+            start_ns=self.start_ns, end_ns=self.end_ns, sentence=self.sentence, basis=self.basis,
         )  # fmt: skip
 
 
@@ -108,7 +110,7 @@ def violations(results: Results, recorded: Recorded) -> list[Violation]:
     A check with many violations of one type reports only some of them.
     """
     found = [
-        _with_location(each, recorded)
+        _with_location(replace(each, basis=each.basis or claim.basis), recorded)
         for name, claim in results.claims.items()
         if claim.valid is False and (claim.judged or _explains_failed_check(name, results.claims))
         for each in _violations_from_verdict(name, claim, recorded)
@@ -249,6 +251,7 @@ def _violation_from_finding(claim: str, finding: Finding, *, has_losses: bool) -
         heading=finding.heading,
         summary=finding.summary,
         finding=finding,
+        basis=finding.basis,
     )
 
 

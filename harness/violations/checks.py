@@ -13,6 +13,11 @@ from harness.history.observations import OPERATIONS
 from harness.verdicts import Basis
 
 Role = Literal["required", "measurement", "application"]
+ROLE_HEADINGS: Final[Mapping[Role, str]] = {
+    "required": "checks that decide the verdict",
+    "application": "checks of an application's result",
+    "measurement": "measurements",
+}
 
 
 class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -63,6 +68,22 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     def can_fail(self) -> bool:
         """False if the check only reports a figure, so that no option can make it decide."""
         return self.basis is not None
+
+    def facts(self) -> dict[str, str]:
+        """Return the definition by label, as `harness list checks ID` and the manual show it."""
+        role: str = self.role
+        if self.promise:
+            role += f"; required if the target promises `{self.promise}`"
+        if self.limit:
+            role += f"; fails only with `--{self.limit.removesuffix('_s').replace('_', '-')}`"
+        if self.also_of_library:
+            role += "; also part of the library's result"
+        return {
+            "Applies": self.applies[0].lower() + self.applies[1:],
+            "Role": role,
+            "Basis": self.basis or "none, because the check never fails",
+            "Must observe": ", ".join(self.observes) or "nothing that a blind spot affects",
+        }
 
 
 _TABLE: Final = tomllib.loads(Path(__file__).with_name("checks.toml").read_text(encoding="utf-8"))

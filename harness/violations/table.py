@@ -8,6 +8,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final, Literal, Self, get_args
 
+from harness.verdicts import Basis
+
 Rank = Literal["crash", "lost", "wrong", "order", "time"]
 # The ranks of violations, the most severe first. A crash comes first because it often causes the
 # other violations.
@@ -22,10 +24,13 @@ class ViolationType(str):
     `evidence["violations"]`. Several types can share a `kind`, so compare types by `id`.
     """
 
-    __slots__ = ("heading", "id", "many", "missing", "noun", "one", "rank", "sentence", "summary")
+    __slots__ = (
+        "basis", "heading", "id", "many", "missing", "noun", "one", "rank", "sentence", "summary",
+    )  # fmt: skip
 
     id: str
     rank: Rank
+    basis: Basis | None
     missing: bool
     noun: str
     one: str
@@ -40,6 +45,7 @@ class ViolationType(str):
         kind: str = "",
         *,
         rank: Rank = "wrong",
+        basis: Basis | None = None,
         missing: bool = False,
         noun: str = "key",
         one: str = "",
@@ -52,6 +58,7 @@ class ViolationType(str):
         self.id, self.rank, self.missing, self.noun = id, rank, missing or rank == "lost", noun
         self.one, self.many = one, many or kind or id
         self.sentence, self.heading, self.summary = sentence, heading, summary
+        self.basis = basis
         return self
 
     @property

@@ -16,7 +16,7 @@ from harness.judging.headline import MAX_HEADLINE_CHARS, with_headlines
 from harness.running.resolution.resolving import check_fail_on
 from harness.spec import APPLICATION, Spec
 from harness.verdicts import UNKNOWN
-from harness.violations.titles import CLIENT_TITLES
+from harness.violations.checks import checks_that_warn
 from tests.conftest import ROOT
 from tests.support.application_results import GUIDE, client_check, exit_check, results_of
 from tests.support.exploration import random_for, seeds
@@ -168,4 +168,4 @@ def test_headline_of_a_valid_run_admits_lost_writes(name, evidence, headline):
 @pytest.mark.parametrize("page", ["application-reference.md", "workloads.md"])
 def test_the_reference_lists_every_check_that_can_warn(page):
     text = (ROOT / "docs/reference" / page).read_text()
-    assert [name for name in CLIENT_TITLES.keys() - {APPLICATION} if f"`{name}`" not in text] == []
+    assert [name for name in {*checks_that_warn()} - {APPLICATION} if f"`{name}`" not in text] == []

@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.observations import LOGS, OBSERVATIONS, OPERATIONS, TIMING, BlindSpot
+from harness.history.results import StrictResult
 from harness.judging.blind_spots import apply_blind_spots
 from tests.support.exploration import amount, random_for
 from tests.support.timelines import timeline
@@ -38,3 +39,13 @@ def test_a_checker_can_ignore_an_interval():
     for until, expected in ((5, True), (6, UNKNOWN)):
         spot = BlindSpot(observation=OPERATIONS, what="", until=until)
         assert apply(checker, True, spot)[0].valid == expected
+
+
+def test_a_passed_measurement_is_unknown_only_once_it_is_required():
+    recorded = timeline((0, BlindSpot(observation=OPERATIONS, what="a gap")))
+    failed = StrictResult(valid=False, why="")
+    for strict, expected in ((None, StrictResult(valid=UNKNOWN, why="a gap")), (failed, failed)):
+        measured = Verdict(valid=True, why="fine", judged=False, strict=strict)
+        verdicts, warnings = apply_blind_spots({"c": measured}, {"c": object()}, recorded)
+        assert verdicts["c"] == Verdict(valid=True, why="fine", judged=False, strict=expected)
+        assert warnings == ["a gap"]

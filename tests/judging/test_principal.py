@@ -27,7 +27,7 @@ from harness.report.staleness import staleness_plot
 from harness.results import Run
 from harness.results.listing import entries
 from harness.spec import Spec
-from harness.violations.titles import TITLES
+from harness.violations.checks import CHECKS
 from harness.workloads.base import Workload
 from harness.workloads.register import Register
 from tests.support.check_history import judge
@@ -43,7 +43,7 @@ def test_every_workload_declares_known_checks() -> None:
     for name in names("harness.workloads"):
         declared = load("harness.workloads", name).principal
         assert len(set(declared.values())) >= 2, name
-        assert declared.keys() <= TITLES.keys(), name
+        assert declared.keys() <= CHECKS.keys(), name
 
 
 @pytest.mark.parametrize("kind", [Workload, Register])
@@ -57,7 +57,7 @@ def test_a_users_workload_leads_with_its_first_checks(kind) -> None:
 
 @pytest.mark.parametrize("evidence", [{}, {"count": 3}])
 def test_outcomes_are_distinct_whatever_the_evidence(evidence) -> None:
-    for name in TITLES:
+    for name in CHECKS:
         assert describe(name, "unknown", evidence) == "unknown"
         assert describe(name, True, evidence) != describe(name, False, evidence)
 

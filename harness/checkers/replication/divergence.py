@@ -12,7 +12,6 @@ from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
 from harness.history.events import Difference, ReplicasCompared
-from harness.history.observations import REPLICAS
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, replicas_match
 from harness.violations import TYPES
@@ -26,8 +25,6 @@ class ReplicasMatchPrimary:
     A replica is compared only when it has reached the primary's offset or, if the database has no
     offsets, when the time for recovery has passed.
     """
-
-    relies_on = (REPLICAS,)
 
     def check(self, recorded: Recorded, /) -> Verdict:
         shards = recorded.events.of(ReplicasCompared)
@@ -68,6 +65,7 @@ class ReplicasMatchPrimary:
             first = next(e for e in shards if e.what.count or e.what.differences)
             if first.what.since is None:
                 return verdict
+            verdict.basis = "deadline"  # no offset shows that the replica had caught up
             return Stalls(recorded).excuse(verdict, first.what.since, first.time)
         errors = [event.what.error for event in shards if event.what.error is not None]
         if errors:

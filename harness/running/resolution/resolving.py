@@ -36,7 +36,7 @@ from harness.running.execution.worker import Worker
 from harness.running.resolution import rules
 from harness.running.resolution.simulator_config import with_random_simulator_config
 from harness.spec import ALL, APPLICATION, DEFAULT_WORKLOAD, NONE, Spec
-from harness.violations.titles import CLIENT_TITLES
+from harness.violations.checks import checks_that_warn
 from harness.workloads.base import Workload, WorkloadOptions
 from harness.workloads.consistency import require_checkable
 from harness.workloads.unrecorded import Unrecorded
@@ -161,11 +161,12 @@ def named_faults(spec: Spec) -> list[Fault]:
 
 def check_fail_on(spec: Spec) -> None:
     """Raise `UsageError` if --fail-on names anything but a check that can warn."""
+    accepted = checks_that_warn()
     for name in spec.fail_on:
-        if name not in CLIENT_TITLES:
+        if name not in accepted:
             raise UsageError(
-                f"--fail-on {name!r} is not a check that warns{did_you_mean(name, CLIENT_TITLES)}; "
-                f"choose from: {', '.join(sorted(CLIENT_TITLES))}"
+                f"--fail-on {name!r} is not a check that warns{did_you_mean(name, accepted)}; "
+                f"choose from: {', '.join(accepted)}"
             )
 
 

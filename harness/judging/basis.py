@@ -1,0 +1,39 @@
+"""States what each finding rests on: a proof, a deadline or a heuristic."""
+
+from __future__ import annotations
+
+from typing import get_args
+
+from msgspec.structs import replace
+
+from harness.checkers.verdict import Checker, Verdict
+from harness.verdicts import Basis
+from harness.violations import TYPES
+from harness.violations.checks import definition_of
+
+
+def with_basis(check_id: str, checker: Checker, verdict: Verdict) -> Verdict:
+    """Return a verdict in which each finding has a basis, and the verdict the strongest of them.
+
+    The most specific statement counts: the finding's, its type's, the verdict's, the definition's.
+    """
+    if verdict.valid is not False:
+        # A warning lacks the proof, or the missed deadline, that would have made it a failure.
+        warns = verdict.of_application and verdict.evidence.get("possible")
+        return replace(verdict, basis=verdict.basis or "heuristic") if warns else verdict
+    definition = definition_of(checker, check_id)
+    default = verdict.basis or (definition.basis if definition else None)
+    stored = verdict.evidence.get("findings")
+    # A user's evidence may have any shape.
+    if not (stored and isinstance(stored, list) and all(isinstance(f, dict) for f in stored)):
+        return replace(verdict, basis=default)
+    findings = [
+        {**each, "basis": each.get("basis") or _basis_of_type(each.get("id", "")) or default}
+        for each in stored
+    ]
+    strongest = next((b for b in get_args(Basis) if any(f["basis"] == b for f in findings)), None)
+    return replace(verdict, basis=strongest, evidence={**verdict.evidence, "findings": findings})
+
+
+def _basis_of_type(type_id: str) -> Basis | None:
+    return TYPES[type_id].basis if type_id in TYPES else None
