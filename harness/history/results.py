@@ -21,6 +21,7 @@ class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
 
     valid: Valid
     why: str
+    reasons: tuple[str, ...] = ()
 
 
 class Verdict(msgspec.Struct, kw_only=True):
@@ -34,7 +35,7 @@ class Verdict(msgspec.Struct, kw_only=True):
         headline: A short summary if the check did not pass; None in earlier releases.
         of_application: The check belongs to the application's result instead of the database's
             verdict. Such a check has `judged=False`.
-        reasons: Stable codes for what `why` states, for use by programs.
+        reasons: Stable codes for what `why` states, for use by programs; see `Reason`.
         basis: What a failure rests on; None if the check has no finding or does not state it.
         strict: The result that counts if the user names the check, where that is worse. For
             example, an application's replies may be linearizable only apart from its lost writes.
@@ -55,7 +56,7 @@ class Verdict(msgspec.Struct, kw_only=True):
         result = self.strict or self
         return msgspec.structs.replace(
             self, valid=result.valid, why=result.why, judged=not self.of_application,
-            headline=None if self.strict else self.headline, strict=None,
+            headline=None if self.strict else self.headline, reasons=result.reasons, strict=None,
         )  # fmt: skip
 
     def assert_valid(self) -> None:

@@ -44,10 +44,11 @@ def with_principal_results(
         labels = {"acknowledged": "Confirmed writes", **labels}
     common = {"loss": "Lost writes", "availability": "Availability"}
     others = {name: label for name, label in common.items() if name not in labels}
+    checks = {n: c.as_required() if n in results.gate else c for n, c in results.claims.items()}
     return replace(
         results,
-        principal=summarize(labels, results.claims),
-        measurements=[*summarize(others, results.claims), *_latencies(recorded, workload.reads)],
+        principal=summarize(labels, checks),
+        measurements=[*summarize(others, checks), *_latencies(recorded, workload.reads)],
     )
 
 

@@ -60,12 +60,14 @@ class ModelResult(NamedTuple):
         why: The explanation of a violation, or the reason for an unknown result.
         operations: The violating operations, by the index of their invocation.
         diagnosis: None unless the violation is a named anomaly.
+        reasons: The codes for an unknown result.
     """
 
     valid: Valid
     why: str = ""
     operations: tuple[int, ...] = ()
     diagnosis: Diagnosis | None = None
+    reasons: tuple[str, ...] = ()
 
 
 class Sessions:
@@ -116,14 +118,16 @@ class Sessions:
         if model in LEVELS:
             found = self._levels.check_level(LEVELS[model])
             diagnosis = found.diagnosis if found.valid is False else None
-            return ModelResult(found.valid, found.why, tuple(found.operations), diagnosis)
+            return ModelResult(
+                found.valid, found.why, tuple(found.operations), diagnosis, found.reasons
+            )
         try:
             if model in CAUSAL:
                 violation = CAUSAL[model](self.observed, self._operations)
             else:
                 violation = contradiction(self._operations, model)
         except Undecided as e:
-            return ModelResult(UNKNOWN, f"not decided: {e}")
+            return ModelResult(UNKNOWN, f"not decided: {e}", reasons=(Reason.BUDGET,))
         if violation is None:
             return ModelResult(True)
         shown = sorted(transactions[i].began for i in violation.operations if i)
@@ -198,7 +202,7 @@ class Consistency:
         name = DISPLAY_NAMES.get(self.model, self.model)
         if result.valid is not True:
             why = f"not {name}: {result.why}" if result.valid is False else result.why
-            return Verdict(valid=result.valid, why=why, evidence=evidence)
+            return Verdict(valid=result.valid, why=why, evidence=evidence, reasons=result.reasons)
         if not sessions.saw_writes:
             return Verdict(
                 valid=UNKNOWN, why=NO_WRITE_SEEN, evidence=evidence, reasons=(Reason.NO_WRITE_SEEN,)

@@ -71,7 +71,9 @@ def excuse_interference(
 def _excused(verdict: Verdict, excuse: str, code: Reason) -> Verdict:
     """Return a verdict with its failures made unknown, including that of its strict result."""
     if (strict := verdict.strict) is not None and strict.valid is False:
-        strict = structs.replace(strict, valid=UNKNOWN, why=f"{excuse}: {strict.why}")
+        strict = structs.replace(
+            strict, valid=UNKNOWN, why=f"{excuse}: {strict.why}", reasons=(code,)
+        )
         verdict = structs.replace(verdict, strict=strict)
     if verdict.valid is not False:
         return verdict

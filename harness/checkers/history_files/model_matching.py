@@ -186,7 +186,7 @@ class _ModelMatcher:
         def check(model: str) -> Verdict:
             each = sessions.judge(model)
             diagnosis = each.diagnosis.as_json() if each.diagnosis else {}
-            return Verdict(valid=each.valid, why=each.why, evidence=diagnosis)
+            return Verdict(valid=each.valid, why=each.why, evidence=diagnosis, reasons=each.reasons)
 
         return self._check_strongest_first(MODELS, implied_models, check, explained=explained)
 
@@ -213,7 +213,7 @@ class _ModelMatcher:
             why = f"{each.display_name}: {each.why}" if each.name else each.why
             shown: dict[str, Any] = {"contradicted_by": list(each.operations)}
             shown |= each.diagnosis.as_json() if each.valid is False else {}
-            return Verdict(valid=each.valid, why=why, evidence=shown)
+            return Verdict(valid=each.valid, why=why, evidence=shown, reasons=each.reasons)
 
         return self._check_strongest_first(
             known, levels.implied_levels, check_one_level, explained=False

@@ -85,10 +85,12 @@ class Contradiction(NamedTuple):
         transactions: The transactions that violate the level. Empty if the level holds or is
             undecided.
         undecided: The reason why the level could not be decided. Empty if it was decided.
+        reasons: The codes for `undecided`.
     """
 
     transactions: Sequence[int] = ()
     undecided: str = ""
+    reasons: tuple[str, ...] = ()
 
     @property
     def valid(self) -> Valid:
@@ -243,7 +245,7 @@ class Levels:
         evidence |= limits._asdict()
         if limits.holds != [level]:
             why += f"; {limits.describe(level)}"
-        return Verdict(valid=valid, why=why, evidence=evidence)
+        return Verdict(valid=valid, why=why, evidence=evidence, reasons=result.reasons)
 
     def _known_level_bounds(self, level: str) -> LevelBounds:
         """Return the stronger levels already known to hold, or else `level`, without searching."""
@@ -293,7 +295,7 @@ class Levels:
         """Check a level, and explain the violation if there is one."""
         found = self._cached_contradiction(level, _work_limit.get())
         if found.valid is not False:
-            return LevelResult(found.valid, found.undecided)
+            return LevelResult(found.valid, found.undecided, reasons=found.reasons)
         if level not in self._results:
             violating = self._shrink_violation(level, [*found.transactions])
             items = LEVELS[level].items and self.holds("monotonic-atomic-view") is True
@@ -636,8 +638,11 @@ def _run_native_checker(core: _core.Transactions, level: str, work: int) -> Cont
         return Contradiction(core.cycle(definition.kinds, False))
     exists, transactions, pairs = core.execution(definition.kinds, definition.snapshots, work)
     if exists is None:
-        return Contradiction(undecided="not decided: the search reached its limit with the order "
-        f"of {pairs} pairs of transactions unresolved")  # fmt: skip
+        return Contradiction(
+            undecided="not decided: the search reached its limit with the order "
+            f"of {pairs} pairs of transactions unresolved",
+            reasons=(Reason.BUDGET,),
+        )
     if not transactions and definition.kinds & KEYTIME and core.is_open:
         # A read of a missing key has a position in the global order, but none in the key's order.
         strict = _run_native_checker(core, STRICT, work)

@@ -37,6 +37,7 @@ class LevelResult(NamedTuple):
         anomaly: The anomaly, as it appears in the verdict's evidence.
         reads: The reads that no order explains, as they appear in the verdict's evidence.
         is_lost: The history shows that the write which a stale read missed is lost.
+        reasons: The codes for an unknown result.
     """
 
     valid: Valid
@@ -47,6 +48,7 @@ class LevelResult(NamedTuple):
     anomaly: Mapping[str, Any] = {}
     reads: Sequence[Mapping[str, Any]] = ()
     is_lost: bool = False
+    reasons: tuple[str, ...] = ()
 
     @property
     def display_name(self) -> str:
