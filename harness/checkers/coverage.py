@@ -23,15 +23,7 @@ from harness.history import remedies
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
 from harness.history.keyed_values import key_of
-from harness.history.observations import (
-    FAULT_EFFECTS,
-    LOGS,
-    MONITORS,
-    OPERATIONS,
-    RECOVERY,
-    REPLICAS,
-    BlindSpot,
-)
+from harness.history.observations import OPERATIONS, BlindSpot
 from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
 from harness.history.reasons import Reason
 from harness.history.record import RunRecord, Scope
@@ -78,8 +70,6 @@ class Coverage:
         tested: A summary of what the run tested, used to name faults by their actual effect.
         untested: Descriptions of anything else that the user requested and the run did not test.
     """
-
-    relies_on = (OPERATIONS, FAULT_EFFECTS, MONITORS, REPLICAS, RECOVERY, LOGS)
 
     def __init__(
         self,

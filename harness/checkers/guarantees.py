@@ -16,12 +16,9 @@ from harness.history.events import NodeRole, ProcessEnded, RolesSeen
 from harness.history.operations import History
 from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
+from harness.violations.checks import CHECKS
 
 CLAIM = "promised"
-# Checks whose failure counts under any fault, because the user set their bounds or because they
-# must hold whatever happens to disks and clocks. The check `crashes` applies the guarantees itself,
-# to each crash.
-NEVER_EXCUSED = frozenset({"availability", "crashes", "performance", "replies"})
 
 
 def apply_guarantees(
@@ -50,10 +47,8 @@ def apply_guarantees(
         if began.what.fault in kinds and began.happened
         if healed is None or healed.what.effective
     ]
-    failed = [
-        n for n, v in claims.items() if v.judged and v.valid is False and n not in NEVER_EXCUSED
-    ]
-    failed = [name for name in failed if name not in requested]
+    binding = {*requested, *(name for name, check in CHECKS.items() if check.under_any_fault)}
+    failed = [n for n, v in claims.items() if v.judged and v.valid is False and n not in binding]
     if not faults or not failed:
         return dict(claims)
     kind, earlier = faults[0].what.fault, History(recorded.history[: faults[0].index])

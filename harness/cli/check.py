@@ -409,6 +409,8 @@ class _BatchChecker:
             found, lines = check_file(path, how), []
         verdict, subject = found.verdict, found.subject
         assert subject is not None
+        if verdict.valid is False:  # a model has no deadlines
+            verdict.basis = verdict.basis or "proof"
         if self._several and not subject.ours and found.operations and subject.form.source:
             self.processes += filter(None, [subject.processes])
         others = (

@@ -6,7 +6,7 @@ from typing import ClassVar, Final, Literal
 
 import msgspec
 
-# The kinds of observation. They are stored, and checks list them in `relies_on`.
+# The kinds of observation. They are stored, and the definitions of checks list them.
 OPERATIONS: Final = "operations"  # the clients' requests and their replies
 CONNECTION_ATTEMPTS: Final = "connection-attempts"  # including the refused ones
 CLIENT_ACTIVITY: Final = "client-activity"  # an application's errors, retries and subscriptions

@@ -16,10 +16,8 @@ from harness.history.sentences import format_count
 from harness.judging.headline import MAX_HEADLINE_CHARS
 from harness.spec import APPLICATION, Spec
 from harness.verdicts import UNKNOWN, Valid, worst
+from harness.violations.checks import is_also_of_library
 
-# These checks of a client library have always counted towards the verdict. They also count towards
-# the library's result, which would otherwise be `passed` for a library that duplicates writes.
-SHARED_CHECKS: Final = ("driver", "fresh-cache")
 TIME_TO_RECOVER: Final = "time-to-recover"  # only measures, and never fails
 # The key in a check's evidence of the reason why this run could not have produced its warning.
 UNTESTED: Final = "untested"
@@ -30,7 +28,7 @@ def with_application_result(results: Results, spec: Spec) -> Results:
     checks = {
         name: _fail_on_warnings(name, check) if name in spec.fail_on else check
         for name, check in results.claims.items()
-        if check.of_application or (spec.driver is not None and name in SHARED_CHECKS)
+        if check.of_application or (spec.driver is not None and is_also_of_library(name))
     }
     if not checks and not spec.application_must_pass:
         return results

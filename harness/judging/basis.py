@@ -17,7 +17,7 @@ def with_basis(check_id: str, checker: Checker, verdict: Verdict) -> Verdict:
 
     The most specific statement counts: the finding's, its type's, the verdict's, the definition's.
     """
-    if verdict.valid is not False:
+    if verdict.valid is not False and (verdict.strict is None or verdict.strict.valid is not False):
         # A warning lacks the proof, or the missed deadline, that would have made it a failure.
         warns = verdict.of_application and verdict.evidence.get("possible")
         return replace(verdict, basis=verdict.basis or "heuristic") if warns else verdict
@@ -33,6 +33,12 @@ def with_basis(check_id: str, checker: Checker, verdict: Verdict) -> Verdict:
     ]
     strongest = next((b for b in get_args(Basis) if any(f["basis"] == b for f in findings)), None)
     return replace(verdict, basis=strongest, evidence={**verdict.evidence, "findings": findings})
+
+
+def shown_basis(verdict: Verdict) -> str:
+    """Return the basis of a failure or a warning; empty if the check ended without either."""
+    has_finding = verdict.valid is False or verdict.evidence.get("possible")
+    return (verdict.basis or "") if has_finding else ""
 
 
 def _basis_of_type(type_id: str) -> Basis | None:

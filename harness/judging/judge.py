@@ -41,6 +41,7 @@ from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_effect, format_count, join_with_and
 from harness.inputs.user_errors import describe_exception, exit_code_of, locate_user_error
 from harness.judging.application_result import with_application_result
+from harness.judging.basis import with_basis
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.expected_loss import expected_loss_warnings
 from harness.judging.headline import with_headlines
@@ -53,6 +54,7 @@ from harness.judging.requirements import (
 from harness.judging.selection import checkers_of_workload, common_checkers
 from harness.judging.violation_time import may_involve_restart
 from harness.spec import Spec
+from harness.violations.checks import tolerates_data_loss
 from harness.violations.titles import title
 from harness.workloads.base import Scripted, Workload
 
@@ -98,12 +100,10 @@ def judge(
     checked = {}
     for number, (name, checker) in enumerate(checkers.items(), 1):
         say(f"checking {number} of {len(checkers)}: {title(name)}")
-        checked[name] = _run_checker(checker, recorded, errors)
+        checked[name] = with_basis(name, checker, _run_checker(checker, recorded, errors))
     checked, unobserved = apply_blind_spots(checked, checkers, recorded)
     # Neither evictions nor persistence settings excuse a check that tolerates data loss.
-    lossy = {
-        n for n, c in workload_checkers.items() if not getattr(c, "tolerates_data_loss", False)
-    }
+    lossy = {n for n, c in workload_checkers.items() if not tolerates_data_loss(c)}
     data_checks = {*lossy, "waited", "copies"}
     # Neither other clients nor the target's guarantees excuse a failure of the application.
     of_application = {name: check for name, check in checked.items() if check.of_application}

@@ -25,12 +25,12 @@ from harness.history.record import ApplicationResult, Results, RunRecord, Scope,
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult
 from harness.judging.application_result import (
-    SHARED_CHECKS,
     check_result,
     finding_of,
     further_possible_of,
     guide_of,
 )
+from harness.judging.basis import shown_basis
 from harness.judging.headline import with_headlines
 from harness.judging.impact import summarize_impact
 from harness.judging.violation_time import violation_interval
@@ -49,6 +49,7 @@ from harness.report.staleness import StalenessPlot, staleness_plot
 from harness.report.timeline import Timeline, timeline
 from harness.report.timeline_lanes import Axis, axis
 from harness.verdicts import VERDICT_NAMES
+from harness.violations.checks import is_also_of_library
 
 
 class ClaimRow(msgspec.Struct, kw_only=True):
@@ -61,6 +62,7 @@ class ClaimRow(msgspec.Struct, kw_only=True):
         result: For a check of the application: see `check_result`.
         possible: The findings without proof, other than the one in `why`.
         guide: The section of the manual on the findings.
+        basis: What the findings rest on.
     """
 
     name: str
@@ -72,6 +74,7 @@ class ClaimRow(msgspec.Struct, kw_only=True):
     result: str = ""
     possible: list[str] = []
     guide: str = ""
+    basis: str = ""
 
 
 class Document(msgspec.Struct, kw_only=True):
@@ -227,7 +230,7 @@ def _with_application(report: Document, results: Results) -> Document:
 
 def _claim_row(name: str, claim: Verdict, *, has_application: bool = False) -> ClaimRow:
     possible, evidence, result = further_possible_of(claim), claim.evidence, ""
-    if claim.of_application or (name in SHARED_CHECKS and has_application):
+    if claim.of_application or (is_also_of_library(name) and has_application):
         result = check_result(name, claim)
         evidence = {k: v for k, v in evidence.items() if k not in ("possible", "guide")}
     return ClaimRow(
@@ -240,6 +243,7 @@ def _claim_row(name: str, claim: Verdict, *, has_application: bool = False) -> C
         result=result,
         possible=possible,
         guide=guide_of(claim),
+        basis=shown_basis(claim),
     )
 
 

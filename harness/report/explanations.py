@@ -132,6 +132,7 @@ class ViolationGroup(msgspec.Struct, frozen=True, kw_only=True):
     count: int
     explained: list[Explanation]
     others: list[int] = []
+    basis: str = ""
 
 
 class Explainer:
@@ -444,6 +445,7 @@ def explained(
         # Earlier releases counted violations by kind instead of by type id.
         by, name = ("_by_id", each.id) if "violations_by_id" in evidence else ("", each.kind)
         group = ViolationGroup(claim=each.claim, id=each.id, kind=each.kind, explained=[],
+                    basis=each.basis or "",
                     count=evidence.get(f"violations{by}", {}).get(name, 0),
                     others=evidence.get(f"others{by}", {}).get(name, []))  # fmt: skip
         explanation = explainer.violation(each, None if i else loss_window)

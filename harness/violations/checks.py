@@ -124,6 +124,10 @@ def tolerates_data_loss(checker: object) -> bool:
     return getattr(checker, "tolerates_data_loss", default)
 
 
+def is_also_of_library(check_id: str) -> bool:
+    return check_id in CHECKS and CHECKS[check_id].also_of_library
+
+
 def checks_that_warn() -> list[str]:
     """Return the ids that --fail-on accepts."""
     return sorted(id for id, each in CHECKS.items() if each.role == "application" and each.can_fail)

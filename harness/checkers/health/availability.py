@@ -28,7 +28,7 @@ from harness.history.application_events import ApplicationEnded, DriverCalled
 from harness.history.attempts import Attempt
 from harness.history.client_activity import HALF_OPEN
 from harness.history.events import FaultEnded, FinalBegan, SlotsSeen
-from harness.history.observations import ACCESS, CONNECTION_ATTEMPTS, OPERATIONS, TIMING, BlindSpot
+from harness.history.observations import ACCESS, OPERATIONS, TIMING, BlindSpot
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -75,8 +75,6 @@ class Availability:
         attempts: Returns the attempts to write, if they differ from the operations. The clients are
             then not steady, and the limit also applies to each caller and connection.
     """
-
-    relies_on = (OPERATIONS, CONNECTION_ATTEMPTS, TIMING)
 
     def __init__(
         self,

@@ -29,7 +29,6 @@ from harness.history.events import (
     ProcessEnded,
 )
 from harness.history.migrations import reports_lost_log
-from harness.history.observations import LOGS
 from harness.history.reasons import Reason
 from harness.history.record import ResolvedSpec
 from harness.history.recorded import Recorded
@@ -71,8 +70,6 @@ INVARIANT_BROKEN = TYPES["invariant-broken"]
 
 class Crashes:
     """Checks that no process crashes, unless an injected fault permits it."""
-
-    relies_on = (LOGS,)
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings, unproven = Findings(recorded), list(_unspecified_exits(recorded))
@@ -289,8 +286,6 @@ class UnexplainedDamage:
         disk_faults: The fault kinds that act on disks.
     """
 
-    relies_on = (LOGS,)
-
     def __init__(self, disk_faults: Container[str]) -> None:
         self._disk_faults = disk_faults
 
@@ -332,8 +327,6 @@ class UnexplainedDamage:
 
 class Invariants:
     """Checks that no process reported a broken internal invariant, whatever the faults."""
-
-    relies_on = (LOGS,)
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)

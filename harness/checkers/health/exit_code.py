@@ -28,8 +28,6 @@ class ExitCode:
     `repeat_s` is the value of --for, if it was passed.
     """
 
-    relies_on = ()  # the exit code does not depend on the recording
-
     def __init__(self, repeat_s: float | None = None) -> None:
         self._repeats = repeat_s is not None
 

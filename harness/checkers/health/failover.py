@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.checkers.durability.write_risk import primary_terms
 from harness.checkers.health.stalls import Stalls
-from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.elections import FailoverAwaited
 from harness.history.events import Primaries
 from harness.history.faults import definition, has_tag
-from harness.history.observations import ACCESS, MONITORS, BlindSpot
+from harness.history.observations import ACCESS, BlindSpot
 from harness.history.recorded import Recorded
 
 OVERDUE_FACTOR: Final = 3  # times the expected failover time
@@ -26,6 +27,11 @@ _MANUAL_FAILOVERS: Final = frozenset({"failover", "server-failover", "takeover"}
 _OTHER_SAMPLED_FAULTS: Final = frozenset({"disconnect", "cut-and-kill", "pause-and-kill"})
 
 
+class _Failover(NamedTuple):
+    old: str | None
+    time: int
+
+
 class FailsOver:
     """Checks each interval in which a primary was down, and no fault could prevent a failover.
 
@@ -33,17 +39,15 @@ class FailsOver:
     violation once the retries have passed too, or if the monitors report a permanent reason.
     """
 
-    relies_on = (MONITORS,)
-
     def check(self, recorded: Recorded, /) -> Verdict:
         if not recorded.events.of(Primaries):
             return Verdict(valid=UNKNOWN, why="the run ended before its failovers were recorded")
         waits = [_undisturbed_part(e.what, recorded) for e in recorded.events.of(FailoverAwaited)]
         waits.sort(key=lambda each: each.since - each.until)
-        stalls, failed_over = Stalls(recorded), _failed_over(recorded)
-        problems = [v for each in waits if (v := _problem(each, stalls, failed_over=failed_over))]
+        failovers = list(_automatic_failovers(recorded))
+        problems = [v for each in waits if (v := _problem(each, failovers, recorded))]
         why = "no primary was down for long enough to require a failover"
-        if failed_over:
+        if failovers:
             why = "the database replaced a primary automatically"
         elif waits and (down_s := (waits[0].until - waits[0].since) / 1e9):
             why = (
@@ -55,10 +59,14 @@ class FailsOver:
         return min(problems, key=lambda each: each.valid is not False, default=passed)
 
 
-def _problem(wait: FailoverAwaited, stalls: Stalls, *, failed_over: bool) -> Verdict | None:
+def _problem(
+    wait: FailoverAwaited, failovers: Sequence[_Failover], recorded: Recorded
+) -> Verdict | None:
     timing, status, waited_ms = wait.timing, wait.status, (wait.until - wait.since) / 1e6
     overdue_ms = OVERDUE_FACTOR * timing.expected_ms
-    limit_ms = max(MIN_LIMIT_MS, overdue_ms + RETRIES * timing.retry_ms)
+    retries_ms = max(MIN_LIMIT_MS, overdue_ms + RETRIES * timing.retry_ms)
+    deadline = Deadline.at_least(retries_ms / 1000, max_recovery_of(recorded))
+    limit_ms = round(deadline.seconds * 1000)
     why = (
         f"the primary {wait.primary} was down from {wait.since / 1e9:.1f} s to "
         f"{wait.until / 1e9:.1f} s and was not replaced{status.reason and ': '}{status.reason}; "
@@ -68,12 +76,20 @@ def _problem(wait: FailoverAwaited, stalls: Stalls, *, failed_over: bool) -> Ver
     evidence = {"node": wait.primary, "from": wait.since, "to": wait.until, "limit_ms": limit_ms}
     verdict = Verdict(valid=False, why=why, evidence=evidence)
     if status.is_permanent and waited_ms >= timing.expected_ms:
-        return verdict
-    verdict = stalls.excuse(verdict, wait.since, wait.until)
-    if waited_ms >= limit_ms:
-        return verdict
-    if waited_ms < overdue_ms or failed_over:
+        return replace(verdict, basis="proof")  # no deadline would help
+    outcome: Valid = UNKNOWN
+    if waited_ms >= retries_ms:
+        # A primary that returns because the fault is healed has not been replaced.
+        latest = wait.until + 2 * PROMOTION_DETECTION_DELAY_NS
+        has_ended = any(f.old == wait.primary and wait.since <= f.time <= latest for f in failovers)
+        outcome = deadline.outcome(wait.until - wait.since, has_ended=has_ended)
+    elif waited_ms < overdue_ms or failovers:
+        outcome = True
+    if outcome is True:
         return None
+    verdict = Stalls(recorded).excuse(deadline.apply(verdict), wait.since, wait.until)
+    if outcome is False:
+        return verdict
     advice = f"to rule out a successful retry, keep the primary down for over {limit_ms / 1000:g} s"
     return replace(verdict, valid=UNKNOWN, why=f"{verdict.why}; {advice}")
 
@@ -118,8 +134,8 @@ def _is_sampled(fault: str) -> bool:
     return stops or fault.startswith("partition") or fault in _OTHER_SAMPLED_FAULTS
 
 
-def _failed_over(recorded: Recorded) -> bool:
-    """Return whether a primary was replaced during a fault, without a request from the harness.
+def _automatic_failovers(recorded: Recorded) -> Iterator[_Failover]:
+    """Yield the replacements of a primary during a fault, without a request from the harness.
 
     An election after healing proves nothing, because it may have needed the old primary. Healing
     only waits for a pod, so an election counts for as long as the pod is seen to be down.
@@ -134,5 +150,4 @@ def _failed_over(recorded: Recorded) -> bool:
             if any(w.primary == old and w.since <= time and earliest <= w.until for w in waits):
                 active |= {each.fault for each in replacements if each.overlaps(time, time)}
             if (active or not faults) and not active & _MANUAL_FAILOVERS:
-                return True
-    return False
+                yield _Failover(old, time)

@@ -9,24 +9,15 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers.coverage import most_common_failure
+from harness.checkers.deadlines import Deadline
 from harness.checkers.health.stalls import MAX_STALLED_SHARE, Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Event, Settled, SlotsSeen
-from harness.history.observations import MONITORS, RECOVERY, REPLICAS, ServiceExamined
+from harness.history.observations import ServiceExamined
 from harness.history.operations import Op, is_client_error
 from harness.history.recorded import Recorded
 
-DEFAULT_RECOVERY_LIMIT_S: Final = 60.0
 MIN_LATE_FAILURES: Final = 3  # a single write may fail in a conflict
-
-
-def recovery_limit_s(max_recovery_s: float | None, relinks_ms: int) -> float:
-    """Return the time allowed for recovery. The run waits this long, and the check requires it.
-
-    Args:
-        relinks_ms: How long the servers' settings allow them to keep a dead replication link.
-    """
-    return max_recovery_s or max(DEFAULT_RECOVERY_LIMIT_S, relinks_ms / 1000)
 
 
 class Recovers:
@@ -40,8 +31,6 @@ class Recovers:
         wrote: Returns whether a successful operation certainly wrote.
         reads: The read-only kinds of operation.
     """
-
-    relies_on = (RECOVERY, REPLICAS, MONITORS)
 
     def __init__(
         self,
@@ -64,21 +53,25 @@ class Recovers:
             verdict = Verdict(valid=True, why="the database still served at the end of the run")
         else:
             return Verdict(valid=UNKNOWN, why="the run ended before recovery could be checked")
+        deadline = Deadline.for_recovery(self._limit_s, settled[-1].what.usual_ms if settled else 0)
         failed = next((event for event in examined if event.what.problems), None)
         if failed is None and verdict.valid is not False and settled and examined:
-            limit_s = recovery_limit_s(self._limit_s, settled[-1].what.usual_ms)
-            late = self._check_clients_writes(recorded, limit_s)
-            return verdict if late is None else replace(late, evidence=verdict.evidence)
+            late = self._check_clients_writes(recorded, deadline)
+            return replace(late, evidence=verdict.evidence | late.evidence) if late else verdict
         if failed is None or verdict.valid is False:
             return verdict
         after_s = (failed.time - (recorded.healed_at or 0)) / 1e9
         why = f"{after_s:.0f} s after {recorded.healing_clause}, {'; '.join(failed.what.problems)}"
-        verdict = replace(verdict, valid=False, why=why)
+        if not deadline.is_explicit:  # the reads of some workloads are retried only briefly
+            deadline = Deadline(min(deadline.seconds, round(after_s)))
+        outcome = deadline.outcome(failed.time - (recorded.healed_at or 0))
+        verdict = deadline.apply(replace(verdict, why=why), outcome)
         return Stalls(recorded).excuse(verdict, failed.what.since, failed.time)
 
     def _check_settling(self, recorded: Recorded, event: Event[Settled]) -> Verdict:
         seen = event.what
-        limit_s = recovery_limit_s(self._limit_s, seen.usual_ms)
+        deadline = Deadline.for_recovery(self._limit_s, seen.usual_ms)
+        limit_s = deadline.seconds
         evidence = {"ms": seen.ms, "waited_ms": seen.waited_ms, "stalled_ms": seen.stalled_ms}
         if event.error is None and seen.ms is not None and seen.ms <= limit_s * 1000:
             asked = recorded.record and recorded.record.asked
@@ -122,7 +115,7 @@ class Recovers:
             f"the database did not recover within {limit_s:g} s after {recorded.healing_clause}: "
             f"{what}"
         )
-        return Verdict(valid=False, why=why, evidence=evidence)
+        return deadline.apply(Verdict(valid=False, why=why, evidence=evidence))
 
     def _has_timely_write(self, recorded: Recorded, limit_s: float) -> bool:
         """Return whether a write began after the last fault and succeeded within the limit."""
@@ -139,7 +132,7 @@ class Recovers:
             if p.type == "ok" and p.done is not None
         )
 
-    def _check_clients_writes(self, recorded: Recorded, limit_s: float) -> Verdict | None:
+    def _check_clients_writes(self, recorded: Recorded, deadline: Deadline) -> Verdict | None:
         """Find a recovery that was already late when the clients stopped, and the probes began."""
         if (healed := last_fault_end(recorded)) is None:
             return None
@@ -147,18 +140,18 @@ class Recovers:
         writes = after.where(lambda p: p.invoke.f not in self._reads)
         early = takewhile(lambda p: p.type != "ok" or self._is_no_op(p.outcome), writes)
         failed = [p for p in early if p.done and p.done.error and not is_client_error(p.done.error)]
-        late = [p for p in failed if p.invoke.time > healed + limit_s * 1e9]
+        late = [p for p in failed if p.invoke.time > healed + deadline.ns]
         # Each worker may fail once on a connection that the fault has broken.
         workers = recorded.record.spec.concurrency if recorded.record else 1
         if len(late) - len({int(p.invoke.process) % workers for p in late}) < MIN_LATE_FAILURES:
             return None
         until = late[-1].invoke.time
         why = (
-            f"no write succeeded for {(until - healed) / 1e9:.1f} s after the last fault, but the "
-            f"limit is {limit_s:g} s: {most_common_failure(failed)}"
+            f"no write succeeded for {(until - healed) / 1e9:.1f} s after the last fault: "
+            f"{most_common_failure(failed)}"
         )
-        late_ns = until - healed - limit_s * 1e9
-        return Stalls(recorded).excuse(Verdict(valid=False, why=why), healed, until, late_ns)
+        verdict = deadline.apply(Verdict(valid=False, why=why))
+        return Stalls(recorded).excuse(verdict, healed, until, until - healed - deadline.ns)
 
 
 def may_have_written(done: Op, wrote: Callable[[Op], bool | None] | None) -> bool:

@@ -25,6 +25,7 @@ from harness.judging.application_result import (
     warning_text,
     with_guide,
 )
+from harness.judging.basis import shown_basis
 from harness.judging.headline import accepted_losses
 from harness.manual import with_installed_pages
 from harness.printing import Styled, command_line, display_path, echo
@@ -223,9 +224,14 @@ def _check_title(check_id: str, check: Verdict) -> str:
     return title(check_id, decided=_check_status(check_id, check) in ("passed", "failed"))
 
 
+def _basis_note(check: Verdict) -> str:
+    basis = shown_basis(check)
+    return basis and f" (basis: {basis})"
+
+
 def _check_paragraph(check_id: str, check: Verdict) -> list[Line]:
     status = _check_status(check_id, check)
-    heading = Styled(f"{_check_title(check_id, check)} [{check_id}]", bold=True)
+    heading = Styled(f"{_check_title(check_id, check)} [{check_id}]{_basis_note(check)}", bold=True)
     lines = paragraph(
         Styled(status, STATUSES[status]), heading, with_installed_pages(finding_of(check))
     )
@@ -286,7 +292,7 @@ def print_checks(checks: Mapping[str, Verdict]) -> None:
     for name, check in sorted(checks.items(), key=lambda each: rank.get(_check_status(*each), 2)):
         mark = VERDICT_NAMES[check.valid] if check.judged else _check_status(name, check)
         suffix = f" [{_check_title(name, check)}]" if screen.is_verbose() else ""
-        echo(f"  {mark:8}  {name}: {_reason(check)}", suffix)
+        echo(f"  {mark:8}  {name}: {_reason(check)}{_basis_note(check)}", suffix)
         for line in _reproductions(check):
             echo(f"{'':12}{line}")
 

@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import seconds
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -99,8 +100,6 @@ class CallerOutages:
     It also measures how long the callers went without a reply.
     """
 
-    relies_on = ()  # the harness makes the calls itself, and does not need the recorded traffic
-
     def check(self, recorded: Recorded, /) -> Verdict:
         calls, summary = calls_of(recorded), _summary_of(recorded)
         found = list(outages(calls))
@@ -115,7 +114,11 @@ class CallerOutages:
             verdict.evidence["client"] = summary.client
         if summary.recovered is None or verdict.valid is not False:
             return verdict
-        late_ns = summary.until - summary.recovered - STUCK_NS
+        deadline = Deadline.at_least(STUCK_NS / 1e9, max_recovery_of(recorded))
+        since = min(each.since for each in unrecovered if each.caller in verdict.evidence["stuck"])
+        outcome = deadline.outcome(summary.until - max(since, summary.recovered))
+        verdict = deadline.apply(verdict, outcome)
+        late_ns = summary.until - summary.recovered - deadline.ns
         excused = Stalls(recorded).excuse(verdict, summary.recovered, summary.until, late_ns)
         if excused.valid is not False:
             excused.headline = None  # it would blame the callers without naming the overload

@@ -57,9 +57,6 @@ _TYPE_IDS: Final = {
 class NoMismatches:
     """Checks that some kinds of comparison were performed, and that none found a mismatch."""
 
-    # Copies must match even if keys were evicted or acknowledged writes were lost.
-    tolerates_data_loss = True
-
     def __init__(self, comparisons: Sequence[str]) -> None:
         self._comparisons = comparisons
 

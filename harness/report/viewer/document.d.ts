@@ -26,6 +26,8 @@ declare namespace data {
    *         lists them.
    *     guides: The sections of the manual that those checks cite, by reference.
    *     principal, guarantees: See `Results`.
+   *     required: The requirements, as a phrase.
+   *     gate: The result of --gate, without a baseline; empty without that option.
    */
   interface Document {
     record: RunRecord;
@@ -58,6 +60,8 @@ declare namespace data {
     principal: Array<PrincipalResult>;
     guarantees: Array<string>;
     staleness: StalenessPlot | null;
+    required: string;
+    gate: string;
   }
 
   /**
@@ -87,6 +91,7 @@ declare namespace data {
    *     follow_ups: The changes to `spec` that advice may suggest, by purpose; see
    *         `running.building.follow_ups`.
    *     deployment: Existing servers before and after a run with faults; otherwise None.
+   *     requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
    */
   interface RunRecord {
     format: number;
@@ -114,6 +119,7 @@ declare namespace data {
     overtime_faults: Array<PlannedFault>;
     follow_ups: Record<string, Record<string, any>>;
     deployment: DeploymentComparison | null;
+    requirements: Requirements | null;
   }
 
   /**
@@ -176,6 +182,7 @@ declare namespace data {
    *     dns_ttl_s: How long the application may cache the address of its endpoint, which is then a
    *         host name; None for an IP address.
    *     key_prefix: The text before the run's unique prefix in the names of keys and channels.
+   *     gate: The ids of the only checks that decide the exit code; empty for all required checks.
    */
   interface Spec {
     target: string;
@@ -241,6 +248,7 @@ declare namespace data {
     workload_options: Record<string, string>;
     tls_key: string | null;
     key_prefix: string | null;
+    gate: Array<string>;
   }
 
   /**
@@ -530,6 +538,25 @@ declare namespace data {
   }
 
   /**
+   * What a run must satisfy, besides the checks that are common to all runs.
+   *
+   * Attributes:
+   *     guaranteed: The workload's checks that are required without a request.
+   *     requested: The option that explicitly requires a check, by the check's id. Neither another
+   *         option nor a gap in the target's guarantees waives such a check.
+   *     tolerated: The options that allow the loss of some writes.
+   *     application: The options that require the application to pass.
+   *     gate: The only checks that decide the exit code; empty if all required checks do.
+   */
+  interface Requirements {
+    guaranteed: Array<string>;
+    requested: Record<string, string>;
+    tolerated: Array<string>;
+    application: Array<string>;
+    gate: Array<string>;
+  }
+
+  /**
    * The summary timeline of a run.
    *
    * Attributes:
@@ -577,6 +604,7 @@ declare namespace data {
    *     result: For a check of the application: see `check_result`.
    *     possible: The findings without proof, other than the one in `why`.
    *     guide: The section of the manual on the findings.
+   *     basis: What the findings rest on.
    */
   interface ClaimRow {
     name: string;
@@ -588,6 +616,7 @@ declare namespace data {
     result: string;
     possible: Array<string>;
     guide: string;
+    basis: string;
   }
 
   /**
@@ -619,6 +648,7 @@ declare namespace data {
     count: number;
     explained: Array<Explanation>;
     others: Array<number>;
+    basis: string;
   }
 
   /**

@@ -225,8 +225,6 @@ def _is_repeatable(args: Sequence[Any]) -> bool:
 class RetriedWritesChecker:
     """Warns of unanswered, non-idempotent writes that were sent again on another connection."""
 
-    relies_on = ()  # the check only warns, so it has no failure to hide
-
     def check(self, recorded: Recorded, /) -> Verdict:
         writes = [p for p in recorded.pairs if p.invoke.f != "read" and p.type != "fail"]
         findings = Findings(recorded)
