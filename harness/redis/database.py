@@ -401,11 +401,17 @@ class RedisProbes(Probes):
         if isinstance(database, MovesSlots) and len(database.topology().shards) > 1:
             slots = sorted({slot_of(key) for key in run.keys})
             run.note(
-                await wait_for_slot_agreement(database, self._remaining_nodes(), slots, run.now)
+                await wait_for_slot_agreement(
+                    database, self._remaining_nodes(), slots, run.now, run.spec.max_recovery_s
+                )
             )
         if not self._lacks("CLUSTER ROLE") and (
             seen := await check_reported_topology(
-                self._remaining_nodes(), list(run.keys), self._readonly_connection, run.now
+                self._remaining_nodes(),
+                list(run.keys),
+                self._readonly_connection,
+                run.now,
+                run.spec.max_recovery_s,
             )
         ):
             run.note(seen)
@@ -456,6 +462,7 @@ class RedisProbes(Probes):
                     lambda: run.env.now() / 1e9,
                     gone=self._departed_primaries,
                     scope=self._scope,
+                    max_recovery_s=run.spec.max_recovery_s,
                 )
                 run.note(self._monitor.add_results(each, compared) if self._monitor else compared)
 

@@ -6,7 +6,7 @@ from collections import Counter
 
 import msgspec
 
-from harness.checkers.health.recovery import recovery_limit_s
+from harness.checkers.deadlines import Deadline
 from harness.environments.pods import ManagesPods
 from harness.environments.protocol import CanCutClients, CanPartition
 from harness.errors import EnvironmentFailed, StepIncomplete
@@ -98,7 +98,8 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
     if departing:  # the members are unknown, so waiting for them would prove nothing
         why = f"{min(departing)} did not rejoin the cluster: {run.nemesis.last_error}"
         return Settled(unfinished=True), why
-    timeout_s = recovery_limit_s(run.spec.max_recovery_s, run.target.features.relinks_ms)
+    relinks_ms = run.target.features.relinks_ms
+    timeout_s = Deadline.for_recovery(run.spec.max_recovery_s, relinks_ms).seconds
     if isinstance(run.env, ManagesPods):  # a target would not wait for a process that is down
         await run.env.await_processes(timeout_s)
     settled, error = await await_recovery(run, began_at, timeout_s, run.tried)

@@ -69,6 +69,7 @@ class WorkloadOptions:
             facts that they report.
         fault_free: Whether the run injects no faults.
         workload_options: The text of each --workload-option; see `Workload.tuned`.
+        max_recovery_s: The value of --max-recovery, if the user passed it.
     """
 
     nodes: tuple[str, ...]
@@ -91,6 +92,7 @@ class WorkloadOptions:
     target: TargetInfo = field(default_factory=lambda: TargetInfo(target="", version=""))
     fault_free: bool = False
     workload_options: Mapping[str, str] = field(default_factory=dict)
+    max_recovery_s: float | None = None
 
     def reads_or(self, percent: int) -> int:
         """Return the configured percentage of reads, or `percent` if none is configured."""

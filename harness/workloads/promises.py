@@ -26,7 +26,8 @@ class RelaxableWorkload(KeyedWorkload):
         return next((name for name in self.relaxations if name in self.options.promises), "")
 
     def convergence_checker(self) -> Converges:
-        return Converges(self.relaxations[self.weaker_promise])
+        promise = self.weaker_promise
+        return Converges(self.relaxations[promise], redelivers=promise == "at-least-once-queue")
 
     def read_back(self, keys: list[int], recorded: Recorded) -> Generator:
         """Return the operations that reveal the whole contents of keys that have not converged."""

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
+from harness.checkers.deadlines import observation_s
 from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.replication.replica_reads import (
@@ -156,7 +157,9 @@ class ReplicaReads(ListWorkload):
         count = max(self.used, default=-1) + 1
         newest = range(max(0, count - FINAL_KEYS), count)
         at_the_primary = final_reads(list(range(count)))
-        return phases(UntilConverged(self.options.nodes, tuple(newest)), at_the_primary)
+        pause_s = ROUND_PAUSE_NS / NANOS
+        rounds = round(observation_s(FINAL_ROUNDS * pause_s, self.options.max_recovery_s) / pause_s)
+        return phases(UntilConverged(self.options.nodes, tuple(newest), rounds), at_the_primary)
 
     def claims(self) -> dict[str, Checker]:
         promised = "replica-prefixes" in self.options.promises

@@ -154,7 +154,7 @@ NO_FINAL_READ_NOTE: Final = (
     "no read is marked as final, so the last read was treated as the final read"
 )
 # Violations that don't depend on which reads are final.
-_VIOLATIONS_IN_ANY_READ: Final = frozenset(
+VIOLATIONS_IN_ANY_READ: Final = frozenset(
     {"element-duplicated", "element-never-added", "failed-add-visible", "counter-out-of-range"}
     | {"element-never-pushed", "failed-push-visible"}
 )
@@ -238,7 +238,7 @@ def unconverged_keys(pairs: Iterable[Pair], model: str, final_reads: Collection[
     return [
         key
         for key, result in results.items()
-        if result.undecided or any(v.id not in _VIOLATIONS_IN_ANY_READ for v in result.violations)
+        if result.undecided or any(v.id not in VIOLATIONS_IN_ANY_READ for v in result.violations)
     ]
 
 
@@ -323,7 +323,7 @@ def _invalid_verdict(results: Mapping[Hashable, KeyResult], evidence: dict[str, 
     witnesses = [counterexample(by_id[id][0][1], by_id[id][0][0]) for id in ids]
     summary = "; ".join(TYPES[id].counted(len(by_id[id])) for id in ids)
     why = f"{summary}: {witnesses[0].sentence}"
-    if not evidence["final_reads_marked"] and not _VIOLATIONS_IN_ANY_READ.issuperset(ids):
+    if not evidence["final_reads_marked"] and not VIOLATIONS_IN_ANY_READ.issuperset(ids):
         why += f"; {NO_FINAL_READ_NOTE}"
     elements = {
         id: [

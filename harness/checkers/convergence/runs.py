@@ -7,9 +7,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.checkers.convergence.checker import check, unconverged_keys
+from harness.checkers.convergence.checker import VIOLATIONS_IN_ANY_READ, check, unconverged_keys
 from harness.checkers.convergent_models import MODELS
-from harness.checkers.durability.commits import convergence_deadline
+from harness.checkers.deadlines import Deadline, convergence_deadline, max_recovery_of
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.keyed_values import key_of, optional_number_of
 from harness.history.operations import Op, Pair
@@ -35,10 +35,14 @@ def model_operations(recorded: Recorded) -> list[Pair]:
 
 
 class Converges:
-    """Checks every key of a run against one of `MODELS`."""
+    """Checks every key of a run against one of `MODELS`.
 
-    def __init__(self, model: str) -> None:
-        self._model = model
+    Args:
+        redelivers: The database may hide an element for a time that only the user knows.
+    """
+
+    def __init__(self, model: str, *, redelivers: bool = False) -> None:
+        self._model, self._redelivers = model, redelivers
 
     def unconverged_keys(self, recorded: Recorded) -> list[int]:
         """Return the keys whose final reads must be repeated."""
@@ -50,15 +54,26 @@ class Converges:
         final = self._final_reads(recorded, pairs)
         lagging = set(unconverged_keys(pairs, self._model, _indices(final)))
         binding = [p for p in final if p.invoke.time >= deadline or key_of(p) not in lagging]
-        requirement = "the convergence time"
-        if MODELS[self._model].read == "dequeue":
+        limit = Deadline.for_convergence(max_recovery_of(recorded))
+        advice = limit.explain("an incomplete result counts only after the convergence time")
+        if self._redelivers and not limit.is_explicit:
+            binding = [p for p in binding if key_of(p) not in lagging]
+            advice = (
+                f"an element may still be redelivered after the default wait of {limit.seconds:g} "
+                "s, so set --max-recovery above the broker's redelivery timeout"
+            )
+        elif MODELS[self._model].read == "dequeue":
             undrained = lagging - _drained_keys(pairs, deadline)
             binding = [p for p in binding if key_of(p) not in undrained]
-            requirement += f" and {EMPTY_POPS_FOR_LOSS} consecutive empty pops"
+            advice += f" and {EMPTY_POPS_FOR_LOSS} consecutive empty pops"
         verdict = check(pairs, self._model, final_reads=_indices(binding), keyed=True)
         if verdict.valid == UNKNOWN and len(binding) < len(final):
-            verdict.why += f"; an incomplete result counts only after {requirement}"
-        return verdict
+            return replace(verdict, why=f"{verdict.why}; {advice}", basis="deadline")
+        if verdict.valid is not False:
+            return verdict
+        if VIOLATIONS_IN_ANY_READ.issuperset(verdict.evidence["violations_by_id"]):
+            return replace(verdict, basis="proof")
+        return limit.apply(verdict, proofs=VIOLATIONS_IN_ANY_READ)
 
     def _final_reads(self, recorded: Recorded, pairs: Sequence[Pair]) -> list[Pair]:
         """Return each key's last final read, and each node's if that came after the deadline."""
@@ -82,8 +97,7 @@ def _drained_keys(pairs: Sequence[Pair], deadline: int) -> set[int]:
 
 
 def _deadline(recorded: Recorded) -> int:
-    record = recorded.record
-    return convergence_deadline(recorded, record.spec.max_recovery_s if record else None)
+    return convergence_deadline(recorded, max_recovery_of(recorded))
 
 
 def _indices(final: Sequence[Pair]) -> Collection[int]:

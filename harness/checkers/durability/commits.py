@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from typing import Any
 
+from harness.checkers.deadlines import Deadline, convergence_deadline, max_recovery_of
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import FinalBegan
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -21,14 +21,6 @@ from harness.violations.wording import brief
 
 # Returns an operation's micro-operations: (`r`, `w` or `append`, key, value).
 StepsOf = Callable[[Pair], Iterable[tuple[str, Hashable, Any]]]
-
-DEFAULT_CONVERGENCE_S = 10.0  # for all keys together; --max-recovery overrides it
-
-
-def convergence_deadline(recorded: Recorded, max_recovery_s: float | None) -> int:
-    """Return the time from which a stale final read counts as data loss."""
-    began = next((event.time for event in recorded.events.of(FinalBegan)), 0)
-    return began + round((max_recovery_s or DEFAULT_CONVERGENCE_S) * 1e9)
 
 
 class DurableCommits:
@@ -59,6 +51,7 @@ class DurableCommits:
         findings, lost = Findings(recorded), set[int]()
         record, lagging, reordered = recorded.record, 0, 0
         deadline = convergence_deadline(recorded, record.spec.max_recovery_s) if record else 0
+        limit = Deadline.for_convergence(max_recovery_of(recorded))
         for key, history in keys.items():
             if history.final is None:
                 continue
@@ -81,9 +74,9 @@ class DurableCommits:
         if findings:
             # For registers the count is only a lower bound, which must not be shown as the total.
             exact = not lagging and all(each.is_list for each in keys.values())
-            return findings.verdict(evidence | ({"lost": len(lost)} if exact else {}))
+            return limit.apply(findings.verdict(evidence | ({"lost": len(lost)} if exact else {})))
         if lagging:
-            why = (
+            why = limit.explain(
                 f"the final reads of {format_count(lagging, 'key')} lack acknowledged commits, but "
                 "no read succeeded after the convergence time, so the cause may be lag or data loss"
             )

@@ -8,9 +8,10 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.health.outages import long_gaps
 from harness.checkers.health.stalls import Stalls
-from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import LINGERS_MS, ProcessEnded, RolesSeen
 from harness.history.observations import StallsSeen
 from harness.history.operations import DRIVER_TIMED_OUT, Op
@@ -33,6 +34,7 @@ class Silence(NamedTuple):
     Attributes:
         alive_at: When the node was last known to serve.
         is_proven: Whether a request waited for `MIN_WAIT_NS`, and the driver program was alive.
+        role_at: When the node next reported its role, if role queries showed the silence.
     """
 
     node: str
@@ -41,6 +43,7 @@ class Silence(NamedTuple):
     until: int
     timeouts: int = MIN_TIMEOUTS
     is_proven: bool = True
+    role_at: int | None = None
 
 
 class Responsive:
@@ -65,29 +68,42 @@ class Responsive:
     def check(self, recorded: Recorded, /) -> Verdict:
         exited = {event.what.process for event in recorded.events.of(ProcessEnded)}
         stalls, verdicts = Stalls(recorded), []
+        deadline = Deadline.at_least(MIN_HANG_NS / 1e9, max_recovery_of(recorded))
         requests = _unanswered_requests(recorded) if _may_have_hung(recorded) else ()
         for each in (*requests, *_unanswered_role_queries(recorded)):
             until = min(each.until, _fault_free_until(recorded, each.alive_at))
             is_hang = until - each.since >= MIN_HANG_NS and each.timeouts >= MIN_TIMEOUTS
             if is_hang and each.node not in exited:
-                verdict = _verdict_on(each._replace(until=until))
-                verdicts.append(stalls.excuse(verdict, each.since, until))
-        why = f"no node was silent for {MIN_HANG_NS / 1e9:g} s while no fault was active"
+                has_ended = _has_ended(each, deadline, recorded)
+                outcome = deadline.outcome(until - each.since, has_ended=has_ended)
+                if outcome is not True:
+                    verdict = _verdict_on(each._replace(until=until), deadline, outcome)
+                    verdicts.append(stalls.excuse(verdict, each.since, until))
+        why = f"no node was silent for {deadline.seconds:g} s while no fault was active"
         passed = Verdict(valid=True, why=why)
         return min(verdicts, key=lambda each: each.valid is not False, default=passed)
 
 
-def _verdict_on(hang: Silence) -> Verdict:
+def _has_ended(hang: Silence, deadline: Deadline, recorded: Recorded) -> bool:
+    """Return whether a node served again in time, before a fault such as a restart could help."""
+    limit = min(hang.since + deadline.ns, _fault_free_until(recorded, hang.alive_at))
+    if hang.role_at is not None:
+        return hang.role_at <= limit
+    served = (p.outcome for p in recorded.table.succeeded().between("ended", hang.until, limit))
+    return any(done.node == hang.node and not _is_empty_poll(done) for done in served)
+
+
+def _verdict_on(hang: Silence, deadline: Deadline, outcome: Valid) -> Verdict:
     why = (
         f"{hang.node} answered no request in time from {hang.since / 1e9:.1f} s to "
         f"{hang.until / 1e9:.1f} s, although no fault was active"
     )
     evidence = {"node": hang.node, "from": hang.since, "to": hang.until}
-    verdict = Verdict(valid=False, why=why, evidence=evidence)
+    verdict = deadline.apply(Verdict(valid=False, why=why, evidence=evidence), outcome)
     if hang.is_proven:
         return verdict
-    why += (
-        "; to rule out a slow server and a hung client, use a --timeout of at least "
+    why = (
+        f"{verdict.why}; to rule out a slow server and a hung client, use a --timeout of at least "
         f"{MIN_TIMEOUT_S} s, and a driver program that applies it"
     )
     return replace(verdict, valid=UNKNOWN, why=why)
@@ -167,8 +183,9 @@ def _unanswered_role_queries(recorded: Recorded) -> Iterator[Silence]:
     changes = [each for event in recorded.events.of(RolesSeen) for each in event.what.changes]
     for node in dict.fromkeys(each.node for each in changes):
         own = [each for each in changes if each.node == node]
-        ends = [*(each.since for each in own[2:]), recorded.healed_at or 0]
-        for before, change, until in zip(own, own[1:], ends, strict=False):
+        ends = [*(each.since for each in own[2:]), None]
+        for before, change, end in zip(own, own[1:], ends, strict=False):
             if before.role == "replica" and change.role is None:
                 # Roles are polled, so the last reply came somewhat before the change.
-                yield Silence(node, change.since - MAX_GAP_NS, change.since, until)
+                alive_at, until = change.since - MAX_GAP_NS, end or recorded.healed_at or 0
+                yield Silence(node, alive_at, change.since, until, role_at=end)

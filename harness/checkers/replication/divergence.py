@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from harness.checkers.datatypes.expiry import RELATIVE_TTL_NOTE
+from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import Findings
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -65,7 +66,10 @@ class ReplicasMatchPrimary:
             first = next(e for e in shards if e.what.count or e.what.differences)
             if first.what.since is None:
                 return verdict
-            verdict.basis = "deadline"  # no offset shows that the replica had caught up
+            # No offset shows that the replica had caught up.
+            deadline = Deadline.for_recovery(max_recovery_of(recorded), 0)
+            outcome = deadline.outcome(first.time - (recorded.healed_at or 0))
+            verdict = deadline.apply(verdict, outcome)
             return Stalls(recorded).excuse(verdict, first.what.since, first.time)
         errors = [event.what.error for event in shards if event.what.error is not None]
         if errors:

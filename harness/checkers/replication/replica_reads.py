@@ -19,6 +19,7 @@ from collections.abc import Hashable, Iterable, Iterator, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
+from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import Findings
 from harness.checkers.health.performance import quantiles
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -320,7 +321,7 @@ class Converged:
     """Checks that all nodes return the same list for every key in the final reads.
 
     Nodes that agree have converged, however late they were read. Nodes that differ are a violation
-    only if they were read at least `bound_s` after healing.
+    only if they were read at least `bound_s` after healing, which --max-recovery extends.
     """
 
     def __init__(self, nodes: Sequence[str], bound_s: float = 30.0) -> None:
@@ -355,6 +356,7 @@ class Converged:
         read_after_s = (
             min((r.time for (_, k), r in last.items() if k in differing), default=healed) - healed
         ) / 1e9
+        deadline = Deadline.at_least(self._bound_s, max_recovery_of(recorded))
         evidence = {
             "keys": len(keys),
             "nodes": self._nodes,
@@ -362,13 +364,13 @@ class Converged:
             "missing": [list(map(str, m)) for m in missing[:20]],
             "within_s": round(took_s, 3),
             "after_faults": bool(recorded.events.faults()),
-            "bound_s": self._bound_s,
+            "bound_s": deadline.seconds,
         }
-        if differing and read_after_s < self._bound_s:
+        if differing and read_after_s < deadline.seconds:
             why = (
                 f"nodes still differed {read_after_s:.1f} s after {recorded.healing_clause}, but "
-                f"were not read again after the {self._bound_s:g} s allowed for convergence, so it "
-                "is unknown whether they converged in time"
+                f"were not read again after the {deadline.seconds:g} s allowed for convergence, so "
+                "it is unknown whether they converged in time"
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if differing:
@@ -377,7 +379,9 @@ class Converged:
                 rows = [_read_row(recorded, r) for r in reads[key]]
                 findings.report(NOT_CONVERGED, rows, key=key, after_s=took_s, reads=reads[key],
                                 moment=recorded.healing_clause)  # fmt: skip
-            return findings.verdict(evidence, f"of {format_count(len(keys), 'key')}, ")
+            return deadline.apply(
+                findings.verdict(evidence, f"of {format_count(len(keys), 'key')}, ")
+            )
         if missing or not keys:
             unanswered = f"{format_count(len(missing), 'final read')} got no reply"
             cause = unanswered if keys else "no key was read at the end of the run"

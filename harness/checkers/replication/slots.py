@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 
+from msgspec.structs import replace
+
+from harness.checkers.deadlines import SLOT_AGREEMENT_TIMEOUT_S, Deadline, max_recovery_of
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import SlotsRepaired, SlotsSeen
 from harness.history.reasons import Reason
@@ -93,7 +96,11 @@ class SlotOwnership:
             (owners,) = views
             why = f"all {len(seen.owners)} nodes agree on slot ownership: {owners}"
             return Verdict(valid=True, why=why, evidence=evidence)
-        return Verdict(valid=False, why=why, evidence={**evidence, "cause": cause})
+        verdict = Verdict(valid=False, why=why, evidence={**evidence, "cause": cause})
+        if len(views) == 1 and not (seen.unowned or seen.moving):  # the wait ended in agreement
+            return replace(verdict, basis="proof")
+        deadline = Deadline.at_least(SLOT_AGREEMENT_TIMEOUT_S, max_recovery_of(recorded))
+        return deadline.apply(verdict, deadline.outcome(seen.after_ms * 1e6))
 
 
 def _describe_repair(repair: SlotsRepaired) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from harness.checkers.deadlines import SLOT_AGREEMENT_TIMEOUT_S, Deadline, max_recovery_of
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import RoutesSeen
 from harness.history.reasons import Reason
@@ -34,7 +35,9 @@ class CorrectTopology:
                 else ""
             )
             why = f"{after}, {seen.wrong[0]}{more}"
-            return Verdict(valid=False, why=why, evidence=evidence)
+            verdict = Verdict(valid=False, why=why, evidence=evidence)
+            deadline = Deadline.at_least(SLOT_AGREEMENT_TIMEOUT_S, max_recovery_of(recorded))
+            return deadline.apply(verdict, deadline.outcome(seen.after_ms * 1e6))
         if not seen.nodes:
             return Verdict(
                 valid=UNKNOWN,

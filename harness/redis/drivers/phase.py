@@ -15,6 +15,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
+from harness.checkers.deadlines import observation_s
 from harness.errors import UsageError
 from harness.history.application_events import DriverCall, DriverCalled
 from harness.history.events import Doubt
@@ -92,11 +93,12 @@ class _Callers:
         self._healed_at = run.now()
         if await self._await_callers(PROBE_AFTER_S):
             return
-        _, error = await await_recovery(run, run.env.now(), RECOVERY_TIMEOUT_S, run.tried)
+        timeout_s = observation_s(RECOVERY_TIMEOUT_S, run.spec.max_recovery_s)
+        _, error = await await_recovery(run, run.env.now(), timeout_s, run.tried)
         if error is None and not run.nemesis.faults_to_heal():
             self.database_recovered = run.now()
         since = self.database_recovered or self._healed_at
-        await self._await_callers(RECOVERY_TIMEOUT_S - (run.now() - since) / 1e9)
+        await self._await_callers(timeout_s - (run.now() - since) / 1e9)
 
     async def _await_callers(self, timeout_s: float) -> bool:
         """Wait until all callers have recovered or are stopped. Return False after the timeout."""

@@ -14,11 +14,11 @@ from typing import Any, Final, NamedTuple
 
 import redis.exceptions as rx
 
+from harness.checkers.deadlines import SLOT_AGREEMENT_TIMEOUT_S, Deadline
 from harness.history.events import RoutesSeen
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.client.parsers import is_malformed_redirection
 from harness.redis.client.support import missing_on
-from harness.redis.probes.slot_owners import SLOT_AGREEMENT_TIMEOUT_S
 from harness.topology import SLOTS, slot_of
 
 POLL_INTERVAL_S: Final = 0.25
@@ -67,16 +67,17 @@ async def check_reported_topology(
     keys: Sequence[str],
     open_to: Callable[[str], RedisConnection],
     now: Callable[[], int],
+    max_recovery_s: float | None = None,
 ) -> RoutesSeen | None:
     """Poll the nodes until their replies are correct or a timeout expires; return any problems.
 
-    The timeout is `SLOT_AGREEMENT_TIMEOUT_S`. Returns None if the nodes are not a cluster, or do
-    not report their id and role to this user.
+    Returns None if the nodes are not a cluster, or do not report their id and role to this user.
 
     Args:
         keys: The keys of the run.
         now: Returns the current time, in ns.
     """
+    deadline = Deadline.at_least(SLOT_AGREEMENT_TIMEOUT_S, max_recovery_s)
     began, sample = now(), keys[:: len(keys) // MAX_SAMPLED_KEYS + 1]
     # The (primaries, problems) of each poll in the second half of the timeout.
     late_polls: list[tuple[list[str], set[str]]] = []
@@ -98,11 +99,11 @@ async def check_reported_topology(
         silent = [node for node, report in responses.items() if report is None]
         problems = list(_topology_problems(reports, all_replied=not silent))
         elapsed = now() - began
-        if not silent and elapsed > SLOT_AGREEMENT_TIMEOUT_S * 1e9 / 2:
+        if not silent and elapsed > deadline.ns / 2:
             late_polls.append(
                 ([node for node, report in reports.items() if report.is_primary], set(problems))
             )
-        if not (problems or silent) or elapsed > SLOT_AGREEMENT_TIMEOUT_S * 1e9:
+        if not (problems or silent) or elapsed > deadline.ns:
             return RoutesSeen(
                 nodes=list(reports), silent=silent, wrong=problems[:MAX_REPORTED_PROBLEMS],
                 count=len(problems), after_ms=elapsed // 1_000_000,

@@ -27,6 +27,7 @@ import msgspec
 import redis.exceptions as rx
 from msgspec.structs import replace
 
+from harness.checkers.deadlines import Deadline
 from harness.history.events import Difference, ReplicasCompared
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.client.support import NotSent
@@ -169,6 +170,7 @@ async def compare(
     *,
     gone: Container[str] = (),
     scope: Scope | None = None,
+    max_recovery_s: float | None = None,
 ) -> ReplicasCompared:
     """Compare the keys on a shard's primary with those on its replicas.
 
@@ -187,7 +189,8 @@ async def compare(
         replicas = [name for name in nodes if name != primary]
         if not replicas:
             return ReplicasCompared(keys=len(keys), primary=primary, gone=absent)
-        await _wait_for_catch_up(nodes[primary], [nodes[name] for name in replicas], now_s)
+        limit = Deadline.at_least(CATCH_UP_TIMEOUT_S, max_recovery_s)
+        await _wait_for_catch_up(nodes[primary], [nodes[name] for name in replicas], now_s, limit)
         scope = scope or Scope()
         scope.versions.update([await node.version() for node in nodes.values()])
         compared = await _compare_until_stable(nodes, primary, keys, scope)
@@ -202,7 +205,7 @@ async def compare(
 
 
 async def _wait_for_catch_up(
-    primary: NodeReader, replicas: Sequence[NodeReader], now_s: Callable[[], float]
+    primary: NodeReader, replicas: Sequence[NodeReader], now_s: Callable[[], float], limit: Deadline
 ) -> None:
     """Wait until every replica has reached the primary's current offset.
 
@@ -212,7 +215,7 @@ async def _wait_for_catch_up(
     role, _, target_offset = await primary.replication_position()
     if role != "primary":
         raise CannotCompare(f"{primary.name} is no longer the primary")
-    deadline = now_s() + CATCH_UP_TIMEOUT_S
+    deadline = now_s() + limit.seconds
     for replica in replicas:
         while True:
             # Query again: a primary gets a new replication ID when its first replica reconnects.
@@ -227,10 +230,11 @@ async def _wait_for_catch_up(
             if now_s() > deadline:
                 where = f"is at offset {offset}" if offset >= 0 else "is not connected"
                 where += "" if follows else " under a different replication ID"
-                raise CannotCompare(
+                why = (
                     f"{replica.name} did not catch up with {primary.name} (replication offset "
-                    f"{target_offset}) within {CATCH_UP_TIMEOUT_S:g} s: it {where}"
+                    f"{target_offset}) within {limit.seconds:g} s: it {where}"
                 )
+                raise CannotCompare(limit.explain(why))
             await asyncio.sleep(POLL_S)
 
 

@@ -7,13 +7,12 @@ import hashlib
 from abc import abstractmethod
 from collections.abc import Callable, Sequence
 
+from harness.checkers.deadlines import SLOT_AGREEMENT_TIMEOUT_S, Deadline
 from harness.db import MovesSlots
 from harness.errors import EnvironmentFailed
 from harness.history.events import SlotsSeen
 from harness.topology import SLOTS
 
-# How long the nodes may take to agree on the slot owners after the faults are healed.
-SLOT_AGREEMENT_TIMEOUT_S = 30.0
 HARNESS_MIGRATION_TIMEOUT_S = 90.0  # generous, because the machine may be busy
 POLL_INTERVAL_S = 0.2
 # the limit on the reported slot owners of all nodes together, so they fit in a history line
@@ -33,17 +32,22 @@ class HarnessDrivenMigration(MovesSlots):
 
 
 async def wait_for_slot_agreement(
-    target: MovesSlots, nodes: Sequence[str], used: Sequence[int], now: Callable[[], int]
+    target: MovesSlots,
+    nodes: Sequence[str],
+    used: Sequence[int],
+    now: Callable[[], int],
+    max_recovery_s: float | None = None,
 ) -> SlotsSeen:
     """Return each node's view of slot ownership, once all agree and no slot is migrating.
 
-    Gives up after `SLOT_AGREEMENT_TIMEOUT_S`. Migrations that the harness performs get
+    Gives up at the deadline for agreement. Migrations that the harness performs get
     `HARNESS_MIGRATION_TIMEOUT_S`, and the agreement timeout starts after the last of them.
 
     Args:
         used: The slots of the run's keys.
         now: Returns the current time, in ns.
     """
+    deadline = Deadline.at_least(SLOT_AGREEMENT_TIMEOUT_S, max_recovery_s)
     began = last_harness_migration = now()
     primaries: dict[str, str] = {}  # by shard
     changes = 0
@@ -67,7 +71,7 @@ async def wait_for_slot_agreement(
         timed_out = (
             after_ms > HARNESS_MIGRATION_TIMEOUT_S * 1000
             if harness_migrations
-            else now() - last_harness_migration > SLOT_AGREEMENT_TIMEOUT_S * 1e9
+            else now() - last_harness_migration > deadline.ns
         )
         if (agreed and not moving and not unowned) or timed_out:
             target.topology()  # refreshes the topology by which clients are routed

@@ -9,7 +9,8 @@ from functools import partial
 from msgspec import Struct
 from msgspec.structs import replace
 
-from harness.checkers.durability.commits import DurableCommits, convergence_deadline
+from harness.checkers.deadlines import convergence_deadline
+from harness.checkers.durability.commits import DurableCommits
 from harness.environments.protocol import CanReplay
 from harness.formats.run_history import read_run_history
 from harness.generators import (
@@ -145,7 +146,9 @@ async def run_final_reads(run: RunContext) -> None:
     run.begin("read-again", "reading all data again for the final check")
     run.note(FinalBegan())
     run.clients.begin_final_reads()
-    limit = seconds(max(FINAL_READS_TIMEOUT_S, run.spec.time_limit_s))
+    # A workload may wait for its nodes to converge before it reads the rest.
+    waiting_s = run.spec.max_recovery_s or 0
+    limit = seconds(max(FINAL_READS_TIMEOUT_S, run.spec.time_limit_s) + waiting_s)
     if run.faults and run.parts.system.is_consensus_group:
         excluded = [node for node, each in run.parts.system.damaged.items() if each.is_excluded]
         states = [await run.env.state(node) for node in run.env.nodes if node not in excluded]

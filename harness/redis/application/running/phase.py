@@ -17,13 +17,14 @@ import contextlib
 from collections.abc import AsyncIterator
 from typing import Final
 
+from harness.checkers.deadlines import observation_s
 from harness.environments.docker.services import ApplicationServices
 from harness.environments.protocol import ServesApplications, TrafficCounts
 from harness.environments.real import RealTimeEnvironment
 from harness.history.application_events import ApplicationEnded
 from harness.history.events import Doubt
 from harness.nemesis.schedule import schedule_faults
-from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SECOND_NS
+from harness.redis.application.checking.symptoms.recovery import CATCH_UP_NS, SECOND_NS
 from harness.redis.application.running.background import inject, report_progress, wait
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.traffic import recorded
@@ -31,10 +32,11 @@ from harness.redis.application.running.variables import variables
 from harness.running.context import RunContext
 from harness.running.execution.endpoint import update_endpoint
 from harness.running.healing import heal_once
+from harness.spec import Spec
+from harness.violations.checks import CHECKS
 
 POLL_S: Final = 0.05  # The polling interval while waiting for the application's first write.
-# A client may first wait for the timeout of a blocking pop, and then sleep before it retries.
-OBSERVATION_S: Final = 2 * MAX_GRACE_NS / SECOND_NS
+OBSERVATION_S: Final = CATCH_UP_NS / SECOND_NS
 IDLE_COMMAND: Final = "sleep infinity"  # the program, if services are the whole application
 CONNECT_ADVICE: Final = "it connects to the address in the REDIS_URL environment variable"
 SERVICE_ADVICE: Final = (
@@ -103,6 +105,11 @@ def no_writes_reason(heard: TrafficCounts, advice: str = CONNECT_ADVICE) -> str:
     if heard.commands:
         return f"the application sent {heard.commands} commands, but none of them was a write"
     return f"the application sent no commands to the database; make sure that {advice}"
+
+
+def _client_checks_decide(spec: Spec) -> bool:
+    gated = (CHECKS[name] for name in spec.gate if name in CHECKS)
+    return spec.application_must_pass or any(check.role == "application" for check in gated)
 
 
 class _ApplicationRun:
@@ -179,7 +186,7 @@ class _ApplicationRun:
             return
         loop, spec = asyncio.get_running_loop(), self._run.spec
         faults = schedule_faults(self._run.parts.plan.faults)
-        if not spec.application_must_pass or spec.repeat_s is None:
+        if not _client_checks_decide(spec) or spec.repeat_s is None:
             until.reschedule(loop.time() + limit_s)
             await inject(self._run, faults, self._finished)
             return
@@ -198,7 +205,8 @@ class _ApplicationRun:
     async def _observe(self) -> None:
         """Heal the faults, wait for the database, and give the application time to recover."""
         await heal_once(self._run)
-        seconds = OBSERVATION_S + (self._run.spec.dns_ttl_s or 0)
+        spec = self._run.spec
+        seconds = observation_s(OBSERVATION_S, spec.max_recovery_s) + (spec.dns_ttl_s or 0)
         self._run.begin("apply", f"observing the application for {seconds:g} s without faults")
         await wait(seconds, self._finished)
 

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Hashable, Mapping
 from typing import Final
 
-from harness.checkers.health.recovery import recovery_limit_s
+from harness.checkers.deadlines import Deadline
 from harness.formats.run_history import read_run_history
 from harness.generators import seconds
+from harness.history.keyed_values import key_of
 from harness.history.observations import RECOVERY, BlindSpot, Service, ServiceExamined
 from harness.history.operations import Op, is_client_error
 from harness.running.context import RunContext
+from harness.running.execution.examination.refusals import Refusals
 from harness.running.execution.interpreter import crashed_completion
 from harness.running.execution.worker import Worker
 from harness.running.healing import exclude_stopped_nodes
@@ -58,19 +60,36 @@ class Examiner:
         self.has_numbered_keys = run.workload.any_key and all(
             is_list(value, 2) and type(value[0]) is int for value in values
         )
-        limit_s = recovery_limit_s(run.spec.max_recovery_s, run.target.features.relinks_ms)
-        self._deadline = (self.recorded.healed_at or 0) + seconds(limit_s)
+        self._refusals = Refusals(self.recorded, self._key_of, run.workload.reads)
+        self._limit = Deadline.for_recovery(run.spec.max_recovery_s, run.target.features.relinks_ms)
         self._since = run.now()
+
+    def _key_of(self, op: Op) -> Hashable:
+        return key_of(op) if self.has_numbered_keys else tuple(self._run.workload.keys_of(op))
+
+    def is_foreign_key(self, op: Op, done: Op) -> bool:
+        """Return whether a node refused an operation because other nodes own its key."""
+        return all_nodes_serve(self._run) and self._refusals.excuses(op, done)
+
+    async def invoke_at_owner(self, op: Op, node: str | None) -> Op:
+        """Like `invoke`, but try the other nodes if the key is foreign to `node`."""
+        for each in dict.fromkeys([node, *self._run.target.current_members]):
+            done = await self.invoke(op, each)
+            if not self.is_foreign_key(op, done):
+                break
+        return done
 
     async def rounds(self, *, brief: bool = False) -> AsyncIterator[None]:
         """Yield once for each round of attempts. The last round begins after the deadline.
 
         Args:
-            brief: Wait only for `MIN_WAIT_S`, because a failure would prove nothing.
+            brief: By default, wait only for `MIN_WAIT_S`, because a failure would prove nothing.
         """
         now, pause_s = self._run.now, FIRST_PAUSE_S
         self._since = now()
-        deadline = max(0 if brief else self._deadline, self._since + seconds(MIN_WAIT_S))
+        deadline = self._since + seconds(MIN_WAIT_S)
+        if self._limit.is_explicit or not brief:
+            deadline = max(deadline, (self.recorded.healed_at or 0) + self._limit.ns)
         while now() < deadline:
             yield
             await asyncio.sleep(max(0.001, min(pause_s, (deadline - now()) / 1e9)))

@@ -3,7 +3,7 @@
 Each node is held to what it promises. If every node serves clients, the reads enter the history,
 where the workload's checks apply the claimed consistency model. A follower only has to converge,
 so its reads stay out of the history. Followers may also refuse reads, if all of them do so and none
-served any in the run.
+served any in the run. A node of a sharded store may refuse the keys that other nodes serve.
 """
 
 from __future__ import annotations
@@ -90,14 +90,23 @@ def _final_reads(run: RunContext, examiner: Examiner) -> list[Op]:
 
 @dataclass
 class _Read:
-    """A final read, with the state that each node last returned for it."""
+    """A final read, with the state that each node last returned for it.
+
+    Attributes:
+        refusals: The errors of the nodes that do not own the key.
+    """
 
     op: Op
     states: dict[str, Any] = field(default_factory=dict)
+    refusals: dict[str, str] = field(default_factory=dict)
+
+    def owners_among(self, nodes: Sequence[str]) -> list[str]:
+        return [node for node in nodes if node not in self.refusals]
 
     def agrees_at(self, nodes: Sequence[str]) -> bool:
-        states = [self.states[node] for node in nodes if node in self.states]
-        return len(states) == len(nodes) and all(each == states[0] for each in states)
+        owners = self.owners_among(nodes)
+        states = [self.states[node] for node in owners if node in self.states]
+        return 0 < len(states) == len(owners) and all(each == states[0] for each in states)
 
 
 class _ShardReader:
@@ -139,9 +148,18 @@ class _ShardReader:
             elif pending:
                 what = f"{node} could not be compared, although followers serve reads: {error}"
                 self._run.note(BlindSpot(observation=REPLICAS, what=what, where=node))
+        if orphan := next((each for each in pending if not each.owners_among(self._nodes)), None):
+            error = orphan.refusals[self._nodes[0]]
+            problems[self._shard.name] = f"no node served key {self._name(orphan)}: {error}"
         self._examiner.conclude("reads", problems)
-        if compares and self._nodes[1:]:
+        if compares and self._replicated_keys():
             self._run.note(replace(self._comparison(pending), since=since))
+
+    def _replicated_keys(self) -> int:
+        return sum(len(each.owners_among(self._nodes)) > 1 for each in self._reads)
+
+    def _name(self, read: _Read) -> str:
+        return str(key_of(read.op) if self._examiner.has_numbered_keys else read.op.f)
 
     async def _read_everywhere(self, reads: Sequence[_Read]) -> None:
         """Perform one round. An election may have replaced the leader since the previous round."""
@@ -167,10 +185,14 @@ class _ShardReader:
         by_index = self._examiner.recorded.by_index
         return [each for each in self._reads if by_index[each.op.index].type != "ok"]
 
+    def _new_process(self) -> int:
+        process = self._run.next_process
+        self._run.next_process += self._run.spec.concurrency
+        return process
+
     async def _read_at(self, node: str, reads: Sequence[_Read]) -> None:
         """Read at one node as a new process, and stop at its first error."""
-        run, process = self._run, self._run.next_process
-        run.next_process += run.spec.concurrency
+        run, process = self._run, self._new_process()
         for read in reads:
             op = replace(read.op, index=run.recorder.index, time=run.now(), process=process)
             if self._is_recorded:
@@ -180,8 +202,14 @@ class _ShardReader:
             done = await self._examiner.invoke(op, node)
             if self._is_recorded:
                 run.recorder(replace(done, index=run.recorder.index, time=run.now()))
+            error = done.error or f"the outcome was {done.type}"
+            if node not in read.states and self._examiner.is_foreign_key(op, done):
+                read.refusals[node] = error
+                process = self._new_process()  # the outcome may be `info`, which ends a process
+                continue
+            read.refusals.pop(node, None)
             if done.type != "ok":
-                self._errors[node] = done.error or f"the outcome was {done.type}"
+                self._errors[node] = error
                 return
             if op.node is not None and done.node != node:
                 self._errors[node] = f"it redirected the read to {done.node}"
@@ -204,7 +232,7 @@ class _ShardReader:
         *replicas, reference = self._nodes
         return ReplicasCompared(
             keys=len(self._reads),
-            held=len(self._reads),
+            held=self._replicated_keys(),
             primary=reference,
             replicas=replicas,
             looks=self._rounds,
@@ -216,13 +244,12 @@ class _ShardReader:
 
     def _differences(self, read: _Read, nodes: Sequence[str]) -> list[Difference]:
         """Compare each node with the leader or, without one, with the most common state."""
-        states = read.states
+        states, nodes = read.states, read.owners_among(nodes)
         votes = {a: sum(states[a] == states[b] for b in nodes) for a in nodes}
         reference = max(nodes, key=lambda node: (node == self._primary, votes[node]), default="")
-        key = key_of(read.op) if self._examiner.has_numbered_keys else read.op.f
         return [
             Difference(
-                key=str(key),
+                key=self._name(read),
                 primary=reference,
                 node=node,
                 at_primary=_excerpt(states[reference], states[node]),

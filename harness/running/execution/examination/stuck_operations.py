@@ -16,9 +16,10 @@ from msgspec.structs import replace
 from harness.checkers.coverage import error_pattern
 from harness.checkers.health.hangs import TIMEOUT
 from harness.history.keyed_values import key_of
-from harness.history.operations import Op, Pair, is_client_error
+from harness.history.operations import Op, Pair
 from harness.running.context import RunContext
 from harness.running.execution.examination.examiner import Examiner, all_nodes_serve
+from harness.running.execution.examination.refusals import is_reply
 
 MIN_FAILURES: Final = 5  # a rarer error may be ordinary, although no success followed it
 # Without concurrent operations, these kinds have no reason to fail, so none of their errors is
@@ -52,8 +53,8 @@ async def retry_stuck_operations(run: RunContext, examiner: Examiner) -> dict[st
     async for _ in examiner.rounds():
         for route, last in list(stuck.items()):
             op = replace(last, type="invoke", time=run.now(), node=None, error=None)
-            done = await examiner.invoke(op, route.node)
-            if _is_still_failing(done, last):
+            done = await examiner.invoke_at_owner(op, route.node)
+            if _is_still_failing(done, last) or examiner.is_foreign_key(op, done):
                 node = done.node or "the database"
                 what = f"{node} still failed each {route.f} on key {route.key}: {done.error}"
                 problems = {node: what}
@@ -66,9 +67,7 @@ async def retry_stuck_operations(run: RunContext, examiner: Examiner) -> dict[st
 
 def _is_still_failing(done: Op, last: Op) -> bool:
     """Return False after a success, or after another reply, such as the refusal of a duplicate."""
-    error = done.error or ""
-    is_reply = done.node is not None and not TIMEOUT.search(error) and not is_client_error(error)
-    return done.type != "ok" and (not is_reply or _Failure.of(done) == _Failure.of(last))
+    return done.type != "ok" and (not is_reply(done) or _Failure.of(done) == _Failure.of(last))
 
 
 def _last_failures(pairs: Sequence[Pair], *, by_node: bool) -> dict[_Route, Op]:

@@ -27,6 +27,7 @@ from harness.running.execution.examination.stuck_operations import retry_stuck_o
 from harness.topology import SLOTS, Shard
 
 MAX_KEYS_TRIED: Final = 4 * SLOTS  # in the search for a key that a given shard serves
+KEYS_TRIED_PER_NODE: Final = 16  # times the number of nodes, in the search for a node's own key
 
 
 async def examine_writes(run: RunContext) -> None:
@@ -113,13 +114,37 @@ class _Writer:
         """Try each kind of write. Return the first error, or None if one kind succeeded."""
         error = None
         for example in self._examples.values():
-            if (op := self._on_unused_key(example, shard)) is None:
+            if (attempt := await self._write_own_key(example, shard, node)) is None:
                 continue  # the workload has no keys in this shard
-            done = await self._examiner.invoke(op, node)
+            op, done = attempt
             if done.type == "ok" and _wrote(self._run, done):
                 return await self._follow_up(op, node)
+            is_foreign = self._examiner.is_foreign_key(op, done)
+            if is_foreign and (await self._examiner.invoke_at_owner(op, node)).type == "ok":
+                self._require_recent_write(done)
+                return None
             error = error or done.error or f"{op.f} had no confirmed effect"
         return error
+
+    async def _write_own_key(
+        self, example: Op, shard: Shard, node: str | None
+    ) -> tuple[Op, Op] | None:
+        """Write to unused keys until one belongs to the node. Return the last write and result."""
+        for _ in range(KEYS_TRIED_PER_NODE * len(shard.nodes)):
+            if (op := self._on_unused_key(example, shard)) is None:
+                return None
+            done = await self._examiner.invoke(op, node)
+            if not self._examiner.is_foreign_key(op, done):
+                break
+        return op and (op, done)
+
+    def _require_recent_write(self, refusal: Op) -> None:
+        """Rely on the clients' writes for a node that owns no unused key, as with key ranges."""
+        recorded, node = self._examiner.recorded, refusal.node
+        recent = recorded.table.between("began", last_fault_end(recorded) or 0).succeeded()
+        if not any(p.outcome.node == node and p.invoke.f in self._examples for p in recent):
+            what = f"writes at {node} were not tested, as it refused all new keys: {refusal.error}"
+            self._examiner.note_blind_spot(node or "", what)
 
     async def _follow_up(self, write: Op, node: str | None) -> str | None:
         op = self._run.workload.follow_up(write) if self._examiner.has_numbered_keys else None

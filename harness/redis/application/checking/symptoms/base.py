@@ -7,14 +7,18 @@ from collections.abc import Iterable
 from typing import Any, ClassVar, Final
 
 import msgspec
+from msgspec.structs import replace
 
+from harness.checkers.deadlines import Deadline
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.client_activity import ClientActivity
 from harness.history.observations import CLIENT_ACTIVITY, OPERATIONS, BlindSpot
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.session_continuity import SESSIONS
 from harness.redis.application.checking.symptoms.recovery import MIN_GRACE_NS, Recovery
+from harness.verdicts import Basis
 
 GUIDE: Final = "docs/reference/client-failures.md"
 MAX_STORED_SYMPTOMS: Final = 20
@@ -26,10 +30,13 @@ class Symptom(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         sentence: The description, which begins with the symptom.
-        proven: Whether the finding fails the application. Otherwise it is a warning.
+        proven: Whether the finding fails the application, on whichever `basis`.
         since_s: When the symptom began.
         lasted_s: How long it lasted while the database was working.
-        allowed_s: How long it may last without being a proof.
+        allowed_s: How long it may last without failing the application.
+        basis: What the finding rests on.
+        undecided: The run ended before the symptom did, and before its deadline. A finding that is
+            neither `proven` nor undecided is a warning.
     """
 
     sentence: str
@@ -37,6 +44,12 @@ class Symptom(msgspec.Struct, frozen=True, kw_only=True):
     since_s: float
     lasted_s: float
     allowed_s: float = MIN_GRACE_NS / 1e9
+    basis: Basis = "heuristic"
+    undecided: bool = False
+
+    @property
+    def severity(self) -> tuple[bool, bool, float]:
+        return self.proven, self.undecided, self.lasted_s
 
 
 def symptom(
@@ -46,6 +59,7 @@ def symptom(
     *,
     proven: bool,
     allowed_ns: int = MIN_GRACE_NS,
+    basis: Basis = "heuristic",
 ) -> Symptom:
     return Symptom(
         sentence=sentence,
@@ -53,6 +67,25 @@ def symptom(
         since_s=since_ns / 1e9,
         lasted_s=lasted_ns / 1e9,
         allowed_s=allowed_ns / 1e9,
+        basis=basis,
+    )
+
+
+def with_deadline(
+    found: Symptom, recovery: Recovery, *, has_ended: bool, idle_ns: int = 0
+) -> Symptom:
+    """Apply --max-recovery to a finding that fails by its duration, of which `idle_ns` is free."""
+    if not found.proven:
+        return found
+    deadline = Deadline.at_least(found.allowed_s, recovery.max_recovery_s)
+    outcome = deadline.outcome(found.lasted_s * 1e9 - idle_ns, has_ended=has_ended)
+    return replace(
+        found,
+        sentence=deadline.explain(found.sentence, outcome),
+        proven=outcome is False,
+        undecided=outcome == UNKNOWN,
+        allowed_s=deadline.seconds,
+        basis="deadline",
     )
 
 
@@ -110,10 +143,10 @@ class ClientCheck(ABC):
             verdict.why = "some of the application's traffic was not recorded or not understood"
             return verdict
         recovery = Recovery(recorded, activity)
-        found = sorted(self.symptoms(activity, recovery), key=lambda s: (not s.proven, -s.lasted_s))
+        found = sorted(self.symptoms(activity, recovery), key=lambda s: s.severity, reverse=True)
         proven = list(dict.fromkeys(each.sentence for each in found if each.proven))
         possible = list(dict.fromkeys(f"possible: {s.sentence}" for s in found if not s.proven))
-        verdict.valid = not proven
+        verdict.valid, verdict.basis = not proven, found[0].basis if found else None
         verdict.evidence = {
             "guide": f"{GUIDE}#{self.section}",
             "symptoms": msgspec.to_builtins(found[:MAX_STORED_SYMPTOMS]),
@@ -123,6 +156,9 @@ class ClientCheck(ABC):
             verdict.why = proven[0] + (f" (and {len(proven) - 1} more)" if proven[1:] else "")
         elif possible:
             verdict.why, verdict.evidence["possible"] = possible[0], possible[:MAX_WARNINGS]
+            if found[0].undecided:
+                verdict.valid, verdict.reasons = UNKNOWN, (Reason.INSUFFICIENT_EVIDENCE,)
+                verdict.why = f"{found[0].sentence}; run the application for longer"
         else:
             verdict.why = self.without_symptoms(activity, recovery)
         return _excuse_stalls(verdict, found, recovery, Stalls(recorded))
@@ -131,7 +167,7 @@ class ClientCheck(ABC):
 def _excuse_stalls(
     verdict: Verdict, found: Iterable[Symptom], recovery: Recovery, stalls: Stalls
 ) -> Verdict:
-    """Make a failure unknown if an overloaded machine can explain each of its proofs."""
+    """Make a failure unknown if an overloaded machine can explain each of its findings."""
     excused = (
         stalls.excuse(
             verdict,

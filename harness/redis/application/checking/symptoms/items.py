@@ -24,6 +24,7 @@ from harness.redis.application.checking.symptoms.recovery import (
     Fault,
     Recovery,
 )
+from harness.verdicts import Basis
 
 EXIT_NS: Final = 250_000_000  # a later reply may have been cut off by the application's exit
 _EXPLANATIONS: Final = {
@@ -74,7 +75,8 @@ class LostItems(_ItemCheck):
                 f"{format_count(len(found), 'item')} of {key} {harm}: "
                 f"{_EXPLANATIONS[fate]} ({where}, around the {fault.name} fault)"
             )
-            yield symptom(sentence, first.until, 0, proven=proven, allowed_ns=0)
+            basis: Basis = "proof" if proven else "heuristic"
+            yield symptom(sentence, first.until, 0, proven=proven, allowed_ns=0, basis=basis)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         return "no item was lost between a queue and its consumers in a fault"

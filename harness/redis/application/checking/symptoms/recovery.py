@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
+from harness.checkers.deadlines import max_recovery_of
 from harness.history import client_activity
 from harness.history.application_events import ApplicationEnded
 from harness.history.client_activity import ClientActivity
@@ -20,6 +21,8 @@ SECOND_NS: Final = 1_000_000_000
 MIN_GRACE_NS: Final = client_activity.MIN_GRACE_NS
 # A retry loop commonly sleeps for 5 s, which a slow machine prolongs a little.
 MAX_GRACE_NS: Final = 5_250_000_000
+# A client may first wait for the timeout of a blocking pop, and then sleep before it retries.
+CATCH_UP_NS: Final = 2 * MAX_GRACE_NS
 # A client that retried for this long has survived the fault, and may then have finished on purpose.
 SURVIVED_NS: Final = SECOND_NS // 2
 # How long after the end of a fault a connection may still break because of that fault.
@@ -63,10 +66,12 @@ class Recovery:
         dns_ttl_s: How long a client may cache the endpoint's address; None without a host name.
         cached: The intervals in which a cached address may lead to a former primary. They are
             excluded from `working`.
+        max_recovery_s: The value of --max-recovery, if the user passed it.
     """
 
     def __init__(self, recorded: Recorded, activity: ClientActivity) -> None:
         events = recorded.events
+        self.max_recovery_s = max_recovery_of(recorded)
         self.until = max([activity.until, *(event.time for event in events.of(ApplicationEnded))])
         self._changes = [change for event in events.of(Primaries) for change in event.what.changes]
         self._roles = [role for event in events.of(RolesSeen) for role in event.what.changes]
@@ -183,11 +188,13 @@ class Recovery:
             elif any(fault.since <= each.time <= fault.healed for each in self.promotions):
                 yield fault.since, fault.healed + AFTERMATH_NS  # two nodes accepted writes
 
+    def has_resumed(self, resumed: int | None) -> bool:
+        """Return whether a client resumed its work, and did not merely clean up before its exit."""
+        return resumed is not None and resumed <= self.until - SHUTDOWN_NS
+
     def has_caught_up(self, since: int, resumed: int | None) -> bool:
         """Return whether a client resumed its work after a delay that a long backoff explains."""
-        if resumed is None or resumed > self.until - SHUTDOWN_NS:
-            return False
-        return self.working_ns(since, resumed) < 2 * MAX_GRACE_NS
+        return self.has_resumed(resumed) and self.working_ns(since, resumed or 0) < CATCH_UP_NS
 
     def is_overdue(self, interrupted: int, until: int, comeback: int) -> bool:
         """Return whether a client that was interrupted should have tried again by `until`.

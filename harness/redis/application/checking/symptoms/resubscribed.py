@@ -11,9 +11,9 @@ from typing import Any, Final
 
 from harness.history.client_activity import ClientActivity, SubscriptionGap
 from harness.history.sentences import format_count
-from harness.redis.application.checking.symptoms.base import Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.base import Symptom, secs, symptom, with_deadline
 from harness.redis.application.checking.symptoms.items import LedgerCheck
-from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, Recovery
+from harness.redis.application.checking.symptoms.recovery import CATCH_UP_NS, MAX_GRACE_NS, Recovery
 
 _NOUNS: Final = {"SUBSCRIBE": "channel", "PSUBSCRIBE": "pattern", "SSUBSCRIBE": "sharded channel"}
 MIN_MISSED: Final = 2
@@ -83,4 +83,7 @@ def _symptom_of(gap: SubscriptionGap, recovery: Recovery, comeback: int) -> Symp
         sentence = (
             f"{subject} stayed lost for {secs(lasted)} after the database was back{missed}: {how}"
         )
-    return symptom(sentence, gap.since, lasted, proven=proven, allowed_ns=grace)
+    has_ended = recovery.has_resumed(gap.renewed)
+    allowed = CATCH_UP_NS if has_ended and lasted >= CATCH_UP_NS else grace
+    found = symptom(sentence, gap.since, lasted, proven=proven, allowed_ns=allowed)
+    return with_deadline(found, recovery, has_ended=has_ended)

@@ -12,7 +12,13 @@ from collections.abc import Iterator
 from typing import Final
 
 from harness.history.client_activity import ClientActivity, Span
-from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.base import (
+    ClientCheck,
+    Symptom,
+    secs,
+    symptom,
+    with_deadline,
+)
 from harness.redis.application.checking.symptoms.recovery import (
     MIN_GRACE_NS,
     Promotion,
@@ -41,7 +47,9 @@ class StalePrimary(ClientCheck):
                 sentence += ", but it uses no topology discovery that would have reported it"
             # A client that was idle may need its first write to learn of the promotion.
             proven = activity.discovers and lasted - first >= MIN_GRACE_NS
-            yield symptom(sentence, promotion.time, lasted, proven=proven)
+            found = symptom(sentence, promotion.time, lasted, proven=proven)
+            has_ended = _has_switched(promotion, promotion.time + lasted, activity, recovery)
+            yield with_deadline(found, recovery, has_ended=has_ended, idle_ns=first)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         if not recovery.promotions:
@@ -50,6 +58,18 @@ class StalePrimary(ClientCheck):
         if longest:
             return f"writes to an old primary ended within {secs(longest)} of each promotion"
         return "no old primary accepted a write after a promotion"
+
+
+def _has_switched(
+    promotion: Promotion, last_stale: int, activity: ClientActivity, recovery: Recovery
+) -> bool:
+    """Return whether the client wrote to a later primary after its last stale write."""
+    successors = {promotion.new}
+    for each in recovery.promotions:
+        if each.time > promotion.time and each.old in successors:
+            successors.add(each.new)
+    ends = (end for node in successors for _, end in activity.writes.get(node, ()))
+    return recovery.has_resumed(last_stale) and max(ends, default=0) > last_stale
 
 
 def _stale_writes(promotion: Promotion, activity: ClientActivity, recovery: Recovery) -> Span:

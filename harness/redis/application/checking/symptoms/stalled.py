@@ -1,7 +1,7 @@
 """The check `stalled`: after a fault, due items wait in a queue while no client receives any.
 
-The ledger of items measures the harm. A consumer that has finished leaves waiting items too, so the
-proof also requires that a fault interrupted the consumer, or that the consumer is still blocked.
+The ledger of items measures the harm. A consumer that has finished leaves waiting items too, so a
+failure also requires that a fault interrupted the consumer, or that the consumer is still blocked.
 """
 
 from __future__ import annotations
@@ -11,9 +11,10 @@ from typing import Any, Final
 
 from harness.history.client_activity import ClientActivity, QueueActivity
 from harness.history.sentences import format_count, join_with_and
-from harness.redis.application.checking.symptoms.base import Symptom, secs, symptom
+from harness.redis.application.checking.symptoms.base import Symptom, secs, symptom, with_deadline
 from harness.redis.application.checking.symptoms.items import LedgerCheck
 from harness.redis.application.checking.symptoms.recovery import (
+    CATCH_UP_NS,
     MAX_GRACE_NS,
     MIN_GRACE_NS,
     SECOND_NS,
@@ -70,18 +71,23 @@ def _stall(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
     harm = f"work waited for {secs(waited)} after the database was back ({items})"
     stall = f"the consumer of {queue.key} stalled: {harm}"
     is_harmful = queue.waiting >= MIN_WAITING and not recovery.has_caught_up(since, queue.resumed)
+    has_ended = recovery.has_resumed(queue.resumed)
     # A client cannot tell that a pop hangs before the pop's own timeout has passed.
     noticeable = max(since, queue.hung_since + queue.timeout)
     if recovery.calm_ns(noticeable, min(until, queue.hung_until or 0)) >= MAX_GRACE_NS:
         sentence = f"{stall}; {queue.command} has hung since {secs(queue.hung_since)}"
         proven = is_harmful or bool(queue.left)
-        return symptom(sentence, since, waited, proven=proven, allowed_ns=MAX_GRACE_NS)
+        allowed = CATCH_UP_NS if has_ended else MAX_GRACE_NS
+        found = symptom(sentence, since, waited, proven=proven, allowed_ns=allowed)
+        return with_deadline(found, recovery, has_ended=has_ended)
     if waited < 2 * queue.pause:
         return None
     end = "never again" if queue.resumed is None else f"again only at {secs(queue.resumed)}"
     cause = f"{queue.command} worked until the {fault.name} fault at {secs(fault.since)} and {end}"
     if is_harmful and _is_overdue(queue, recovery, fault, until):
-        return symptom(f"{stall}; {cause}", since, waited, proven=True)
+        allowed = CATCH_UP_NS if has_ended else MIN_GRACE_NS
+        found = symptom(f"{stall}; {cause}", since, waited, proven=True, allowed_ns=allowed)
+        return with_deadline(found, recovery, has_ended=has_ended)
     sentence = f"the consumer of {queue.key} finished, slept or stalled: {harm}; {cause}"
     return symptom(sentence, since, waited, proven=False)
 

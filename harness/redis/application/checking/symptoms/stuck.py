@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import Final
 
 from harness.checkers.verdict import UNKNOWN, Verdict
@@ -25,6 +26,7 @@ from harness.redis.application.checking.symptoms.base import (
     activity_of,
     secs,
     symptom,
+    with_deadline,
 )
 from harness.redis.application.checking.symptoms.recovery import (
     MAX_GRACE_NS,
@@ -94,10 +96,10 @@ class StuckOnError(ClientCheck):
             else:
                 found = _repeated_error(streak, recovery, discovers=activity.discovers)
             if found is not None:
+                has_ended = _has_ended(streak, recovery, activity.last_success)
+                found = with_deadline(found, recovery, has_ended=has_ended)
                 other = worst.get((streak.code, streak.node), found)
-                worst[streak.code, streak.node] = max(
-                    found, other, key=lambda each: (each.proven, each.lasted_s)
-                )
+                worst[streak.code, streak.node] = max(found, other, key=lambda each: each.severity)
         yield from worst.values()
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
@@ -119,6 +121,15 @@ def _failing_ns(streak: ErrorStreak, recovery: Recovery) -> int:
 
 def _is_ongoing(streak: ErrorStreak, recovery: Recovery) -> bool:
     return streak.ended is None and streak.times[-1] >= recovery.until - 2 * SECOND_NS
+
+
+def _has_ended(streak: ErrorStreak, recovery: Recovery, last_success: int) -> bool:
+    """Return whether the command succeeded again, or the client left the failing connection."""
+    if streak.ended is not None or streak.opened is None:
+        return streak.ended is not None
+    # A pool may still hold the connection, and use it only now and then.
+    last, pause = streak.times[-1], max((b - a for a, b in pairwise(streak.times)), default=0)
+    return last_success > last and recovery.has_resumed(last + pause)
 
 
 def _is_hidden_by_cache(streak: ErrorStreak, activity: ClientActivity, recovery: Recovery) -> bool:

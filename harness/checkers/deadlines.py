@@ -1,0 +1,109 @@
+"""Decides how --max-recovery changes the built-in deadlines, and what a missed deadline means.
+
+The option sets the time for recovery and convergence after the last fault. It only extends the
+other deadlines, because correct systems need their built-in time for a backoff or an election.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from harness.checkers.verdict import UNKNOWN, Valid, Verdict
+from harness.history.events import FinalBegan
+from harness.history.reasons import Reason
+from harness.history.recorded import Recorded
+
+DEFAULT_RECOVERY_S: Final = 60.0
+DEFAULT_CONVERGENCE_S: Final = 10.0  # for all keys together
+SLOT_AGREEMENT_TIMEOUT_S: Final = 30.0  # for the nodes to agree on the slot owners after healing
+# Clients must outlive a deadline to show that they missed it, or that they resumed their work.
+OBSERVATION_MARGIN_S: Final = 3.0
+
+
+def max_recovery_of(recorded: Recorded) -> float | None:
+    """Return the run's --max-recovery, or None if the user did not pass it."""
+    return recorded.record.spec.max_recovery_s if recorded.record else None
+
+
+def observation_s(built_in_s: float, max_recovery_s: float | None) -> float:
+    """Return how long clients must run after the database has recovered."""
+    return max(built_in_s, max_recovery_s + OBSERVATION_MARGIN_S) if max_recovery_s else built_in_s
+
+
+def convergence_deadline(recorded: Recorded, max_recovery_s: float | None) -> int:
+    """Return the time from which a final read must be current."""
+    began = next((event.time for event in recorded.events.of(FinalBegan)), 0)
+    return began + Deadline.for_convergence(max_recovery_s).ns
+
+
+class Deadline(NamedTuple):
+    """How long a symptom may last. `is_explicit` if that time comes from --max-recovery."""
+
+    seconds: float
+    is_explicit: bool = False
+
+    @classmethod
+    def at_least(cls, built_in_s: float, max_recovery_s: float | None) -> Deadline:
+        seconds = max(built_in_s, max_recovery_s or 0)
+        return cls(seconds, seconds > built_in_s)
+
+    @classmethod
+    def for_recovery(cls, max_recovery_s: float | None, relinks_ms: int) -> Deadline:
+        """`relinks_ms` is how long the servers' settings let them keep a dead replication link."""
+        built_in_s = max(DEFAULT_RECOVERY_S, relinks_ms / 1000)
+        return cls(max_recovery_s or built_in_s, bool(max_recovery_s))
+
+    @classmethod
+    def for_convergence(cls, max_recovery_s: float | None) -> Deadline:
+        return cls(max_recovery_s or DEFAULT_CONVERGENCE_S, bool(max_recovery_s))
+
+    @property
+    def ns(self) -> int:
+        return round(self.seconds * 1e9)
+
+    def outcome(self, lasted_ns: float, *, has_ended: bool = False) -> Valid:
+        """Return the result for a symptom that fails its check unless the user allows more time."""
+        if not self.is_explicit or lasted_ns >= self.ns:
+            return False
+        return has_ended or UNKNOWN
+
+    def explain(self, finding: str, outcome: Valid = False) -> str:
+        """Return a finding with its deadline, and the option that changes the deadline."""
+        source = "set by --max-recovery" if self.is_explicit else "--max-recovery extends it"
+        limit = f"{round(self.seconds, 3):g} s"
+        if outcome is False:
+            return f"{finding} (deadline: {limit}; {source})"
+        if outcome is True:
+            return f"{finding}; this ended within the deadline of {limit} ({source})"
+        return (
+            f"{finding}; the run shows neither a recovery nor that this outlasts the deadline of "
+            f"{limit} ({source})"
+        )
+
+    def apply(
+        self, verdict: Verdict, outcome: Valid = False, *, proofs: Container[str] = ()
+    ) -> Verdict:
+        """Return a failed verdict with the given outcome, and with this deadline in its findings.
+
+        Args:
+            proofs: The ids of the violations that do not depend on the deadline.
+        """
+        evidence = verdict.evidence | {"deadline": self._asdict()}
+        for name in evidence.keys() & {"findings", "witnesses"}:
+            evidence[name] = [
+                each
+                if each.get("violation", each).get("id") in proofs
+                else each | {"sentence": self.explain(each["sentence"], outcome)}
+                for each in evidence[name]
+            ]
+        return replace(
+            verdict,
+            valid=outcome,
+            why=self.explain(verdict.why, outcome),
+            evidence=evidence,
+            basis="deadline",
+            reasons=(Reason.INSUFFICIENT_EVIDENCE,) if outcome == UNKNOWN else (),
+        )
