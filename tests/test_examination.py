@@ -149,3 +149,36 @@ def test_an_error_that_a_write_once_recovered_from_is_still_retried(tmp_path):
         return op.f == "add" and op.value[0] == 0 and not 0.5 < op.time / 1e9 < 1
 
     assert run_refusing(tmp_path, Store, refuses).claims["recovers"].valid is False
+
+
+def is_foreign(op, node):
+    return node != f"n{op.value[0] % 3 + 1}"
+
+
+SHARDED = {
+    "one owner": (is_foreign, True),
+    "two owners": (lambda op, node: not is_foreign(op, node), True),
+    "one writer": (lambda op, node: op.f == "add" and is_foreign(op, node), True),
+    "a node without keys": (lambda op, node: node == "n3", "unknown"),
+    "a key without a reader": (
+        lambda op, node: is_foreign(op, node) or (op.f != "add" and op.value[0] == 0),
+        False,
+    ),
+    "refusals only after a fault": (lambda op, node: op.time > 2e9 and is_foreign(op, node), False),
+    "an owner that stops": (
+        lambda op, node: is_foreign(op, node) or (op.time > 2e9 and node == "n1"),
+        False,
+    ),
+    "an owner that stops writing": (
+        lambda op, node: is_foreign(op, node) or (op.time > 2e9 and (node, op.f) == ("n1", "add")),
+        False,
+    ),
+}
+
+
+@pytest.mark.parametrize(("refuses", "valid"), SHARDED.values(), ids=SHARDED)
+def test_a_node_may_refuse_the_keys_that_other_nodes_serve(tmp_path, refuses, valid):
+    results = run_refusing(tmp_path, Store, refuses)
+    assert results.claims["recovers"].valid == results.valid == valid, results.why
+    if valid is False:
+        assert "(deadline: 60 s; --max-recovery extends it)" in results.claims["recovers"].why

@@ -1,5 +1,7 @@
 """Builds a history from events and operations whose times are in seconds."""
 
+from types import SimpleNamespace
+
 from harness.generators import seconds
 from harness.history.events import operations
 from harness.history.observations import Stall, StallsSeen
@@ -24,3 +26,8 @@ def timeline(*events, requests=()):
 
 def stalls(*intervals):
     return StallsSeen(stalls=[Stall(seconds(since), seconds(until)) for since, until in intervals])
+
+
+def record_with(spec):
+    """Return a stand-in for a run's record, for checks that read only its options."""
+    return SimpleNamespace(spec=spec, asked=None)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 
 import pytest
 
@@ -38,10 +39,28 @@ class LaggingClient(harness.Client):
         return op.completed("ok", value=[key, result])
 
 
+class HidingQueueClient(harness.Client):
+    """A broker that hides its tenth element for `lag` seconds."""
+
+    async def invoke(self, op):
+        await asyncio.sleep(0.001)
+        now, (key, value) = op.time / 1e9, op.value
+        if op.f == "push":
+            lag = Store.behavior["lag"] if len(LOG) == 9 else 0
+            LOG.append((now + lag, key, value))
+            return op.completed("ok")
+        for index, (visible_at, queue, element) in enumerate(LOG):
+            if queue == key and visible_at <= now:
+                LOG[index] = (math.inf, key, element)
+                return op.completed("ok", value=[key, element])
+        return op.completed("ok", value=[key, None])
+
+
 class Store(harness.Database):
     """Its nodes are idle, and serve only as victims for faults."""
 
-    clients = {"register": LaggingClient}
+    clients = {"register": LaggingClient, "queue": HidingQueueClient}
+    features = harness.Features(promises=frozenset({"at-least-once-queue"}))
 
     def process(self, node):
         async def idle(host):
@@ -75,6 +94,23 @@ def test_lag_is_loss_only_after_the_convergence_time(tmp_path, flags, behavior, 
     claims = check(tmp_path, f"--nemesis none --consistency sequential {flags}", **behavior)
     assert claims["consistency"].valid is True
     assert claims["durable"].valid == valid, claims["durable"].why
+    assert valid is True or "(deadline: 10 s; --max-recovery extends it)" in claims["durable"].why
+
+
+@pytest.mark.parametrize(
+    ("flags", "lag", "valid"),
+    [
+        ("", 5, True),
+        ("", 30, "unknown"),
+        ("--max-recovery 40", 30, True),
+        ("--max-recovery 40", math.inf, False),
+    ],
+)
+def test_an_element_is_lost_only_after_the_users_deadline(tmp_path, flags, lag, valid):
+    verdict = check(tmp_path, f"--nemesis none --workload queue {flags}", lag=lag)["at-least-once"]
+    assert verdict.valid == valid, verdict.why
+    assert valid is True or (verdict.basis == "deadline" and "--max-recovery" in verdict.why)
+    assert all("deadline: 40 s" in w["sentence"] for w in verdict.evidence.get("witnesses", ()))
 
 
 @pytest.mark.parametrize(("write_until", "valid"), [(99, True), (1.5, False)])

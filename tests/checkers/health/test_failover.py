@@ -20,7 +20,9 @@ from harness.history.observations import ACCESS, BlindSpot, Stall, StallsSeen
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.running.execution.failover_watch import FailoverWatch
+from harness.spec import Spec
 from harness.topology import Shard, Topology
+from tests.support.timelines import record_with
 
 S = 10**9
 # A failover is overdue after 9 s, and the retries end after 29 s.
@@ -43,6 +45,7 @@ def check(
     cause="kill",
     effective=True,
     healing_s=None,
+    limit_s=None,
 ):
     wait = FailoverAwaited(primary="n1", since=0, until=down_s * S, timing=TIMING, status=status)
     changes = [(0, "s1", "n1"), *([(replaced_at_s * S, "s1", "n2")] if replaced_at_s else [])]
@@ -52,12 +55,28 @@ def check(
     ops = [op for i, (s, e) in enumerate(events) for op in operations(e, None, 2 * i, s * S)]
     if healing_s is not None:
         next(op for op in ops if op.f == f"stop-{cause}").time = healing_s * S
-    return FailsOver().check(Recorded(History(ops)))
+    return FailsOver().check(Recorded(History(ops), record_with(Spec(max_recovery_s=limit_s))))
 
 
 @pytest.mark.parametrize(("down_s", "valid"), [(8, True), (9, UNKNOWN), (28, UNKNOWN), (29, False)])
 def test_missing_failover_is_invalid_only_after_the_retries(down_s, valid):
     assert check(down_s).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("limit_s", "replaced_at_s", "valid"),
+    [(None, 40, False), (35, 40, False), (60, 40, True), (60, None, UNKNOWN), (60, 41, UNKNOWN)],
+)
+def test_max_recovery_allows_a_slow_failover_but_not_a_missing_one(limit_s, replaced_at_s, valid):
+    verdict = check(40, replaced_at_s=replaced_at_s, limit_s=limit_s)
+    assert verdict.valid == valid
+    assert valid is True or (verdict.basis == "deadline" and "--max-recovery" in verdict.why)
+
+
+def test_max_recovery_neither_shortens_the_retries_nor_excuses_a_permanent_reason():
+    assert check(8, limit_s=1).valid is True
+    verdict = check(4, status=PERMANENT, limit_s=60)
+    assert (verdict.valid, verdict.basis) == (False, "proof")
 
 
 def test_permanent_reason_is_quoted_and_needs_no_retries():

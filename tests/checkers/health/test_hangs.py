@@ -1,5 +1,7 @@
 """A silent node is a finding only if neither a fault nor the harness explains the silence."""
 
+import random
+
 import pytest
 
 from harness.checkers.health.hangs import Responsive
@@ -7,7 +9,9 @@ from harness.checkers.verdict import UNKNOWN
 from harness.generators import seconds
 from harness.history.events import FaultBegan, FaultEnded, Healed, NodeRole, RolesSeen
 from harness.history.operations import DRIVER_TIMED_OUT
-from tests.support.timelines import stalls, timeline
+from harness.spec import Spec
+from tests.support.exploration import seeds
+from tests.support.timelines import record_with, stalls, timeline
 
 
 def failures(times, error="timeout", node="n1"):
@@ -55,3 +59,19 @@ def test_a_replica_without_clients_is_judged_by_its_role_queries(back_at, valid)
     roles = [(0, "replica"), (3, None), *((time, "replica") for time in back_at)]
     seen = RolesSeen(changes=[NodeRole(since=seconds(t), node="n2", role=r) for t, r in roles])
     assert Responsive().check(timeline((20, Healed()), (21, seen))).valid == valid
+
+
+def test_max_recovery_allows_only_a_hang_that_ends_by_itself_in_time():
+    for seed in seeds(60):
+        rng = random.Random(seed)
+        end, limit = rng.randrange(4, 25), rng.randrange(30) + 0.5
+        ending = rng.choice(["never", "by itself", "after a fault"])
+        requests = [(2, 2.1, "n1", None), *failures(range(3, end))]
+        requests += [] if ending == "never" else [(end + 0.3, end + 0.4, "n1", None)]
+        events = pause(end + 0.1, end + 0.2) if ending == "after a fault" else []
+        recorded = timeline(*events, (40, Healed()), requests=requests)
+        recorded.record = record_with(Spec(max_recovery_s=limit))
+        verdict, lasted = Responsive().check(recorded), end - 3
+        expected = lasted < 5 or (lasted < limit and (ending == "by itself" or UNKNOWN))
+        assert verdict.valid == expected, seed
+        assert expected is True or (verdict.basis == "deadline" and "--max-recovery" in verdict.why)

@@ -101,3 +101,16 @@ def test_worker_that_dies_in_the_last_fault_fails(redis_server, tmp_path):
     assert (results.valid, results.application.checks, results.exit_code) == (True, ["stalled"], 1)
     events = pipeline.load_checked_run(run).recorded.events
     assert (len(events.of(Healed)), len(events.of(Settled))) == (1, 1)
+
+
+@pytest.mark.parametrize(("gate", "is_observed"), [("stalled", True), ("linearizable", False)])
+def test_a_gate_on_a_client_side_check_adds_the_observation(monkeypatch, gate, is_observed):
+    times = run_service(monkeypatch, Spec(application="app", gate=(gate,), repeat_s=0.1))
+    assert ("healed" in times) is is_observed
+
+
+def test_the_observation_outlasts_the_users_deadline(monkeypatch):
+    monkeypatch.setattr("harness.checkers.deadlines.OBSERVATION_MARGIN_S", 0.05)
+    spec = Spec(application="app", application_must_pass=True, repeat_s=0.1, max_recovery_s=0.3)
+    times = run_service(monkeypatch, spec)
+    assert times["stopped"] - times["healed"] > 0.3

@@ -21,6 +21,7 @@ from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import operations
 from harness.redis.resp import encode, pack
 from targets.engine.models.recorded import RecordedCommands
+from tests.support.timelines import record_with
 
 OK, ONE, NULL, JOB = b"+OK\r\n", b":1\r\n", b"$-1\r\n", b"$3\r\njob\r\n"
 READONLY = b"-READONLY You can't write against a read only replica.\r\n"
@@ -131,7 +132,7 @@ class Scenario:
             monitor=lambda: self.monitor and self.monitor(), **options,
         )  # fmt: skip
 
-    def verdicts(self, end, **options):
+    def verdicts(self, end, spec=None, **options):
         """Return the verdicts by check, for an application that exits at `end`."""
         last = ApplicationEnded(code=0), events.Primaries(changes=self._primaries)
         timed = sorted(self._events, key=lambda each: each[0])
@@ -143,7 +144,7 @@ class Scenario:
             for index, (time, what) in enumerate(timed)
             for op in events.operations(what, None, 2 * index, ns(time))
         ]
-        recorded = Recorded(History(ops))
+        recorded = Recorded(History(ops), spec and record_with(spec))
         verdicts = {name: check.check(recorded) for name, check in CHECKS.items()}
         return apply_blind_spots(verdicts, CHECKS, recorded)[0]
 
