@@ -14,6 +14,7 @@ from msgspec import structs
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.events import NodeRole, ProcessEnded, RolesSeen
 from harness.history.operations import History
+from harness.history.reasons import Reason
 from harness.history.record import Promise, RunRecord
 from harness.history.recorded import Recorded
 from harness.violations.checks import CHECKS
@@ -65,7 +66,7 @@ def apply_guarantees(
         f"anomaly does not count as a violation: {failed[0]}: {claims[failed[0]].why}"
     )
     rest = {n: structs.replace(v, judged=False) if n in failed else v for n, v in claims.items()}
-    return {CLAIM: Verdict(valid=UNKNOWN, why=why), **rest}
+    return {CLAIM: Verdict(valid=UNKNOWN, why=why, reasons=(Reason.NO_GUARANTEE,)), **rest}
 
 
 def applicable_record(record: RunRecord, recorded: Recorded) -> RunRecord:

@@ -11,6 +11,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness.history.reasons import Reason
 from harness.history.record import ApplicationResult, Results, Verdict, describe_result
 from harness.history.sentences import format_count
 from harness.judging.headline import MAX_HEADLINE_CHARS
@@ -55,7 +56,9 @@ def _fail_on_warnings(name: str, check: Verdict) -> Verdict:
     findings = [text.removeprefix("possible: ") for text in possible_of(check)]
     if not findings and check.valid is True and UNTESTED in check.evidence:
         why = f"--fail-on {name} could not be checked: {check.evidence[UNTESTED]}"
-        return replace(check, valid=UNKNOWN, why=why, headline=why)
+        return replace(
+            check, valid=UNKNOWN, why=why, headline=why, reasons=(Reason.INSUFFICIENT_EVIDENCE,)
+        )
     if not findings or check.valid is False:
         return check
     why = f"{'; '.join(findings)} (a warning that fails because of --fail-on {name})"

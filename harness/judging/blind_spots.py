@@ -19,6 +19,7 @@ from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import blind_spots_of_faults
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.observations import OBSERVATIONS, TIMING, BlindSpot
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
 from harness.history.sentences import format_count
@@ -50,17 +51,24 @@ def apply_blind_spots(
         if not relevant:
             continue
         why = "; ".join(_describe(relevant))
+        codes = {
+            Reason.OVERLOAD if s.observation == TIMING else Reason.BLIND_SPOT for s in relevant
+        }
+        reasons = tuple(reason for reason in Reason if reason in codes)
         if verdict.judged or verdict.of_application:
             reported.update(relevant)
             adjusted[name] = structs.replace(
                 verdict,
                 valid=UNKNOWN,
                 why=why,
+                reasons=reasons,
                 evidence={**verdict.evidence, "blind_spots": to_builtins(relevant)},
             )
         elif verdict.strict is None or verdict.strict.valid is True:
             # A measurement keeps its result, but --gate can make it required later.
-            adjusted[name] = structs.replace(verdict, strict=StrictResult(valid=UNKNOWN, why=why))
+            adjusted[name] = structs.replace(
+                verdict, strict=StrictResult(valid=UNKNOWN, why=why, reasons=reasons)
+            )
     # Short stalls are normal, and an overloaded run has its own warning.
     others = [spot for spot in spots if spot not in reported and spot.observation != TIMING]
     return adjusted, _describe(others)

@@ -105,10 +105,11 @@ def _longest_outage(results: Results) -> Iterator[str]:
     elif availability is not None and availability.valid is False:
         evidence = availability.evidence
         by_shard = evidence.get("longest_outage_s_by_shard", {})
+        client = evidence.get("client_with_longest_outage", "one client")
         lengths = {
             "": evidence.get("longest_outage_s", 0),
             **{f"in {shard} ": by_shard[shard] for shard in sorted(by_shard, reverse=True)},
-            "of one client ": evidence.get("longest_client_outage_s", 0),
+            f"of {client} ": evidence.get("longest_client_outage_s", 0),
         }
         where = max(lengths, key=lengths.__getitem__)
         yield (

@@ -7,7 +7,6 @@ operations comes first, because it is the easiest to follow.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
@@ -215,8 +214,8 @@ def _longest_outage(claim: Verdict) -> tuple[int | None, int | None]:
     """Return the longest outage; (None, None) if counted per shard."""
     evidence = claim.evidence
     # The evidence lists only the outages in which reads failed, too.
-    if began := re.search(r"the longest began at ([\d.]+) s", claim.why):
-        start = round(float(began[1]) * 1e9)
+    if "longest_outage_at_s" in evidence:
+        start = round(evidence["longest_outage_at_s"] * 1e9)
         return start, start + round(evidence["longest_outage_s"] * 1e9)
     windows = [(each["from"], each["to"]) for each in evidence.get("windows", ())]
     if not windows or "by_shard" in evidence:

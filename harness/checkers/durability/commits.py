@@ -14,6 +14,7 @@ from harness.checkers.deadlines import Deadline, convergence_deadline, max_recov
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.operations import Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES
@@ -89,13 +90,20 @@ class DurableCommits:
             )
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         if not commits:
-            return Verdict(valid=UNKNOWN, why="no write was acknowledged", evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN,
+                why="no write was acknowledged",
+                evidence=evidence,
+                reasons=(Reason.TOO_FEW_OPERATIONS,),
+            )
         if unread := sum(each.final is None for each in keys.values()):
             why = (
                 f"no final read succeeded for {format_count(unread, 'key')}, so it is unknown "
                 "whether commits were lost"
             )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.NO_FINAL_READS,)
+            )
         why = f"the final reads account for {format_count(len(commits), 'acknowledged commit')}"
         if not all(each.is_list for each in keys.values()):
             why += "; they cannot show the loss of a write that was overwritten later"

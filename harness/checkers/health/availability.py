@@ -165,7 +165,9 @@ class Availability:
         if named := {shard: by_shard[shard].longest_s for shard in sorted(by_shard) if shard}:
             evidence["longest_outage_s_by_shard"] = named
         if by_client:
-            evidence["longest_client_outage_s"] = max(f.longest_s for f in by_client.values())
+            client = max(by_client, key=lambda name: by_client[name].longest_s)
+            evidence["longest_client_outage_s"] = by_client[client].longest_s
+            evidence["client_with_longest_outage"] = client
         if measured is None:
             return Verdict(valid=valid, why=why, evidence=evidence)
         evidence = {**measured.evidence, **evidence}
@@ -175,7 +177,8 @@ class Availability:
         windows = merged(w for found in (overall, *by_shard.values()) for w in found.windows)
         share, total = _outage_total(windows, self._min_listed_ns, (recorded.began_at, until))
         evidence["available"] = min(evidence["available"], math.floor(share * 1e4) / 1e4)
-        if overall.longest_s == longest_s:  # `judging.violations` reads this time
+        if overall.longest_s == longest_s:
+            evidence["longest_outage_at_s"] = round(overall.longest[0] / 1e9, 3)
             total += f"; the longest began at {overall.longest[0] / 1e9:.3f} s"
         return Verdict(valid=valid, why=f"{why}; {total}", evidence=evidence)
 

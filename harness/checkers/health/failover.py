@@ -17,6 +17,7 @@ from harness.history.elections import FailoverAwaited
 from harness.history.events import Primaries
 from harness.history.faults import definition, has_tag
 from harness.history.observations import ACCESS, BlindSpot
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 
 OVERDUE_FACTOR: Final = 3  # times the expected failover time
@@ -41,7 +42,11 @@ class FailsOver:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         if not recorded.events.of(Primaries):
-            return Verdict(valid=UNKNOWN, why="the run ended before its failovers were recorded")
+            return Verdict(
+                valid=UNKNOWN,
+                why="the run ended before its failovers were recorded",
+                reasons=(Reason.INCOMPLETE_RUN,),
+            )
         waits = [_undisturbed_part(e.what, recorded) for e in recorded.events.of(FailoverAwaited)]
         waits.sort(key=lambda each: each.since - each.until)
         failovers = list(_automatic_failovers(recorded))

@@ -15,6 +15,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.events import Event, Settled, SlotsSeen
 from harness.history.observations import ServiceExamined
 from harness.history.operations import Op, is_client_error
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 
 MIN_LATE_FAILURES: Final = 3  # a single write may fail in a conflict
@@ -52,7 +53,11 @@ class Recovers:
         elif examined:
             verdict = Verdict(valid=True, why="the database still served at the end of the run")
         else:
-            return Verdict(valid=UNKNOWN, why="the run ended before recovery could be checked")
+            return Verdict(
+                valid=UNKNOWN,
+                why="the run ended before recovery could be checked",
+                reasons=(Reason.INCOMPLETE_RUN,),
+            )
         deadline = Deadline.for_recovery(self._limit_s, settled[-1].what.usual_ms if settled else 0)
         failed = next((event for event in examined if event.what.problems), None)
         if failed is None and verdict.valid is not False and settled and examined:
@@ -94,13 +99,15 @@ class Recovers:
                 "the machine was too busy to measure recovery: the harness stalled for "
                 f"{seen.stalled_ms / 1000:.1f} s"
             )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.OVERLOAD,))
         if seen.unfinished:
             why = (
                 "the harness could not finish a change that it had begun, so recovery was not "
                 f"checked: {event.error}"
             )
-            return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
+            return Verdict(
+                valid=UNKNOWN, why=why, evidence=evidence, reasons=(Reason.HARNESS_PROBLEM,)
+            )
         what = event.error or f"recovery took {(seen.ms or 0) / 1000:.1f} s"
         if event.error is not None and seen.waited_ms < limit_s * 1000:
             return Verdict(
@@ -110,6 +117,7 @@ class Recovers:
                     f"harness stopped waiting for recovery before the time limit: {what}"
                 ),
                 evidence=evidence,
+                reasons=(Reason.NOT_RECOVERED,),
             )
         why = (
             f"the database did not recover within {limit_s:g} s after {recorded.healing_clause}: "

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.observations import ACCESS, TIMING, BlindSpot, StallsSeen
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 
 # If the harness stalls for more than this share of a wait, the wait's timeout proves nothing.
@@ -53,7 +54,7 @@ class Stalls:
         if verdict.valid is not False or not stalled_ns or stalled_ns < margin_ns:
             return verdict
         why = f"{self._describe(since, until)}, which may explain this: {verdict.why}"
-        return replace(verdict, valid=UNKNOWN, why=why)
+        return replace(verdict, valid=UNKNOWN, why=why, reasons=(Reason.OVERLOAD,))
 
     def excuse_lost_access(
         self, verdict: Verdict, since: int, until: int, late_ns: float | None = None
@@ -65,7 +66,7 @@ class Stalls:
             margin_ns -= max(0, end - start)
             if start <= end and (margin_ns <= 0 or end == until):
                 why = f"{gap.what}, which may explain this: {verdict.why}"
-                return replace(verdict, valid=UNKNOWN, why=why)
+                return replace(verdict, valid=UNKNOWN, why=why, reasons=(Reason.BLIND_SPOT,))
         return verdict
 
     def overload(self) -> str | None:

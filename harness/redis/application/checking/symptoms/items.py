@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.client_activity import NO_LEDGER, ClientActivity, ItemIncident, ItemSummary
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.redis.application.checking.symptoms.base import (
@@ -41,7 +42,9 @@ class LedgerCheck(ClientCheck):
     def check(self, recorded: Recorded, /) -> Verdict:
         verdict, activity = super().check(recorded), activity_of(recorded) or ClientActivity()
         if activity.items is None and activity.whole and Recovery(recorded, activity).faults:
-            return replace(verdict, valid=UNKNOWN, why=NO_LEDGER, evidence={})
+            return replace(
+                verdict, valid=UNKNOWN, why=NO_LEDGER, evidence={}, reasons=(Reason.NOT_RECORDED,)
+            )
         return verdict
 
 
