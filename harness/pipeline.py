@@ -142,11 +142,9 @@ def _confirm_by_replay(checked: CheckedRun, notify: Notify, replays: int) -> Che
         replays: The maximum number of further replays.
     """
     workload, recorded, folder = checked.workload, checked.recorded, checked.run
-    if (
-        not replays
-        or checked.results.valid is not False
-        or not isinstance(workload, RecordingWorkload)
-    ):
+    # --gate can require a check whose failure leaves the verdict valid.
+    has_failed = any(c.judged and c.valid is False for c in checked.results.gated_claims.values())
+    if not replays or not has_failed or not isinstance(workload, RecordingWorkload):
         return checked
     notify("replaying the counterexamples on a fault-free server")
     replayed = workload.confirm(checked.record, recorded)
