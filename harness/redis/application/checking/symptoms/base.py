@@ -13,7 +13,7 @@ from harness.checkers.deadlines import Deadline
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.client_activity import ClientActivity
-from harness.history.observations import CLIENT_ACTIVITY, OPERATIONS, BlindSpot
+from harness.history.observations import CLIENT_ACTIVITY, BlindSpot
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.session_continuity import SESSIONS
@@ -108,7 +108,6 @@ class ClientCheck(ABC):
 
     section: ClassVar[str]
     limited_by: ClassVar[str] = ""
-    relies_on: ClassVar[tuple[str, ...]] = (OPERATIONS, CLIENT_ACTIVITY)
 
     def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
         activity = activity_of(recorded) or ClientActivity()

@@ -60,7 +60,6 @@ class ConnectionLeak(_ContinuityCheck):
     """Warns if connections accumulate with each fault. A pool below its limit does that too."""
 
     section = "connection-leak"
-    relies_on = ()  # the check only warns, so it has no failure to hide
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         starts = _fault_starts(recovery)

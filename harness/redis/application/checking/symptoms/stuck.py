@@ -49,7 +49,6 @@ class StuckOnError(ClientCheck):
 
     section = "stuck-on-an-error"
     limited_by = "streaks"
-    relies_on = (*ClientCheck.relies_on, CONNECTION_ATTEMPTS)
 
     def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
         """Return whether a blind spot lasted long enough to contain a proof."""

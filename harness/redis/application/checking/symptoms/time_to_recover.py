@@ -47,7 +47,6 @@ class TimeToRecover(ClientCheck):
     """Measures the outages that callers saw. `--max-unavailable` bounds them."""
 
     section = "time-to-recover"
-    relies_on = ()  # a measurement has no failure to hide
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> list[Symptom]:
         return []
