@@ -52,7 +52,6 @@ def _complete_name(context: click.Context, option: click.Parameter, typed: str) 
     cls=Command,
     examples={
         "List the faults that --nemesis accepts": "harness list faults",
-        "Show a fault's parameters and requirements": "harness list faults partition",
         "Show when a check applies, and what it rests on": "harness list checks stalled",
         "Show where each target can run": "harness list targets --verbose",
     },

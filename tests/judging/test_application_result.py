@@ -165,7 +165,7 @@ def test_headline_of_a_valid_run_admits_lost_writes(name, evidence, headline):
     assert results.headline == headline
 
 
-@pytest.mark.parametrize("page", ["application-reference.md", "workloads.md"])
+@pytest.mark.parametrize("page", ["application-reference.md", "checks.md"])
 def test_the_reference_lists_every_check_that_can_warn(page):
     text = (ROOT / "docs/reference" / page).read_text()
     assert [name for name in {*checks_that_warn()} - {APPLICATION} if f"`{name}`" not in text] == []

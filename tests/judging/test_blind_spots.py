@@ -4,6 +4,7 @@ from types import SimpleNamespace
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.observations import LOGS, OBSERVATIONS, OPERATIONS, TIMING, BlindSpot
+from harness.history.reasons import Reason
 from harness.history.results import StrictResult
 from harness.judging.blind_spots import apply_blind_spots
 from tests.support.exploration import amount, random_for
@@ -43,8 +44,9 @@ def test_a_checker_can_ignore_an_interval():
 
 def test_a_passed_measurement_is_unknown_only_once_it_is_required():
     recorded = timeline((0, BlindSpot(observation=OPERATIONS, what="a gap")))
+    unknown = StrictResult(valid=UNKNOWN, why="a gap", reasons=(Reason.BLIND_SPOT,))
     failed = StrictResult(valid=False, why="")
-    for strict, expected in ((None, StrictResult(valid=UNKNOWN, why="a gap")), (failed, failed)):
+    for strict, expected in ((None, unknown), (failed, failed)):
         measured = Verdict(valid=True, why="fine", judged=False, strict=strict)
         verdicts, warnings = apply_blind_spots({"c": measured}, {"c": object()}, recorded)
         assert verdicts["c"] == Verdict(valid=True, why="fine", judged=False, strict=expected)
