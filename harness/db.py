@@ -559,6 +559,11 @@ class ProbeContext(Protocol):
     keys: dict[str, None]
     undo: contextlib.AsyncExitStack
 
+    @property
+    def max_recovery_s(self) -> float | None:
+        """The value of --max-recovery, if the user passed it."""
+        ...
+
     def now(self) -> int: ...
     def since_begin(self, time: int) -> int: ...
     def note(self, what: EventPayload) -> None:

@@ -201,7 +201,8 @@ def test_nodes_in_the_wrong_state_are_not_compared() -> None:
     behind.role = ["slave", "h", 1, "connected", 99]
     found = compare_nodes(primary(), behind, lambda: next(clock))
     assert found.error == (
-        "n2 did not catch up with n1 (replication offset 100) within 30 s: it is at offset 99"
+        "n2 did not catch up with n1 (replication offset 100) within 30 s: it is at offset 99 "
+        "(deadline: 30 s; --max-recovery extends it)"
     )
     former = replica()  # this replica has not yet noticed that its primary was restarted
     former.history = "a0"

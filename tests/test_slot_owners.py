@@ -8,9 +8,13 @@ from typing import Any
 from unittest.mock import Mock
 
 import msgspec
+import pytest
 
+from harness.checkers.replication.slots import SlotOwnership
 from harness.redis.probes.slot_owners import HarnessDrivenMigration, wait_for_slot_agreement
+from harness.spec import Spec
 from harness.topology import Topology
+from tests.support.timelines import record_with, timeline
 
 
 class InterleavedSlotsCluster:
@@ -59,3 +63,15 @@ def test_late_slot_migration_is_not_blamed_on_the_servers() -> None:
     seen = asyncio.run(wait_for_slot_agreement(target, ["n1"], [], clock))
     assert seen.moving == seen.by_hand == []
     assert seen.after_ms > 40_000
+
+
+@pytest.mark.parametrize(("other", "valid"), [("n2", True), ("odd", False)])
+def test_max_recovery_extends_the_wait_for_agreement(other, valid) -> None:
+    clock = Mock(side_effect=range(0, 10**15, 20 * 10**9))
+    seen = asyncio.run(
+        wait_for_slot_agreement(InterleavedSlotsCluster(), ["n1", other], [], clock, 50)
+    )
+    recorded = timeline((1, seen))
+    recorded.record = record_with(Spec(max_recovery_s=50))
+    verdict = SlotOwnership().check(recorded)
+    assert (verdict.valid, "deadline: 50 s" in verdict.why) == (valid, not valid)

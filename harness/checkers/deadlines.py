@@ -7,12 +7,12 @@ other deadlines, because correct systems need their built-in time for a backoff 
 from __future__ import annotations
 
 from collections.abc import Container
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.history.events import FinalBegan
+from harness.history.events import Any, FinalBegan
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 
@@ -91,13 +91,13 @@ class Deadline(NamedTuple):
         Args:
             proofs: The ids of the violations that do not depend on the deadline.
         """
-        evidence = verdict.evidence | {"deadline": self._asdict()}
+        evidence: dict[str, Any] = verdict.evidence | {"deadline": self._asdict()}
         for name in evidence.keys() & {"findings", "witnesses"}:
             evidence[name] = [
                 each
                 if each.get("violation", each).get("id") in proofs
                 else each | {"sentence": self.explain(each["sentence"], outcome)}
-                for each in evidence[name]
+                for each in verdict.evidence[name]
             ]
         return replace(
             verdict,

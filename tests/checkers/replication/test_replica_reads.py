@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.replication.replica_reads import (
     Converged,
@@ -14,6 +16,8 @@ from harness.history import NEMESIS, History, Op
 from harness.history.recorded import Recorded
 from harness.judging.principal import summarize
 from harness.models.list_append import ListAppend
+from harness.spec import Spec
+from tests.support.timelines import record_with
 
 Row = tuple[str, str | None, list[int], int, int]  # kind, node, value, call, ret
 
@@ -240,3 +244,13 @@ def test_a_run_without_faults_does_not_mention_healing() -> None:
     equal = check_convergence(read("n1", [1], 101), read("n2", [1], 103))
     (result,) = summarize({"converged": "Replica reads"}, {"converged": equal})
     assert result.text.endswith("of the workload's end")
+
+
+@pytest.mark.parametrize(
+    ("at_s", "value", "valid"), [(40, 2, "unknown"), (61, 2, False), (40, 1, True)]
+)
+def test_max_recovery_extends_the_time_for_convergence(at_s, value, valid) -> None:
+    time = at_s * 10**9
+    recorded = history(read("n1", [1], time), read("n2", [value], time + 3), final_at=100)
+    recorded.record = record_with(Spec(max_recovery_s=60))
+    assert Converged(["n1", "n2"]).check(recorded).valid == valid

@@ -15,8 +15,10 @@ from harness.history.application_events import DriverCall, DriverCalled
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.redis.checkers.callers import CallerOutages, Outage, driver_attempts, outages
+from harness.spec import Spec
 from tests.support.exploration import seeds
 from tests.support.history_builders import MS
+from tests.support.timelines import record_with
 
 END_MS = 20_000
 
@@ -119,3 +121,12 @@ def test_limit_applies_to_the_caller_with_the_longest_outage() -> None:
         assert verdict.valid is (longest <= 5000), seed
         verdicts.add(verdict.valid)
     assert verdicts == {True, False}
+
+
+@pytest.mark.parametrize(
+    ("limit_s", "returned", "valid"), [(15, None, False), (30, None, "unknown"), (30, 19_000, True)]
+)
+def test_max_recovery_extends_the_deadline(limit_s, returned, valid) -> None:
+    recorded = run_of([call(0, 0, 1), call(0, 1000, returned)], recovered=2000 * MS)
+    recorded.record = record_with(Spec(max_recovery_s=limit_s))
+    assert CallerOutages().check(recorded).valid == valid

@@ -136,7 +136,7 @@ class _Writer:
             done = await self._examiner.invoke(op, node)
             if not self._examiner.is_foreign_key(op, done):
                 break
-        return op and (op, done)
+        return None if op is None else (op, done)
 
     def _require_recent_write(self, refusal: Op) -> None:
         """Rely on the clients' writes for a node that owns no unused key, as with key ranges."""
