@@ -24,6 +24,7 @@ from harness.history import events
 from harness.history.application_events import TrafficSeen
 from harness.history.client_activity import NO_LEDGER
 from harness.history.files import encode, read_history
+from harness.history.reasons import Reason
 from harness.history.record import Hashes, Plan, Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import join_with_and
@@ -327,7 +328,11 @@ def _mismatch(folder: Run, error: Exception) -> UsageError:
 def _with_stored_client_results(checked: CheckedRun) -> Results:
     """Return a recheck's results, with the stored results of the checks that need a ledger."""
     results, recorded = checked.results, checked.recorded
-    names = [name for name, check in results.claims.items() if check.why == NO_LEDGER]
+    names = [
+        name
+        for name, check in results.claims.items()
+        if check.of_application and Reason.NOT_RECORDED in check.reasons
+    ]
     if not names or results.application is None:
         return results
     try:
@@ -335,7 +340,9 @@ def _with_stored_client_results(checked: CheckedRun) -> Results:
     except HarnessError:  # the run was never checked
         return results
     kept = {
-        name: stored[name] for name in names if name in stored and stored[name].why != NO_LEDGER
+        name: stored[name]
+        for name in names
+        if name in stored and Reason.NOT_RECORDED not in stored[name].reasons
     }
     if not kept:
         return results

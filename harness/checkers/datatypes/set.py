@@ -123,11 +123,8 @@ class SetAccounting:
             )
             return replace(verdict, judged=self._judged)
         if final is None:
-            return self._unknown_verdict(
-                "the run has no final reads, so it is unknown whether elements were lost",
-                evidence,
-                Reason.NO_FINAL_READS,
-            )
+            why = "the run has no final reads, so it is unknown whether elements were lost"
+            return self._unknown_verdict(why, evidence, Reason.NO_FINAL_READS)
         if unread:
             return self._unknown_verdict(
                 f"no final read succeeded for {format_count(len(unread), 'key')}, so it is unknown "
@@ -136,11 +133,8 @@ class SetAccounting:
                 Reason.NO_FINAL_READS,
             )
         if not acknowledged:
-            return self._unknown_verdict(
-                "no add was acknowledged, so there was nothing to check",
-                evidence,
-                Reason.TOO_FEW_OPERATIONS,
-            )
+            why = "no add was acknowledged, so there was nothing to check"
+            return self._unknown_verdict(why, evidence, Reason.TOO_FEW_OPERATIONS)
         why = self._why_valid(acknowledged, format_count(sum(map(len, reads.values())), "read"))
         return Verdict(valid=True, judged=self._judged, why=why, evidence=evidence)
 
