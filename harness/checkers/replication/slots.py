@@ -29,31 +29,26 @@ class SlotOwnership:
     def check(self, recorded: Recorded, /) -> Verdict:
         found = recorded.events.of(SlotsSeen)
         if not found:
-            return Verdict(
-                valid=UNKNOWN,
-                why=(
-                    "slot ownership was not queried at the end of the run, so it is unknown "
-                    "whether each slot has one owner"
-                ),
+            why = (
+                "slot ownership was not queried at the end of the run, so it is unknown whether "
+                "each slot has one owner"
             )
+            return Verdict(valid=UNKNOWN, why=why)
         seen = found[-1].what
         evidence = {"owners": seen.owners, "moving": seen.moving, "after_ms": seen.after_ms}
-        repaired = [event.what for event in recorded.events.of(SlotsRepaired)]
-        if repaired:
+        if repaired := [event.what for event in recorded.events.of(SlotsRepaired)]:
             why = "; ".join(map(_describe_repair, repaired[:MAX_REPAIRS_SHOWN]))
             if len(repaired) > MAX_REPAIRS_SHOWN:
                 why += f"; and {format_count(len(repaired) - MAX_REPAIRS_SHOWN, 'more repair')}"
             cause = "owner unknown to a node" if repaired[0].known else "unowned slots"
             return Verdict(valid=False, why=why, evidence={**evidence, "cause": cause})
         if seen.by_hand:
-            after_s = seen.after_ms / 1000
             why = (
                 "slot ownership could not be checked, because the harness had not finished its own "
-                f"slot migrations after {after_s:.0f} s: "
+                f"slot migrations after {seen.after_ms / 1000:.0f} s: "
             )
             return Verdict(valid=UNKNOWN, why=why + ", ".join(seen.by_hand), evidence=evidence)
-        silent = sorted(node for node, owners in seen.owners.items() if owners is None)
-        if silent:
+        if silent := sorted(node for node, owners in seen.owners.items() if owners is None):
             why = (
                 f"{', '.join(silent)} did not report slot ownership, so it is unknown whether all "
                 "nodes agree on the owner of each slot"
