@@ -6,11 +6,6 @@ from collections.abc import Mapping
 
 from harness.checkers.coverage import Coverage
 from harness.checkers.datatypes.expiry import WithoutClockTolerance, has_clock_faults
-from harness.checkers.durability.acknowledged import (
-    AcknowledgedOnly,
-    Measurement,
-    ReportsDependencies,
-)
 from harness.checkers.durability.interference import UnrecordedTraffic
 from harness.checkers.durability.wait_durability import WaitDurability
 from harness.checkers.empty_shards import EmptyShardFaults
@@ -34,6 +29,7 @@ from harness.history.attempts import ReportsAttempts
 from harness.history.events import ReplicasCompared
 from harness.history.record import ResolvedSpec, RunRecord, Scope
 from harness.history.recorded import Recorded
+from harness.judging.requirements import under_write_concern
 from harness.spec import ALL
 from harness.violations.checks import CHECKS
 from harness.workloads.base import Scripted, Workload
@@ -149,28 +145,13 @@ def _can_check(checker: Checker, recorded: Recorded) -> bool:
 def checkers_of_workload(
     workload: Workload, recorded: Recorded, record: RunRecord
 ) -> dict[str, Checker]:
-    """Return the workload's checkers, adapted to the acknowledgements that writes require.
-
-    Unless the target guarantees that only its current primary serves operations, a reply may depend
-    on a write that is not yet acknowledged. With a write concern (WAIT or WAITAOF after each
-    write), such replies are excluded from the checks that decide the verdict, and linearizability
-    of the full history is only measured.
-    """
+    """Return the workload's checkers that apply to a history."""
     checkers = {
         name: checker
         for name, checker in workload.claims().items()
         if _can_check(checker, recorded)
     }
-    linearizable = checkers.get("linearizable")
-    if record.spec.write_concern == "none" or recorded.fenced or linearizable is None:
-        return checkers
-    if not isinstance(workload, ReportsDependencies):
-        return checkers
-    decisive = {
-        name: AcknowledgedOnly(checkers[name], workload) for name in sorted(workload.protected)
-    }
-    decisive["acknowledged"] = AcknowledgedOnly(linearizable, workload, alone=not decisive)
-    return {**checkers, **decisive, "linearizable": Measurement(linearizable)}
+    return under_write_concern(checkers, workload, record.spec, fenced=recorded.fenced)
 
 
 def _faults_that_harm(resource: str, record: RunRecord) -> list[str]:

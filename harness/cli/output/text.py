@@ -121,7 +121,7 @@ def _truncate_to_width(line: str, columns: int) -> str:
 
 
 def colour_of(runs: Iterable[Results]) -> str:
-    """Return the colour of the worst result, so that a failed application or gate is never green."""
+    """Return the worst result's colour, so that a failed application or gate is never green."""
     found = [
         each.valid
         for run in runs
