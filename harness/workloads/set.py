@@ -13,6 +13,7 @@ from harness.checkers.datatypes.set import (
     VIOLATION_TYPES,
     SetAccounting,
 )
+from harness.checkers.durability.acknowledged import Measurement
 from harness.checkers.durability.ledger import Effect
 from harness.checkers.durability.loss import LossInSeconds
 from harness.checkers.linearizability import Linearizable
@@ -93,8 +94,10 @@ class Set(RelaxableWorkload):
             return {"set": self.convergence_checker()}
         bound = self.options.max_loss_s
         loss = {"loss": LossInSeconds(self, bound)}
+        linearizable = Linearizable(GrowSet())
+        measured = {"linearizable": Measurement(linearizable)}
         if bound is not None:
-            return {"set": SetAccounting(without=LOST_ELEMENT_TYPES), **loss}
+            return {"set": SetAccounting(without=LOST_ELEMENT_TYPES), **loss, **measured}
         if self.options.exposes:
             gone = SetAccounting(
                 without=VIOLATION_TYPES - UNACKNOWLEDGED_ELEMENT_TYPES, judged=False
@@ -103,8 +106,9 @@ class Set(RelaxableWorkload):
                 "set": SetAccounting(without=UNACKNOWLEDGED_ELEMENT_TYPES),
                 "seen-then-gone": gone,
                 **loss,
+                **measured,
             }
-        return {"set": SetAccounting(), "linearizable": Linearizable(GrowSet()), **loss}
+        return {"set": SetAccounting(), "linearizable": linearizable, **loss}
 
     def state_in(self, read: Op) -> list[int]:
         return sorted(elements_of(read))

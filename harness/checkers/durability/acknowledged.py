@@ -56,7 +56,7 @@ class AppendOnlyWorkload(Protocol):
 
     Attributes:
         append_action: The action in the (action, key, value) tuple that identifies an append. For a
-            reply, the workload's `shown` method returns these tuples in execution order.
+            read, the workload's `shown` method returns these tuples in execution order.
     """
 
     append_action: str
@@ -170,22 +170,22 @@ class _Confirmations:
 
         A change is the (action, key, value) that identifies a write.
 
-        As a side effect, record the order of the list elements in all replies.
+        As a side effect, record the order of the list elements in all reads.
         """
         workload, final = self._workload, recorded.final_index
-        append = workload.append_action if isinstance(workload, AppendOnlyWorkload) else None
+        is_append_only = isinstance(workload, AppendOnlyWorkload)
+        by_key = workload.effects_by_key if isinstance(workload, ReadsWholeKeys) else None
         for p in recorded.primary_pairs:
             if p.type != "ok" or p.done is None:
                 continue
             shown = workload.shown(p.done)
             if workload.wrote(p.done) or (final is not None and p.invoke.index >= final):
                 yield from ((p.done.index, effect) for effect in shown)
-            last: dict[str, Effect] = {}
-            for effect in shown:
-                if effect[0] == append:
-                    if effect[1] in last:
-                        self._predecessor.setdefault(effect, last[effect[1]])
-                    last[effect[1]] = effect
+            if is_append_only and p.done.f in workload.reads:
+                # A change may name a temporary key, so it does not identify the element's list.
+                for elements in by_key(p.done).values() if by_key else [shown]:
+                    for earlier, later in pairwise(elements):
+                        self._predecessor.setdefault(later, earlier)
 
     def _confirm(self, effect: Effect, index: int) -> None:
         """Record that the write concern protects a change from history index `index` on.

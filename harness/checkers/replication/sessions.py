@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from itertools import product
 from typing import Any, Final
 
 import msgspec
@@ -17,6 +18,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import columns_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.results import StrictResult
 from harness.history.sentences import format_count, join_with_and
 from harness.models.list_append import ListAppend
 
@@ -63,50 +65,48 @@ class ModelsByNode:
         Args:
             prefixes: The target guarantees that each node holds a growing prefix of one log.
         """
-        self._guaranteed = PREFIX_MODELS if prefixes else ()
+        self._prefixes = prefixes
 
     def check(self, recorded: Recorded, /) -> Verdict:
         results = [_check_models(where, pairs) for where, pairs in _read_sources(recorded)]
-        evidence = {"ladder": msgspec.to_builtins(results)}
-        judged = bool(self._guaranteed)
-        summary = "; ".join(_describe_source_group(group) for group in _group_by_result(results))
-        for result in results:
-            for model in self._guaranteed:
-                if model in result.broke and result.where not in AGGREGATE_SOURCES:
-                    why = f"reads on {result.where} violate {model}: {result.broke[model]}"
-                    return Verdict(valid=False, why=why, judged=judged, evidence=evidence)
-        regressions = prefix_violations(recorded.node_reads) if judged else []
-        if regressions:
-            first = regressions[0]
-            why = (
-                f"reads on {first.node} went back in time: key {first.key} had "
-                f"{format_count(len(first.earlier.value), 'value')} at "
-                f"{seconds(first.earlier.time)}, "
-                f"but fewer or different values at {seconds(first.later.time)}"
-            )
-            return Verdict(valid=False, why=why, judged=judged, evidence=evidence)
-        undecided = [
-            (result.where, model)
-            for result in results
-            for model in self._guaranteed
-            if result.where not in AGGREGATE_SOURCES and (result.held or result.broke)
-            and model in result.unknown
-        ]  # fmt: skip
-        if undecided:
-            where, model = undecided[0]
-            why = f"the checker could not decide whether reads on {where} satisfy {model}"
-            return Verdict(valid=UNKNOWN, why=why, judged=judged, evidence=evidence)
-        if all(
-            result.unknown == list(ALL_MODELS)
-            for result in results
-            if result.where not in AGGREGATE_SOURCES
-        ):
+        nodes = [result for result in results if result.where not in AGGREGATE_SOURCES]
+        verdict = Verdict(
+            valid=True,
+            why="; ".join(_describe_source_group(group) for group in _group_by_result(results)),
+            judged=self._prefixes,
+            evidence={"ladder": msgspec.to_builtins(results)},
+        )
+        if all(result.unknown == list(ALL_MODELS) for result in nodes):
             why = (
                 "no read sent to a specific node returned a value, so session guarantees could not "
                 "be checked"
             )
-            return Verdict(valid=UNKNOWN, why=why, judged=judged, evidence=evidence)
-        return Verdict(valid=True, why=summary, judged=judged, evidence=evidence)
+            verdict = replace(verdict, valid=UNKNOWN, why=why)
+        strict = _check_prefixes(nodes, recorded)
+        if strict is not None and self._prefixes:
+            return replace(verdict, valid=strict.valid, why=strict.why)
+        return replace(verdict, strict=strict)
+
+
+def _check_prefixes(nodes: Sequence[SourceResult], recorded: Recorded) -> StrictResult | None:
+    """Return a violated or undecided guarantee of a single node's reads; None if all held."""
+    for result, model in product(nodes, PREFIX_MODELS):
+        if model in result.broke:
+            why = f"reads on {result.where} violate {model}: {result.broke[model]}"
+            return StrictResult(valid=False, why=why)
+    if regressions := prefix_violations(recorded.node_reads):
+        first = regressions[0]
+        why = (
+            f"reads on {first.node} went back in time: key {first.key} had "
+            f"{format_count(len(first.earlier.value), 'value')} at {seconds(first.earlier.time)}, "
+            f"but fewer or different values at {seconds(first.later.time)}"
+        )
+        return StrictResult(valid=False, why=why)
+    for result, model in product(nodes, PREFIX_MODELS):
+        if (result.held or result.broke) and model in result.unknown:
+            why = f"the checker could not decide whether reads on {result.where} satisfy {model}"
+            return StrictResult(valid=UNKNOWN, why=why)
+    return None
 
 
 def _read_sources(recorded: Recorded) -> Iterator[tuple[str, list[Pair]]]:

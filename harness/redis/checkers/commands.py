@@ -14,6 +14,7 @@ from harness.history.keyed_values import generated_command_of, key_of, payload_o
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.recorded_commands import command_of
+from harness.history.results import StrictResult
 from harness.history.sentences import format_count
 from harness.models.base import Model
 from harness.redis.checkers.reply_causes import with_causes
@@ -112,6 +113,12 @@ class LinearizableCommands:
         if occurred:
             verdict.evidence["known_bugs"] = {bug.label: 1 for bug in occurred}
             verdict.why += f", apart from known bugs: {', '.join(bug.label for bug in occurred)}"
+        if verdict.valid is True and (ignored := len(self.unexplained) + self.unchecked):
+            why = (
+                f"{format_count(ignored, 'reply', 'replies')} could not be checked "
+                "(see the check `unlike-the-model`)"
+            )
+            verdict.strict = StrictResult(valid=UNKNOWN, why=why)
         verdict.evidence["avoided_bugs"] = {bug.label: 1 for bug in self._model.avoided_bugs}
         return verdict
 

@@ -25,6 +25,7 @@ from harness.history.dialogues import HANG_UP, StepResult, steps_of, transcript_
 from harness.history.keyed_values import key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.results import StrictResult
 from harness.history.sentences import format_count
 from harness.redis.checkers.commands import (
     describe_unchecked_count,
@@ -145,7 +146,10 @@ class LinearizableScenarios:
             else ""
         )
         why += f"; {unchecked}" if self.unchecked else ""
-        return Verdict(valid=True, why=why, evidence=evidence)
+        strict = None
+        if undecided or self.unchecked or self.unexplained:
+            strict = StrictResult(valid=UNDECIDED, why=f"ignoring some replies, {why}")
+        return Verdict(valid=True, why=why, evidence=evidence, strict=strict)
 
 
 class UnexplainedScenarioReplies:

@@ -321,3 +321,14 @@ def test_an_unconfirmed_register_does_not_hide_a_loss_in_another(value, valid) -
     history = sequential_history(*rows, final=[(0, [["r", 0, 4], ["r", 1, None]])])
     run_record = make_run_record(workload="rw-register", write_concern="wait=2")
     assert judge(history, run_record).claims["acknowledged"].valid is valid
+
+
+def test_reading_a_list_twice_does_not_confirm_its_last_element_early() -> None:
+    rows = [
+        txn("txn", "ok", ["append", 0, 1]),
+        txn("txn", "info", ["append", 0, 2]),
+        txn("read", "ok", ["r", 0, [1, 2]]),
+        txn("txn", "ok", ["append", 0, 3], ["r", 0, [1, 3]], ["r", 0, [1, 3]]),
+    ]
+    run_record = make_run_record(workload="list-append", write_concern="wait=2")
+    assert judge(sequential_history(*rows), run_record).claims["acknowledged"].valid is True

@@ -66,7 +66,9 @@ def test_a_value_returned_to_one_client_is_returned_to_all_later_readers() -> No
     assert (
         ModelsByNode(prefixes=True).check(sequential_history(*APPENDS, *reads[::-1])).valid is True
     )
-    assert ModelsByNode(prefixes=False).check(sequential_history(*APPENDS, *reads)).valid is True
+    measured = ModelsByNode(prefixes=False).check(sequential_history(*APPENDS, *reads))
+    assert measured.valid is True
+    assert measured.as_required() == promised
 
 
 def test_after_wait_a_client_finds_its_writes_at_any_node() -> None:

@@ -63,6 +63,7 @@ def test_an_unexplained_reply_is_reported_and_makes_the_run_unknown(
     linearizable, unexplained = check_commands(in_sequence(*SETUP, ("HGET h f", "1"), *steps))
     assert linearizable.valid is True, linearizable.why
     assert "could not be checked" in linearizable.why
+    assert linearizable.as_required().valid == UNKNOWN
     assert (unexplained.valid, unexplained.judged) == (UNKNOWN, True)
     assert steps[0][0] in unexplained.why
 
@@ -165,6 +166,7 @@ def check_scenario(text: str) -> tuple[Verdict, Verdict]:
 def test_an_unexplained_reply_does_not_make_a_scenario_invalid(text: str) -> None:
     explained, unexplained = check_scenario(SCENARIO_PREFIX + text)
     assert explained.valid is not False, explained.why
+    assert explained.as_required().valid == UNKNOWN
     assert (unexplained.valid, unexplained.judged) == (UNKNOWN, True)
     assert "SET k 2 NOSUCH" in unexplained.why
 

@@ -25,6 +25,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
+from harness.history.results import StrictResult
 from harness.history.sentences import format_count
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.blocking import narrow_blocking
@@ -353,8 +354,9 @@ class LinearizableReplies:
             evidence["reads_of_lost_writes"] = analysis.tolerated_reads
         if findings:
             return findings.verdict(evidence)
+        strict = self._with_lost_writes(analysis, recorded)
         if (why_unknown := _why_unknown(analysis)) is not None:
-            return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence)
+            return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence, strict=strict)
         why = f"the replies to {format_count(analysis.operations, 'command')} are linearizable"
         if lost:
             why += f", apart from {format_count(lost, 'lost write')}"
@@ -374,7 +376,26 @@ class LinearizableReplies:
                 f"; this excludes {format_count(replica_reads, 'replica read')}, which may be stale"
             )
             evidence["of_replicas"] = replica_reads
-        return Verdict(valid=True, why=why, evidence=evidence)
+        return Verdict(valid=True, why=why, evidence=evidence, strict=strict)
+
+    def _with_lost_writes(self, analysis: Analysis, recorded: Recorded) -> StrictResult | None:
+        """Return the result if no lost write is excused; None if there is nothing to excuse."""
+        describe, lost = self._analyzer.describe, analysis.found.lost
+        for each in lost:
+            # A write whose reply never reached the application need not take effect.
+            if each.is_contradicted and not each.write.is_undelivered:
+                why = f"not linearizable: {describe(each.write.pair)} was acknowledged and lost"
+                if each.shown is not each.write:
+                    why += f"; {_describe_with_reply(each.shown.pair, describe, recorded)}"
+                return StrictResult(valid=False, why=why)
+        # Each primary's replies were checked separately, so no single order is known.
+        if lost or analysis.outcomes.discarded or analysis.tolerated_reads:
+            why = (
+                "the replies may not be linearizable: they were checked apart from writes that "
+                "were or may have been lost (see the check `kept-writes`)"
+            )
+            return StrictResult(valid=UNKNOWN, why=why)
+        return None
 
 
 def _describe_with_reply(pair: Pair, describe: Callable[[Pair], str], recorded: Recorded) -> str:

@@ -77,6 +77,9 @@ class WithConfirmation:
             outcome, text = _confirmation_outcome(recorded)
             evidence = {**verdict.evidence, "confirmation": outcome}
             return replace(verdict, why=f"{verdict.why}; {text}", evidence=evidence)
+        if (strict := verdict.strict) and strict.valid is False and recorded.events.of(Replayed):
+            why = f"{strict.why}; {_confirmation_outcome(recorded)[1]}"
+            verdict = replace(verdict, strict=replace(strict, why=why))
         if not defects:
             return verdict
         first = recorded.by_index[defects[0]]

@@ -38,6 +38,29 @@ def is_invalid_or_lacks_positions(verdict, run):
     return verdict.valid is False
 
 
+@pytest.mark.parametrize("options", [{}, WAIT, CACHE, {"max_loss_s": 60}])
+def test_requested_linearizability_excuses_no_lost_write(run, options):
+    run.send("SET cache:1 page")
+    run.wait(1)
+    run.promote()
+    run.send("GET cache:1", NEW)
+    verdict = run.check(**options)["linearizable"]
+    assert (verdict.valid, verdict.as_required().valid) == (True, False)
+
+
+def test_a_loss_that_no_reply_shows_does_not_refute_linearizability(run):
+    run.send("SET cache:1 page")
+    run.promote()
+    run.send("SET cache:1 newer", NEW)
+    valid = run.check()["linearizable"].as_required().valid
+    assert valid == (UNKNOWN if run.tape.measured else True)
+
+
+def test_a_failover_without_loss_meets_requested_linearizability(run):
+    run.promote()
+    assert run.check()["linearizable"].as_required().valid is True
+
+
 # --- write concern
 
 
