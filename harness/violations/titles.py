@@ -7,9 +7,7 @@ it. Files, JSON, JUnit and baselines use the ids, which never change.
 
 from __future__ import annotations
 
-from harness.violations.checks import CHECKS, checks_that_warn
-
-CLIENT_TITLES = checks_that_warn()
+from harness.violations.checks import CHECKS
 
 
 def title(check_id: str, decided: bool = True) -> str:

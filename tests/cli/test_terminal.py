@@ -121,7 +121,8 @@ def test_failures_are_shown_in_full_and_passed_checks_are_counted(invalid: Run) 
     assert results.headline in closing_block(lines)
     assert re.search(r"Checks: 2 failed, \d+ passed, \d+ measured \(-v shows all\)$", lines[-1])
     for name in ("set", "linearizable"):
-        assert f"failed {title(name)} [{name}] {results.claims[name].why}" in join_lines(lines)
+        heading = f"failed {title(name)} [{name}] (basis: proof)"
+        assert f"{heading} {results.claims[name].why}" in join_lines(lines)
     assert "[copies]" not in join_lines(lines)
     assert f"again     {record.command}" in lines
     assert f"report    {invalid.report}" in lines

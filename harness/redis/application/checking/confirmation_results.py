@@ -13,12 +13,13 @@ from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.application_events import Replayed
-from harness.history.observations import OPERATIONS, BlindSpot
+from harness.history.observations import BlindSpot
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.redis.application.checking.formatting import describe_command, describe_reply
 from harness.redis.application.checking.operations import AppOperation
+from harness.violations.checks import observations_of
 
 MEASURED: Final = "measured"  # the `confirmation` of a loss that does not rest on the model
 
@@ -59,7 +60,7 @@ class WithConfirmation:
 
     def __init__(self, checker: Checker) -> None:
         self._checker = checker
-        self.relies_on = getattr(checker, "relies_on", (OPERATIONS,))
+        self.relies_on = observations_of(checker)
 
     def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
         return not hasattr(self._checker, "could_hide") or self._checker.could_hide(spot, recorded)
