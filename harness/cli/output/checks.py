@@ -246,6 +246,7 @@ def print_json(row: Row) -> None:
                 "id": counterexample.diagnosis and counterexample.diagnosis.id,
                 "sentence": counterexample.sentence or claim.why,
                 "operations": counterexample.operations,
+                "basis": claim.basis,
             }
             for name, claim in row.results.claims.items()
             for counterexample in witnesses(claim.evidence)
