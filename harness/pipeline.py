@@ -118,7 +118,7 @@ def _check_and_report(
 ) -> Results:
     try:
         before_checking()
-        checked = _confirm_by_replay(_check_and_store(folder, say), say, replays)
+        checked = _confirm_by_replay(judge(folder, say, partial=True), say, replays)
         say("writing the report")
         report(checked)
         if checked.error is not None:
@@ -154,7 +154,7 @@ def _confirm_by_replay(checked: CheckedRun, notify: Notify, replays: int) -> Che
     refuted = workload.refuted(recorded)
     _append_event(folder, recorded, replayed)
     if workload.refuted(recorded) != refuted:
-        return _confirm_by_replay(_check_and_store(folder, notify), notify, replays - 1)
+        return _confirm_by_replay(judge(folder, notify, partial=True), notify, replays - 1)
     # The replay refuted no further counterexample, so the search result that the workload has
     # cached is still correct.
     errors: list[Exception] = []
@@ -219,18 +219,16 @@ def _write_hashes(folder: Run, env: CanReplay) -> None:
     folder.write_hashes(Hashes(history=history_hash(folder.history), trace=trace, events=events))
 
 
-def judge(folder: Run, say: Notify = lambda text: None) -> CheckedRun:
-    """Check a stored run and write results.json. Raises `HistoryError`, or a checker's error."""
-    checked = _check_and_store(folder, say)
-    if checked.error is not None:
-        raise checked.error
-    return checked
+def judge(folder: Run, say: Notify = lambda text: None, *, partial: bool = False) -> CheckedRun:
+    """Check a stored run and write results.json. Raises `HistoryError`.
 
-
-def _check_and_store(folder: Run, say: Notify) -> CheckedRun:
+    A checker's exception is raised afterwards or, with `partial`, returned in `CheckedRun.error`.
+    """
     fingerprint = Fingerprint(folder)
     checked = _check_stored_run(folder, say)
     _store_results(checked, fingerprint)
+    if checked.error is not None and not partial:
+        raise checked.error
     return checked
 
 

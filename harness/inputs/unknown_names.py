@@ -79,5 +79,5 @@ class UnknownName(UsageError):
             text += f"; other candidates{suited}: {', '.join(near[1:])}" if near[1:] else ""
         elif 0 < len(self.known) <= MAX_LISTED:
             text += f"; available{suited}: {', '.join(self.known)}"
-        own_class = "" if self.kind == "bug" else ", or pass module:Class"
+        own_class = "" if self.kind in ("bug", "check") else ", or pass module:Class"
         return f"{text}; see `harness list {self.kind}s`{own_class}"

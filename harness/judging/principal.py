@@ -44,7 +44,7 @@ def with_principal_results(
         labels = {"acknowledged": "Confirmed writes", **labels}
     common = {"loss": "Lost writes", "availability": "Availability"}
     others = {name: label for name, label in common.items() if name not in labels}
-    checks = {n: c.as_required() if n in results.gate else c for n, c in results.claims.items()}
+    checks = results.gated_claims
     return replace(
         results,
         principal=summarize(labels, checks),

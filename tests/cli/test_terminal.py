@@ -324,10 +324,10 @@ def while_checking(
     judge = pipeline.judge
 
     def schedule(presses: int) -> None:
-        def interrupted(*args: object) -> pipeline.CheckedRun:
+        def interrupted(*args: object, **options) -> pipeline.CheckedRun:
             for _ in range(presses):
                 ctrl_c()
-            return judge(*args)
+            return judge(*args, **options)
 
         monkeypatch.setattr(pipeline, "judge", interrupted)
 

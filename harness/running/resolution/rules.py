@@ -18,7 +18,6 @@ from harness.history.sentences import format_count
 from harness.inputs.credentials import Credentials
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
-from harness.registry import did_you_mean
 from harness.spec import FLAGS, Spec
 from harness.violations.checks import CHECKS
 from harness.workloads.base import RestrictsTargets, Workload
@@ -94,16 +93,8 @@ def check_workload(spec: Spec, workload: Workload, target: Database) -> None:
     parse_tunables(spec.workload, getattr(workload, "tunables", {}), spec.workload_options)
     for name in spec.gate:
         # With --allow-unknown, a misspelt id would pass every run.
-        if name not in (known := [*CHECKS, *workload.claims()]):
-            raise UsageError(
-                f"--gate {name!r} is not a check{did_you_mean(name, known)}; see "
-                "`harness list checks`"
-            )
-    if needed := target.features.unsupported_workloads.get(spec.workload):
-        raise UsageError(
-            f"--workload {spec.workload} needs {needed}, which target {spec.target} does not "
-            "support; choose another workload or target"
-        )
+        if name not in (known := {**CHECKS, **workload.claims()}):
+            raise UnknownName("check", name, known)
     if isinstance(workload, RestrictsTargets):
         workload.require_target(target)
     if spec.client_processes is not None and not workload.independent_keys:
