@@ -24,6 +24,7 @@ from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen, Verified
 from harness.history.operations import Pair
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
 from harness.history.sentences import format_count
@@ -266,7 +267,10 @@ class AcknowledgedWritesChecker:
                 )
             return replace(verdict, why=verdict.why + tolerated)
         if (why_unknown := _why_unknown(analysis) or losses.why_unknown(policy)) is not None:
-            return Verdict(valid=UNKNOWN, why=why_unknown + tolerated, evidence=evidence)
+            reasons = (Reason.BUDGET,) if analysis.found.undecided else ()
+            return Verdict(
+                valid=UNKNOWN, reasons=reasons, why=why_unknown + tolerated, evidence=evidence
+            )
         keys = format_count(analysis.written_keys, "written key")
         why = f"no lost acknowledged write was found on {keys}"
         if "tolerated" in evidence or outcomes.superseded:
@@ -356,7 +360,10 @@ class LinearizableReplies:
             return findings.verdict(evidence)
         strict = self._with_lost_writes(analysis, recorded)
         if (why_unknown := _why_unknown(analysis)) is not None:
-            return Verdict(valid=UNKNOWN, why=why_unknown, evidence=evidence, strict=strict)
+            reasons = (Reason.BUDGET,) if analysis.found.undecided else ()
+            return Verdict(
+                valid=UNKNOWN, reasons=reasons, why=why_unknown, evidence=evidence, strict=strict
+            )
         why = f"the replies to {format_count(analysis.operations, 'command')} are linearizable"
         if lost:
             why += f", apart from {format_count(lost, 'lost write')}"
