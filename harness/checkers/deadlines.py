@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.history.events import Any, FinalBegan
+from harness.history.events import FinalBegan
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 
