@@ -305,7 +305,7 @@ def test_interrupted_check_is_not_restarted(
     """After a long run, checking again would delay the user's exit by minutes."""
     checked_runs: list[Run] = []
 
-    def judge(folder: Run, say: object) -> None:
+    def judge(folder: Run, say: object, **options) -> None:
         checked_runs.append(folder)
         raise KeyboardInterrupt
 

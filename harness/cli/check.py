@@ -391,11 +391,12 @@ class _BatchChecker:
         if how is None:
             run = _recheck_run(path, (lambda text: None) if self._several else live)
             if self._report is not None:
+                from harness.judging.principal import under_gate
                 from harness.report.page import write_report
 
                 live("writing the report")
                 write_report(
-                    self._report, run.record, run.results.with_gate(self._rule.gate), run.recorded
+                    self._report, run.record, under_gate(run.results, self._rule.gate), run.recorded
                 )
             self.error = self.error or run.error
             row = Row(file=str(path), results=run.results, operations=len(run.recorded.table))

@@ -11,6 +11,7 @@ from harness.cli.gate_options import GATE_OPTION
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import OUTPUT_GROUPS, Command
+from harness.judging.principal import under_gate
 from harness.results import find_run
 from harness.testing.launcher import stop_background_database
 from harness.testing.state_file import find_database
@@ -45,4 +46,4 @@ def command(name: str | None, gate: tuple[str, ...], outputs: Outputs) -> int:
     with LiveLine(quiet=outputs.form != "text") as line:
         line(f"stopping {database.name} and checking the recorded commands")
         run = find_run(Path(stop_background_database(database).run))
-    return outputs.add(run_index, run.read_results().with_gate(gate), run).code
+    return outputs.add(run_index, under_gate(run.read_results(), gate), run).code

@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import math
 import textwrap
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -50,6 +50,15 @@ def with_principal_results(
         principal=summarize(labels, checks),
         measurements=[*summarize(others, checks), *_latencies(recorded, workload.reads)],
     )
+
+
+def under_gate(results: Results, gate: Sequence[str]) -> Results:
+    """Apply a gate to finished results, and restate the principal results that it requires."""
+    if not gate:
+        return results
+    results = results.with_gate(gate)
+    labels = {name: each.label for each in results.principal for name in each.checks}
+    return replace(results, principal=summarize(labels, results.gated_claims))
 
 
 def summarize(labels: Mapping[str, str], checks: Mapping[str, Verdict]) -> list[PrincipalResult]:

@@ -204,17 +204,21 @@ def document(
         events=event_tables.events(recorded),
         nodes=nodes,
         terms=terms,
-        ladder=[
-            msgspec.convert(place, SourceResult)
-            for claim in results.claims.values()
-            for place in claim.evidence.get("ladder", ())
-        ],
+        ladder=_ladder(results),
         next=advice(record, results),
     )
     extended: Document = compat().extend_document(
         _with_application(report, results), results, recorded
     )
     return extended
+
+
+def _ladder(results: Results) -> list[SourceResult]:
+    return [
+        msgspec.convert(place, SourceResult)
+        for claim in results.claims.values()
+        for place in claim.evidence.get("ladder", ())
+    ]
 
 
 def _with_application(report: Document, results: Results) -> Document:

@@ -88,7 +88,8 @@ def test_a_gate_that_names_no_check_is_refused(gate, capsys):
 
 def test_check_applies_a_gate_and_a_baseline_without_storing_them(anomaly, tmp_path):
     check = ["check", str(anomaly[0].path), "--gate", "linearizable", "--junit", "junit.xml"]
-    assert run_command(check) == 1
+    assert run_command([*check, "--report", "gated.html"]) == 1
+    assert "not required in this run" not in (tmp_path / "gated.html").read_text()
     assert ET.parse("junit.xml").find(".//testcase[@name='linearizable']/failure") is not None
     (tmp_path / "known.toml").write_text('[[known]]\nclaim = "linearizable"')
     assert run_command([*check, "--baseline", "known.toml"]) == 0
