@@ -160,6 +160,12 @@ SHARDED = {
     "two owners": (lambda op, node: not is_foreign(op, node), True),
     "one writer": (lambda op, node: op.f == "add" and is_foreign(op, node), True),
     "a node without keys": (lambda op, node: node == "n3", "unknown"),
+    "a node that only writes": (lambda op, node: node == "n3" and op.f != "add", "unknown"),
+    "an owner that refuses its new keys": (
+        lambda op, node: is_foreign(op, node) or (node == "n1" and op.value[0] > 2),
+        False,
+    ),
+    "key ranges": (lambda op, node: node != f"n{min(op.value[0], 2) + 1}", True),
     "a key without a reader": (
         lambda op, node: is_foreign(op, node) or (op.f != "add" and op.value[0] == 0),
         False,
@@ -182,3 +188,17 @@ def test_a_node_may_refuse_the_keys_that_other_nodes_serve(tmp_path, refuses, va
     assert results.claims["recovers"].valid == results.valid == valid, results.why
     if valid is False:
         assert "(deadline: 60 s; --max-recovery extends it)" in results.claims["recovers"].why
+
+
+def test_a_refused_duplicate_is_not_retried_until_the_users_deadline(tmp_path, monkeypatch):
+    monkeypatch.setattr("harness.workloads.set.Set.any_key", False)
+    refused_at_s = []
+
+    def refuses(op, node):
+        if is_duplicate := op.f == "add" and op.value[1] in Store.sets[op.value[0]]:
+            refused_at_s.append(op.time / 1e9)
+        return is_duplicate
+
+    results = run_refusing(tmp_path, Store, refuses, max_recovery_s=600)
+    assert results.valid is True, results.why
+    assert max(refused_at_s) < 30

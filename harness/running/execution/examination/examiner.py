@@ -97,6 +97,11 @@ class Examiner:
             pause_s = min(2 * pause_s, MAX_PAUSE_S)
         yield
 
+    @property
+    def has_waited_briefly(self) -> bool:
+        """Whether the current rounds have lasted for `MIN_WAIT_S`."""
+        return self._run.now() >= self._since + seconds(MIN_WAIT_S)
+
     async def invoke(self, op: Op, node: str | None) -> Op:
         """Perform an operation at a node or, for None, at the primary. Nothing is recorded."""
         if node not in self._workers:

@@ -151,9 +151,22 @@ class _ShardReader:
         if orphan := next((each for each in pending if not each.owners_among(self._nodes)), None):
             error = orphan.refusals[self._nodes[0]]
             problems[self._shard.name] = f"no node served key {self._name(orphan)}: {error}"
+        self._note_unread_nodes()
         self._examiner.conclude("reads", problems)
         if compares and self._replicated_keys():
             self._run.note(replace(self._comparison(pending), since=since))
+
+    def _note_unread_nodes(self) -> None:
+        """Report each node that refused all reads, unless it may simply own none of the keys."""
+        for node in self._nodes:
+            if not self._reads or any(node not in each.refusals for each in self._reads):
+                continue
+            served = (p.outcome.node for p in self._examiner.recorded.table.succeeded())
+            # Only with numbered keys does the examination of writes find a key that the node owns.
+            if not self._examiner.has_numbered_keys or node in served:
+                error = self._reads[0].refusals[node]
+                what = f"reads at {node} were not tested, as it refused all keys: {error}"
+                self._examiner.note_blind_spot(node, what)
 
     def _replicated_keys(self) -> int:
         return sum(len(each.owners_among(self._nodes)) > 1 for each in self._reads)

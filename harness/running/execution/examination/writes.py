@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 from collections.abc import Callable, Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -58,12 +58,8 @@ async def examine_writes(run: RunContext) -> None:
         if is_proof or not problems:
             examiner.conclude("writes", problems)
             return
-        # A repeated write may be refused as a duplicate. That is no concern if writes still worked.
-        healed = last_fault_end(examiner.recorded) or 0
         for where, problem in problems.items():
-            recent = [p.done for p in writes.between("began", healed) if p.done]
-            there = [done for done in recent if done.node == where or not all_nodes_serve(run)]
-            if not there or there[-1].type != "ok":
+            if not writer.may_be_duplicate(where):
                 examiner.note_blind_spot(where, problem)
 
 
@@ -80,6 +76,11 @@ def _first_writes(run: RunContext, writes: OperationTable, rank: Callable[[Op], 
 
 def _wrote(run: RunContext, done: Op) -> bool:
     return may_have_written(done, getattr(run.workload, "wrote", None))
+
+
+class _Attempt(NamedTuple):
+    op: Op
+    done: Op
 
 
 class _Writer:
@@ -108,35 +109,53 @@ class _Writer:
                         done.add(where)
             if not problems:
                 break
+            if self._examiner.has_waited_briefly and all(map(self.may_be_duplicate, problems)):
+                break
         return problems
+
+    def may_be_duplicate(self, where: str) -> bool:
+        """Return whether a refusal is no concern: the write was a repeat, and others worked."""
+        if self._examiner.has_numbered_keys:
+            return False
+        run, recorded = self._run, self._examiner.recorded
+        writes = recorded.table.where(lambda p: p.invoke.f not in run.workload.reads)
+        recent = [p.done for p in writes.between("began", last_fault_end(recorded) or 0) if p.done]
+        there = [done for done in recent if done.node == where or not all_nodes_serve(run)]
+        return bool(there) and there[-1].type == "ok"
 
     async def _write(self, shard: Shard, node: str | None) -> str | None:
         """Try each kind of write. Return the first error, or None if one kind succeeded."""
         error = None
         for example in self._examples.values():
-            if (attempt := await self._write_own_key(example, shard, node)) is None:
+            if not (attempts := await self._write_own_key(example, shard, node)):
                 continue  # the workload has no keys in this shard
-            op, done = attempt
+            op, done = attempts[-1]
             if done.type == "ok" and _wrote(self._run, done):
                 return await self._follow_up(op, node)
-            is_foreign = self._examiner.is_foreign_key(op, done)
-            if is_foreign and (await self._examiner.invoke_at_owner(op, node)).type == "ok":
+            if self._examiner.is_foreign_key(op, done) and await self._have_owners(attempts):
                 self._require_recent_write(done)
                 return None
             error = error or done.error or f"{op.f} had no confirmed effect"
         return error
 
-    async def _write_own_key(
-        self, example: Op, shard: Shard, node: str | None
-    ) -> tuple[Op, Op] | None:
-        """Write to unused keys until one belongs to the node. Return the last write and result."""
-        for _ in range(KEYS_TRIED_PER_NODE * len(shard.nodes)):
+    async def _write_own_key(self, example: Op, shard: Shard, node: str | None) -> list[_Attempt]:
+        """Write to unused keys until one belongs to the node."""
+        attempts = []
+        keys = KEYS_TRIED_PER_NODE * len(shard.nodes) if self._examiner.has_numbered_keys else 1
+        for _ in range(keys):
             if (op := self._on_unused_key(example, shard)) is None:
-                return None
-            done = await self._examiner.invoke(op, node)
-            if not self._examiner.is_foreign_key(op, done):
                 break
-        return None if op is None else (op, done)
+            attempts.append(_Attempt(op, await self._examiner.invoke(op, node)))
+            if not self._examiner.is_foreign_key(*attempts[-1]):
+                break
+        return attempts
+
+    async def _have_owners(self, refused: list[_Attempt]) -> bool:
+        """Return whether other nodes accept all these writes, so the node disowned no key."""
+        for op, done in refused:
+            if (await self._examiner.invoke_at_owner(op, done.node)).type != "ok":
+                return False
+        return True
 
     def _require_recent_write(self, refusal: Op) -> None:
         """Rely on the clients' writes for a node that owns no unused key, as with key ranges."""
