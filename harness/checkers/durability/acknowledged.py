@@ -223,9 +223,9 @@ class _Confirmations:
             if p.type == "ok" and (final is None or p.invoke.index < final)
             if not workload.wrote(p.outcome) and self._depends_on_unconfirmed(p.outcome)
         ]
-        if not exposed or not isinstance(workload, ReadsWholeKeys):
+        if not exposed or not (isinstance(workload, ReadsWholeKeys) or _has_old_hook(workload)):
             return exposed
-        required = _RequiredContents(recorded, workload, workload.reads, self._confirmed_at)
+        required = _RequiredContents(recorded, workload, self._confirmed_at)
         return [p for p in exposed if p.invoke.f not in workload.reads or required.allow(p)]
 
     def _depends_on_unconfirmed(self, done: Op) -> bool:
@@ -250,34 +250,48 @@ class _Confirmations:
         return True
 
 
+def _has_old_hook(workload: ReportsDependencies) -> bool:
+    """Up to 0.5, a workload declared that its reads return lists by defining `without`."""
+    return callable(getattr(workload, "without", None))
+
+
 class _RequiredContents:
     """What a read of whole keys must return, whichever unconfirmed writes are lost."""
 
     def __init__(
         self,
         recorded: Recorded,
-        workload: ReadsWholeKeys,
-        reads: frozenset[str],
+        workload: ReportsDependencies,
         confirmed_at: Mapping[Effect, int],
     ) -> None:
         self._workload, self._confirmed_at = workload, confirmed_at
-        self._are_lists = isinstance(workload, AppendOnlyWorkload)
+        is_ordered = isinstance(workload, AppendOnlyWorkload)
+        self._are_lists = is_ordered or _has_old_hook(workload)
         self._invoked: dict[str, dict[Effect, int]] = {}  # by key, the writes that did not fail
         neighbours: set[tuple[Effect, Effect]] = set()
         for p in recorded.at_the_only_primary:
-            if p.invoke.f not in reads and p.type != "fail":
-                for key, effects in workload.effects_by_key(p.outcome).items():
+            if p.invoke.f not in workload.reads and p.type != "fail":
+                for key, effects in self._by_key(p.outcome).items():
                     self._invoked.setdefault(key, {}).update(dict.fromkeys(effects, p.invoke.index))
-            elif p.type == "ok":
-                for effects in workload.effects_by_key(p.outcome).values():
+            elif p.type == "ok" and is_ordered:
+                for effects in self._by_key(p.outcome).values():
                     neighbours.update(pairwise([(), *effects]))
         # A failover only removes the end of a list, so an element has one predecessor in all reads.
         self._predecessors = Counter(effect for _, effect in neighbours)
 
+    def _by_key(self, op: Op) -> Mapping[str, Sequence[Effect]]:
+        workload = self._workload
+        if isinstance(workload, ReadsWholeKeys):
+            return workload.effects_by_key(op)
+        by_key: dict[str, list[Effect]] = {}
+        for effect in workload.shown(op) if op.f in workload.reads else workload.effects(op):
+            by_key.setdefault(effect[1], []).append(effect)
+        return by_key
+
     def allow(self, read: Pair) -> bool:
         """Return whether a read lacks no confirmed write, and invents or reorders nothing."""
         confirmed_at, start, end = self._confirmed_at, read.invoke.index, read.outcome.index
-        for key, shown in self._workload.effects_by_key(read.outcome).items():
+        for key, shown in self._by_key(read.outcome).items():
             invoked = self._invoked.get(key, {})
             if any(invoked.get(each, OPEN) > end or self._predecessors[each] > 1 for each in shown):
                 return False

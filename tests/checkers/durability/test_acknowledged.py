@@ -332,3 +332,11 @@ def test_reading_a_list_twice_does_not_confirm_its_last_element_early() -> None:
     ]
     run_record = make_run_record(workload="list-append", write_concern="wait=2")
     assert judge(sequential_history(*rows), run_record).claims["acknowledged"].valid is True
+
+
+@pytest.mark.parametrize(("elements", "valid"), [((1, 2, 3), True), ((1, 3), False)])
+def test_a_list_workload_of_release_0_5_still_shows_a_loss(monkeypatch, elements, valid) -> None:
+    workload = "harness.workloads.keyed.ListWorkload"
+    monkeypatch.setattr(f"{workload}.without", pytest.fail, raising=False)
+    monkeypatch.setattr("harness.checkers.durability.acknowledged.ReadsWholeKeys", type(None))
+    test_an_unconfirmed_element_excuses_no_other_defect("sessions", elements, valid)
