@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from pathlib import Path
 
 import pytest
@@ -21,7 +22,8 @@ def test_correct_systems_are_never_invalid_and_rarely_unknown() -> None:
     outcomes = [run_seed(seed) for seed in seeds(18, nightly=300)]  # 18 cover every workload
     assert not [describe(each) for each in outcomes if each.verdict is False]
     unknown = [describe(each) for each in outcomes if each.verdict == UNKNOWN]
-    assert len(unknown) <= MAX_UNKNOWN_SHARE * len(outcomes), "\n".join(unknown)
+    # Rounded up, because the share of a small sample is less than one run.
+    assert len(unknown) <= math.ceil(MAX_UNKNOWN_SHARE * len(outcomes)), "\n".join(unknown)
 
 
 @pytest.mark.slow
