@@ -95,6 +95,11 @@ def check_workload(spec: Spec, workload: Workload, target: Database) -> None:
         # With --allow-unknown, a misspelt id would pass every run.
         if name not in (known := {**CHECKS, **workload.claims()}):
             raise UnknownName("check", name, known)
+    if needed := target.features.unsupported_workloads.get(spec.workload):
+        raise UsageError(
+            f"--workload {spec.workload} needs {needed}, which target {spec.target} does not "
+            "support; choose another workload or target"
+        )
     if isinstance(workload, RestrictsTargets):
         workload.require_target(target)
     if spec.client_processes is not None and not workload.independent_keys:
