@@ -27,7 +27,7 @@ UNTESTED: Final = "untested"
 def with_application_result(results: Results, spec: Spec) -> Results:
     """Return the results with the application's result added, also to the headline and warnings."""
     checks = {
-        name: _fail_on_warnings(name, check) if name in spec.fail_on else check
+        name: _fail_on_warnings(name, check.as_required()) if name in spec.fail_on else check
         for name, check in results.claims.items()
         if check.of_application or (spec.driver is not None and is_also_of_library(name))
     }

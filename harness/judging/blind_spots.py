@@ -23,7 +23,7 @@ from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
 from harness.history.sentences import format_count
-from harness.violations.checks import observations_of
+from harness.violations.checks import definition_of, observations_of
 
 MAX_LISTED: Final = 3
 
@@ -55,7 +55,9 @@ def apply_blind_spots(
             Reason.OVERLOAD if s.observation == TIMING else Reason.BLIND_SPOT for s in relevant
         }
         reasons = tuple(reason for reason in Reason if reason in codes)
-        if verdict.judged or verdict.of_application:
+        definition = definition_of(checkers[name])
+        on_request = definition is not None and definition.observes_on_request
+        if (verdict.judged or verdict.of_application) and not on_request:
             reported.update(relevant)
             adjusted[name] = structs.replace(
                 verdict,
@@ -65,7 +67,7 @@ def apply_blind_spots(
                 evidence={**verdict.evidence, "blind_spots": to_builtins(relevant)},
             )
         elif verdict.strict is None or verdict.strict.valid is True:
-            # A measurement keeps its result, but --gate can make it required later.
+            # The check keeps its result, but --gate or --fail-on can make it required later.
             adjusted[name] = structs.replace(
                 verdict, strict=StrictResult(valid=UNKNOWN, why=why, reasons=reasons)
             )

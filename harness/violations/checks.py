@@ -36,8 +36,9 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
         promise: The target's promise that makes a measurement required.
         limit: The field of `Spec` without which the check can never fail.
         basis: What a finding rests on unless it states otherwise; None for a mere figure.
-        checker: The name of the class to which the next two fields apply, under any id.
+        checker: The name of the class to which the next three fields apply, under any id.
         observes: The kinds of observation in which a blind spot can hide a violation.
+        observes_on_request: A blind spot counts only if --fail-on or --gate names the check.
         tolerates_data_loss: Neither evictions nor persistence settings explain a failure.
         under_any_fault: A failure counts even if the target guarantees nothing under a fault,
             because the user set the limit, no fault explains it, or the checker applies the
@@ -59,6 +60,7 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     basis: Basis | None = None
     checker: str = ""
     observes: tuple[str, ...] = (OPERATIONS,)
+    observes_on_request: bool = False
     tolerates_data_loss: bool = False
     under_any_fault: bool = False
     also_of_library: bool = False
@@ -78,11 +80,14 @@ class CheckDefinition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
             role += f"; fails only with `--{self.limit.removesuffix('_s').replace('_', '-')}`"
         if self.also_of_library:
             role += "; also part of the library's result"
+        observes = ", ".join(self.observes) or "nothing that a blind spot affects"
+        if self.observes_on_request:
+            observes += ", if `--fail-on` or `--gate` names the check"
         return {
             "Applies": self.applies[0].lower() + self.applies[1:],
             "Role": role,
             "Basis": self.basis or "none, because the check never fails",
-            "Must observe": ", ".join(self.observes) or "nothing that a blind spot affects",
+            "Must observe": observes,
         }
 
 

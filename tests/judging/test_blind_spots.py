@@ -2,11 +2,17 @@
 
 from types import SimpleNamespace
 
+import pytest
+
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.observations import LOGS, OBSERVATIONS, OPERATIONS, TIMING, BlindSpot
 from harness.history.reasons import Reason
-from harness.history.results import StrictResult
+from harness.history.results import Results, StrictResult
+from harness.judging.application_result import with_application_result
 from harness.judging.blind_spots import apply_blind_spots
+from harness.redis.application.checking.connections import RetriedWritesChecker
+from harness.redis.application.checking.symptoms.continuity import ConnectionLeak
+from harness.spec import Spec
 from tests.support.exploration import amount, random_for
 from tests.support.timelines import timeline
 
@@ -51,3 +57,17 @@ def test_a_passed_measurement_is_unknown_only_once_it_is_required():
         verdicts, warnings = apply_blind_spots({"c": measured}, {"c": object()}, recorded)
         assert verdicts["c"] == Verdict(valid=True, why="fine", judged=False, strict=expected)
         assert warnings == ["a gap"]
+
+
+@pytest.mark.parametrize("checker", [RetriedWritesChecker, ConnectionLeak])
+@pytest.mark.parametrize(
+    ("fail_on", "possible", "code"), [((), [], 0), (("c",), [], 2), (("c",), ["a finding"], 1)]
+)
+def test_a_check_that_only_warns_needs_evidence_under_fail_on(checker, fail_on, possible, code):
+    recorded = timeline((0, BlindSpot(observation=OPERATIONS, what="a gap")))
+    evidence = {"possible": possible}
+    passed = Verdict(valid=True, why="", judged=False, of_application=True, evidence=evidence)
+    claims, _ = apply_blind_spots({"c": passed}, {"c": checker()}, recorded)
+    results = Results(valid=True, why="", expect="valid", claims=claims)
+    spec = Spec(application="app", application_must_pass=True, fail_on=fail_on)
+    assert with_application_result(results, spec).exit_code == code
