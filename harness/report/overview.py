@@ -106,6 +106,9 @@ def failure_signature(run: Entry) -> str:
     parts = [] if run.verdict == "valid" else [how]
     if run.application_checks:
         parts.append(f"{run.subject} {run.application} ({', '.join(run.application_checks)})")
+    if run.gate:
+        checks = f" ({', '.join(run.gate_checks)})" if run.gate_checks else ""
+        parts.append(f"gate {run.gate}{checks}")
     test = f"{run.target} {run.workload}" + (f" with --bug {run.bug}" if run.bug else "")
     return f"{test}: {'; '.join(parts) or f'{run.subject} {run.application}'}"
 
@@ -142,12 +145,14 @@ class Grid(NamedTuple):
     Attributes:
         verdicts: The verdicts that occur, the worst first.
         application_results: `failed` and `unknown`, if an application has that result.
+        gate_results: The same for --gate.
     """
 
     targets: list[str]
     rows: list[Row]
     verdicts: list[str]
     application_results: Sequence[str] = ()
+    gate_results: Sequence[str] = ()
 
 
 def grid(found: Sequence[Entry], first_targets: Sequence[str] = ()) -> Grid:
@@ -166,7 +171,8 @@ def grid(found: Sequence[Entry], first_targets: Sequence[str] = ()) -> Grid:
     ]
     verdicts = [v for v in VERDICTS if any(run.verdict == v for run in found)]
     results = sorted({run.application for run in found} & {"failed", "unknown"})
-    return Grid(targets, rows, verdicts, results)
+    gates = sorted({run.gate for run in found} & {"failed", "unknown"})
+    return Grid(targets, rows, verdicts, results, gates)
 
 
 def format_verdict_counts(entries: Sequence[Entry]) -> str:
@@ -174,6 +180,7 @@ def format_verdict_counts(entries: Sequence[Entry]) -> str:
     counts: Counter[str] = Counter(run.verdict for run in entries)
     verdicts = ", ".join(f"{counts[v]} {NO_VERDICT.get(v, v)}" for v in VERDICTS if counts[v])
     labels = Counter(f"{run.subject} {run.application}" for run in entries if run.application)
+    labels.update(f"gate {run.gate}" for run in entries if run.gate)
     return verdicts + format_result_counts(labels)
 
 
@@ -193,9 +200,9 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
         valid = [f"{t.verdicts.get('valid', 0)} of {len(t.runs)}" for t in (old, new)]
         changed.append(f"valid {valid[0]} -> {valid[1]}")
         changed += [f"{new.verdicts[v]} {NO_VERDICT.get(v, v)}" for v in more_frequent]
-    failed = [{claim for run in test.runs for claim in run.failed} for test in (old, new)]
+    failed = [{claim for run in test.runs for claim in _failed_checks(run)} for test in (old, new)]
     # A check that is now undecided must not be reported as passing.
-    undecided_now = {claim for run in new.runs for claim in run.undecided}
+    undecided_now = {claim for run in new.runs for claim in run.undecided + run.gate_checks}
     decided = any(run.verdict in ("valid", "invalid") for run in new.runs)
     changed += [f"{claim} now fails" for claim in sorted(failed[1] - failed[0])]
     now_passing = failed[0] - failed[1] - undecided_now if decided else set()
@@ -210,6 +217,10 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
     worse = now["valid"] < before["valid"] or now["invalid"] > before["invalid"]
     worse = worse or _application_regressed(old, new)
     return changed, worse or bool(more_frequent and not improved) or bool(failed[1] - failed[0])
+
+
+def _failed_checks(run: Entry) -> list[str]:
+    return run.failed + (run.gate_checks if run.gate == "failed" else [])
 
 
 def _application_regressed(old: Test, new: Test) -> bool:
@@ -277,8 +288,8 @@ def _report_url(run: Entry) -> str:
 
 
 def _worst_verdict(entries: Sequence[Entry]) -> str:
-    """Return the worst verdict, counting a failed application as invalid."""
-    found = {run.verdict for run in entries} | {run.application for run in entries}
+    """Return the worst verdict, counting a failed application or gate as invalid."""
+    found = {each for run in entries for each in (run.verdict, run.application, run.gate)}
     return next(v for v in VERDICTS if v in found or (v == "invalid" and "failed" in found))
 
 

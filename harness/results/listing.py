@@ -10,14 +10,15 @@ from typing import Literal
 
 import msgspec
 
-from harness.history.record import FORMAT, ApplicationResult, Scope
+from harness.errors import HarnessError
+from harness.history.record import FORMAT, ApplicationResult, Results, Scope
 from harness.history.wording import label_faults
 from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis
 from harness.inputs.files import to_utf8
 from harness.results import Run
 from harness.spec import APPLICATION, system_name
-from harness.verdicts import UNKNOWN, VERDICT_NAMES, Valid
+from harness.verdicts import FAILED, PASSED, UNKNOWN, VERDICT_NAMES, Valid
 
 MAX_DEPTH = 4  # folder levels that are searched for runs
 # The file that lists the runs of a test matrix that ended in an error. Such runs may have no
@@ -46,6 +47,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         application_checks: The checks that made that result `failed` or `unknown`.
         application_required: That result also decided the exit code.
         bug: The deliberate bug that --bug enabled, if any.
+        gate: The result of --gate, without a baseline: `passed`, `failed`, `unknown`, or empty.
+        gate_checks: The checks that made that result `failed` or `unknown`.
     """
 
     path: str
@@ -71,11 +74,13 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     application_checks: list[str] = []
     application_required: bool = False
     bug: str = ""
+    gate: str = ""
+    gate_checks: list[str] = []
 
     @property
     def passed(self) -> bool:
-        """Whether the run is valid, and its application, if any, failed no check."""
-        return self.verdict == "valid" and self.application not in ("failed", "unknown")
+        """Whether the run is valid, and its application and gate, if any, passed."""
+        return self.verdict == "valid" and not {self.application, self.gate} & {"failed", "unknown"}
 
 
 class _FormatVersion(msgspec.Struct):
@@ -94,6 +99,7 @@ class _SpecFields(msgspec.Struct):
     program: str | None = None
     database: Description | None = None
     fault_parameters: dict[str, dict[str, str]] = {}
+    gate: tuple[str, ...] = ()
 
 
 class _TargetFields(msgspec.Struct, frozen=True):
@@ -210,7 +216,8 @@ def entry(path: Path, root: Path) -> Entry | None:
             if run.results.exists()
             else None
         )
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        gated = run.read_results() if results is not None and record.spec.gate else None
+    except (OSError, HarnessError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None
     spec = record.spec
     nemesis = format_nemesis(spec.nemesis, spec.fault_parameters)
@@ -221,7 +228,18 @@ def entry(path: Path, root: Path) -> Entry | None:
         nemesis=nemesis if spec.plan is None else "plan",
         seed=spec.seed, started=record.started, verdict="running", bug=spec.bug or "",
     )  # fmt: skip
-    return summary if results is None else _with_results(summary, results)
+    summary = summary if results is None else _with_results(summary, results)
+    return summary if gated is None else _with_gate(summary, gated)
+
+
+def _with_gate(summary: Entry, results: Results) -> Entry:
+    code, why = results.exit_code, summary.why
+    causes = [name for name, each in results.exit_codes().items() if each == code != PASSED]
+    if causes and results.valid is True:
+        check = results.deciding_checks[causes[0]]
+        why = check.headline or check.why
+    gate = {PASSED: "passed", FAILED: "failed"}.get(code, "unknown")
+    return msgspec.structs.replace(summary, gate=gate, gate_checks=causes, why=why)
 
 
 def _count_lost_writes(claims: Mapping[str, _CheckFields], loss: _EvidenceFields) -> int | None:
