@@ -28,6 +28,7 @@ from harness.history.reasons import Reason
 from harness.history.record import Hashes, Plan, Results, RunRecord, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import join_with_and
+from harness.inputs.user_errors import locate_user_error
 from harness.judging.application_result import with_application_result
 from harness.judging.blind_spots import apply_blind_spots
 from harness.judging.headline import with_headlines
@@ -320,6 +321,8 @@ def recheck_run(
 
 
 def _mismatch(folder: Run, error: Exception) -> UsageError:
+    if located := locate_user_error(error):
+        return UsageError(f"cannot check {folder.history}: {located}")
     return UsageError(f"{folder.history} does not match the workload in test.json: {error}")
 
 

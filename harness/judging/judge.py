@@ -145,7 +145,10 @@ def judge(
 
 def _run_checker(checker: Checker, recorded: Recorded, errors: list[Exception] | None) -> Verdict:
     try:
-        return checker.check(recorded)
+        verdict: object = checker.check(recorded)
+        if not isinstance(verdict, Verdict):
+            raise TypeError(f"check must return a Verdict, not {type(verdict).__name__}")
+        return verdict
     except Exception as e:
         if errors is None or isinstance(e, HistoryError):  # no check can trust a damaged history
             raise
