@@ -104,7 +104,7 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
     if process.returncode == 0:
         return
     failures = [
-        f"{run['verdict']}: {run['why']}\nreport  {run['report']}\nagain   {run['again']}"
+        f"{_failure_label(run)}: {run['why']}\nreport  {run['report']}\nagain   {run['again']}"
         for run in runs
         if run["exit_code"] != 0
     ]
@@ -112,6 +112,11 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
         "\n\n".join(failures) or process.stderr.strip() or "`harness run` failed without any output"
     )
     pytest.fail(why, pytrace=False)
+
+
+def _failure_label(run: Mapping[str, Any]) -> str:
+    has_gate = (run.get("requirements") or {}).get("gate")
+    return "the gate did not pass" if has_gate and run["verdict"] == "valid" else run["verdict"]
 
 
 def _load_search_path_module() -> ModuleType:

@@ -11,10 +11,12 @@ from harness.cli.gate_options import GATE_OPTION
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import LiveLine
 from harness.cli.parameters import OUTPUT_GROUPS, Command
+from harness.inputs.unknown_names import UnknownName
 from harness.judging.principal import under_gate
 from harness.results import find_run
 from harness.testing.launcher import stop_background_database
 from harness.testing.state_file import find_database
+from harness.violations.checks import CHECKS
 
 
 @click.command(
@@ -41,6 +43,10 @@ def command(name: str | None, gate: tuple[str, ...], outputs: Outputs) -> int:
     valid, 1 if it is invalid, and 2 if the verdict is unknown. After `harness up
     --application-must-pass`, the result of the client-side checks also counts.
     """
+    # With --allow-unknown, a misspelt id would pass. A recording has only built-in checks.
+    for check in gate:
+        if check not in CHECKS:
+            raise UnknownName("check", check, CHECKS)
     database = find_database(name)
     run_index = outputs.announce_runs(database.name)
     with LiveLine(quiet=outputs.form != "text") as line:

@@ -17,7 +17,7 @@ from harness.history.record import Results, RunRecord
 from harness.history.remedies import Purpose
 from harness.inputs.suggestions import options_of
 from harness.spec import ALL, Spec
-from harness.verdicts import UNKNOWN
+from harness.verdicts import PASSED, UNKNOWN
 from harness.violations import type_of
 
 MIN_LONGER_RUN_S = 30.0
@@ -52,7 +52,7 @@ def advice(record: RunRecord, results: Results) -> list[Advice]:
         steps = [*settings[:1], *smaller[:1], repeat, *settings[1:], *smaller[1:]]
     elif results.valid == UNKNOWN:
         steps = [*_missing_evidence_advice(record, results), repeat]
-    elif results.application is not None and results.application.valid is not True:
+    elif not _passed_besides_verdict(results):
         steps = [repeat]
     else:
         text = "Try another seed, which changes the operations and the timing of faults."
@@ -72,9 +72,16 @@ def next_step(record: RunRecord, results: Results) -> Advice | None:
         return None
     if results.valid == UNKNOWN:
         return next(_missing_evidence_advice(record, results), None)
-    if results.valid is True and (results.application is None or results.application.valid is True):
+    if results.valid is True and _passed_besides_verdict(results):
         return next(_untested_advice(record, results), None)
     return None
+
+
+def _passed_besides_verdict(results: Results) -> bool:
+    """Return whether the gate and the application passed, if the run has them."""
+    if results.gate and results.exit_code != PASSED:
+        return False
+    return results.application is None or results.application.valid is True
 
 
 def _suggest(record: RunRecord, text: str, /, **changes: Any) -> Iterator[Advice]:

@@ -34,7 +34,12 @@ def describe_gate(results: Results, code: int, why: str = "") -> str:
     """Return the result of --gate, given the exit code and its reason; "" without that option."""
     if not results.gate:
         return ""
-    result = {PASSED: "passed", FAILED: "failed"}.get(code, "is unknown")
+    result = {PASSED: "passed", FAILED: "failed"}.get(results.exit_code, "is unknown")
+    if code == PASSED != results.exit_code:
+        option = "--baseline" if results.exit_code == FAILED else "--allow-unknown"
+        result += f", which {option} accepts"
+    elif code != results.exit_code:  # a baseline accepts the failures, and unknown checks remain
+        result = "is unknown"
     reason = f": {why}" if why and code != PASSED else ""
     parts = [f"--gate {','.join(results.gate)} {result} (exit code {code}){reason}"]
     for name in results.gate:

@@ -13,6 +13,8 @@ import harness
 from harness import pipeline
 from harness.cli import run_command
 from harness.judging import judge
+from harness.report.advice import next_step
+from harness.report.pass_rule import describe_gate
 from harness.results import Run, find_run
 from harness.testing.options import arguments_from_options
 from tests.support.surface import IMPOSSIBLE_READ
@@ -78,11 +80,23 @@ def test_a_test_file_a_marker_and_a_matrix_take_a_gate(anomaly, tmp_path):
     assert run_command([*RUN, *anomaly[1], *marker, "--until-invalid"]) == 1
     matrix = ["matrix", "--target", "redis-model", "--gate", "linearizable"]
     assert run_command([*matrix, "--", *SHORT, *anomaly[1]]) == 1
+    (page,) = (tmp_path / "results/matrix").glob("2*/index.html")
+    assert "1 valid; gate failed in 1" in page.read_text()
+    assert "Failed and inconclusive runs" in page.read_text()
+    assert run_command(["compare", str(anomaly[0].path), str(page.parent)]) == 1
+
+
+def test_a_gate_that_did_not_pass_is_never_described_as_passed(anomaly):
+    record, results = anomaly[0].read_record(), anomaly[0].read_results()
+    for name, text in (("set", "is unknown, which --allow"), ("linearizable", "failed, which --b")):
+        assert text in describe_gate(results.with_gate([name]), 0)
+        assert next_step(record, results.with_gate([name])) is None
 
 
 @pytest.mark.parametrize("gate", ["linearisable", ","])
-def test_a_gate_that_names_no_check_is_refused(gate, capsys):
-    assert run_command([*RUN, "--gate", gate, "--allow-unknown"]) == 254
+@pytest.mark.parametrize("command", [RUN, ["down"]], ids=["run", "down"])
+def test_a_gate_that_names_no_check_is_refused(command, gate, capsys):
+    assert run_command([*command, "--gate", gate, "--allow-unknown"]) == 254
     assert "linearizable" in capsys.readouterr().err
 
 
@@ -164,3 +178,13 @@ def test_no_option_hides_the_exit_code_of_an_exception(tmp_path, monkeypatch, ca
     assert ET.parse("j.xml").find(".//testcase[@name='mine']/error") is not None
     assert (tmp_path / "results/latest/report.html").exists()
     assert run_command(["check", "results/latest"]) == 254
+
+
+@pytest.mark.parametrize("check", [lambda *_: None, lambda *_: {}["x"]], ids=["None", "KeyError"])
+def test_a_recheck_blames_the_users_checker_and_not_the_history(check, anomaly, monkeypatch):
+    monkeypatch.setattr(Raising, "check", check)
+    break_checker(monkeypatch, "mine")
+    checked = pipeline.recheck_run(anomaly[0], partial=True)
+    assert checked.results.claims["acknowledged"].valid is True
+    assert checked.results.exit_code == 254
+    assert "test_gate.py" in str(checked.error)
