@@ -43,12 +43,12 @@ from harness.report.explanations import ViolationGroup, explained
 from harness.report.guide import GuideSection, read_section
 from harness.report.logs import Logs, logs
 from harness.report.operation_columns import Operations, operations
-from harness.report.pass_rule import describe_gate, describe_requirements
+from harness.report.pass_rule import describe_requirements, describe_stored_gate
 from harness.report.scope import lines
 from harness.report.staleness import StalenessPlot, staleness_plot
 from harness.report.timeline import Timeline, timeline
 from harness.report.timeline_lanes import Axis, axis
-from harness.verdicts import VERDICT_NAMES
+from harness.verdicts import FAILED, PASSED, VERDICT_NAMES
 from harness.violations.checks import is_also_of_library
 
 
@@ -103,6 +103,7 @@ class Document(msgspec.Struct, kw_only=True):
         principal, guarantees: See `Results`.
         required: The requirements, as a phrase.
         gate: The result of --gate, without a baseline; empty without that option.
+        gate_is_unknown: Whether that result is unknown.
     """
 
     record: RunRecord
@@ -137,6 +138,7 @@ class Document(msgspec.Struct, kw_only=True):
     staleness: StalenessPlot | None = None
     required: str = ""
     gate: str = ""
+    gate_is_unknown: bool = False
 
     def embedded(self) -> Document:
         """Return the copy to embed in the HTML page, without data that its script ignores."""
@@ -177,7 +179,8 @@ def document(
         staleness=staleness_plot(results, recorded),
         expect=results.expect,
         required=describe_requirements(results),
-        gate=describe_gate(results, results.exit_code),
+        gate=describe_stored_gate(results),
+        gate_is_unknown=bool(results.gate) and results.exit_code not in (PASSED, FAILED),
         warnings=_warnings(record, results),
         claims=[
             _claim_row(name, claim, has_application=results.application is not None)

@@ -188,3 +188,10 @@ def test_a_recheck_blames_the_users_checker_and_not_the_history(check, anomaly, 
     assert checked.results.claims["acknowledged"].valid is True
     assert checked.results.exit_code == 254
     assert "test_gate.py" in str(checked.error)
+
+
+def test_the_report_explains_an_unknown_gate(anomaly, tmp_path):
+    assert run_command(["check", str(anomaly[0].path), "--gate", "set", "--report", "r.html"]) == 2
+    page = (tmp_path / "r.html").read_text()
+    assert "--gate set is unknown: set: --gate requires this check, but it did not run" in page
+    assert '<header class="head" style="--mark: var(--unknown)' in page

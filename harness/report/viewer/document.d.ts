@@ -28,6 +28,7 @@ declare namespace data {
    *     principal, guarantees: See `Results`.
    *     required: The requirements, as a phrase.
    *     gate: The result of --gate, without a baseline; empty without that option.
+   *     gate_is_unknown: Whether that result is unknown.
    */
   interface Document {
     record: RunRecord;
@@ -62,6 +63,7 @@ declare namespace data {
     staleness: StalenessPlot | null;
     required: string;
     gate: string;
+    gate_is_unknown: boolean;
   }
 
   /**
