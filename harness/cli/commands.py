@@ -29,7 +29,7 @@ COMMANDS: Mapping[str, tuple[str | None, str]] = {
     "demo": (None, "Show a lost write on Redis, and how MemoryDB prevents it."),
     "hunt": ("hunt", "Fuzz a target with random workloads, faults and settings."),
     "check": ("check", "Check recorded histories, including those of other tools."),
-    "list": ("list_", "List the available targets, workloads, faults and models."),
+    "list": ("list_", "List the available targets, workloads, faults, models and checks."),
     "doctor": ("doctor", "Show which servers and tools are available on this machine."),
     "matrix": ("matrix", "Run every combination of targets, workloads, faults and seeds."),
     "up": ("up", "Start a database in the background and print its addresses."),

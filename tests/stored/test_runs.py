@@ -170,7 +170,11 @@ def test_the_faults_of_a_stored_run_can_be_injected_again(
     for name in [each for each in SAMPLES if "redis-wait" not in each]:
         run = Run(samples / name)
         record = run.read_record()
-        plan = assemble(record.spec, tmp_path, plan=Plan(faults=tuple(record.plan))).plan
+        spec = record.spec
+        if spec.target == "redis-model" and spec.workload in ("messages", "dialogues"):
+            assert run.read_results().valid is not True, name  # which is why they are refused
+            spec = spec.changed(workload="register")
+        plan = assemble(spec, tmp_path, plan=Plan(faults=tuple(record.plan))).plan
         began = Recorded(read_history(run.history)[0]).events.of(FaultBegan)
         assert len(plan.faults) >= sum(event.happened for event in began), name
         assert read_plan(run.test) == record.plan, name

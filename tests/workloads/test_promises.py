@@ -11,12 +11,14 @@ from harness.errors import UsageError
 from harness.generators import Context
 from harness.history import History, events
 from harness.history.operations import Op
+from harness.history.record import EnvironmentInfo, RunRecord, TargetInfo
 from harness.history.recorded import Recorded
 from harness.history.results import Results
 from harness.inputs.description import WEAKER_PROMISES
 from harness.inputs.description_file import read_description
 from harness.judging.impact import summarize_impact
 from harness.redis.bindings.queue import RedisQueue
+from harness.spec import Spec
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.consistency import require_checkable
 from harness.workloads.counter import Counter
@@ -24,6 +26,12 @@ from harness.workloads.queue import Queue
 from harness.workloads.set import Set
 
 PROMISING = {"nodes": ("n1",), "concurrency": 1, "promises": frozenset(WEAKER_PROMISES)}
+WITH_DEADLINE = RunRecord(
+    spec=Spec(max_recovery_s=10),
+    command="",
+    target=TargetInfo(target="", version=""),
+    environment=EnvironmentInfo(environment="local"),
+)
 
 
 def history(
@@ -60,6 +68,9 @@ def test_a_missing_write_is_lost_only_after_the_deadline(kind, write, read, stal
         (dict.fromkeys(range(1, 61), stale), False),
     ]:
         recorded = history(write, read, results)
+        if kind is Queue:  # only the user knows how late an element can be redelivered
+            assert checker.check(recorded).valid is not False
+            recorded = Recorded(recorded.history, WITH_DEADLINE)
         assert checker.check(recorded).valid == valid, results
         assert (workload.repeat_final(recorded) is None) == (valid is True)
     claims = {"check": checker.check(recorded)}

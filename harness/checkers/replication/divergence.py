@@ -62,15 +62,7 @@ class ReplicasMatchPrimary:
         if excused := sum((Counter(event.what.excused) for event in shards), Counter[str]()):
             evidence["known_bugs"] = dict(excused)
         if findings:
-            verdict = findings.verdict(evidence)
-            first = next(e for e in shards if e.what.count or e.what.differences)
-            if first.what.since is None:
-                return verdict
-            # No offset shows that the replica had caught up.
-            deadline = Deadline.for_recovery(max_recovery_of(recorded), 0)
-            outcome = deadline.outcome(first.time - (recorded.healed_at or 0))
-            verdict = deadline.apply(verdict, outcome)
-            return Stalls(recorded).excuse(verdict, first.what.since, first.time)
+            return _with_deadline(findings.verdict(evidence), recorded)
         errors = [event.what.error for event in shards if event.what.error is not None]
         if errors:
             return Verdict(valid=UNKNOWN, why="; ".join(errors), evidence=evidence)
@@ -101,6 +93,20 @@ class ReplicasMatchPrimary:
                 f"replica: {RELATIVE_TTL_NOTE}"
             )
         return Verdict(valid=True, evidence={**evidence, "late": late}, why=why)
+
+
+def _with_deadline(verdict: Verdict, recorded: Recorded) -> Verdict:
+    """Apply the recovery deadline to a divergence that may be only lag."""
+    first = next(
+        e for e in recorded.events.of(ReplicasCompared) if e.what.count or e.what.differences
+    )
+    if first.what.since is None:
+        return verdict
+    # No offset shows that the replica had caught up.
+    deadline = Deadline.for_recovery(max_recovery_of(recorded), 0)
+    outcome = deadline.outcome(first.time - (recorded.healed_at or 0))
+    verdict = deadline.apply(verdict, outcome)
+    return Stalls(recorded).excuse(verdict, first.what.since, first.time)
 
 
 def _cause(recorded: Recorded, difference: Difference, time: int) -> str:
