@@ -47,7 +47,7 @@ class Deadline(NamedTuple):
 
     @classmethod
     def at_least(cls, built_in_s: float, max_recovery_s: float | None) -> Deadline:
-        seconds = max(built_in_s, max_recovery_s or 0)
+        seconds = max(built_in_s, max_recovery_s or built_in_s)
         return cls(seconds, seconds > built_in_s)
 
     @classmethod
