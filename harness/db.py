@@ -99,6 +99,7 @@ class TargetOptions:
     new_driver: Callable[[], AdminDriver] | None = None
     key_prefix: str | None = None
     probe_prefix: str = "harness:"
+    max_recovery_s: float | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -558,11 +559,6 @@ class ProbeContext(Protocol):
     target: Database
     keys: dict[str, None]
     undo: contextlib.AsyncExitStack
-
-    @property
-    def max_recovery_s(self) -> float | None:
-        """The value of --max-recovery, if the user passed it."""
-        ...
 
     def now(self) -> int: ...
     def since_begin(self, time: int) -> int: ...

@@ -402,7 +402,11 @@ class RedisProbes(Probes):
             slots = sorted({slot_of(key) for key in run.keys})
             run.note(
                 await wait_for_slot_agreement(
-                    database, self._remaining_nodes(), slots, run.now, run.max_recovery_s
+                    database,
+                    self._remaining_nodes(),
+                    slots,
+                    run.now,
+                    self._database.options.max_recovery_s,
                 )
             )
         if not self._lacks("CLUSTER ROLE") and (
@@ -411,7 +415,7 @@ class RedisProbes(Probes):
                 list(run.keys),
                 self._readonly_connection,
                 run.now,
-                run.max_recovery_s,
+                self._database.options.max_recovery_s,
             )
         ):
             run.note(seen)
@@ -462,7 +466,7 @@ class RedisProbes(Probes):
                     lambda: run.env.now() / 1e9,
                     gone=self._departed_primaries,
                     scope=self._scope,
-                    max_recovery_s=run.max_recovery_s,
+                    max_recovery_s=self._database.options.max_recovery_s,
                 )
                 run.note(self._monitor.add_results(each, compared) if self._monitor else compared)
 

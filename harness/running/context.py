@@ -111,10 +111,6 @@ class RunContext:
         return self._recorder
 
     @property
-    def max_recovery_s(self) -> float | None:
-        return self.spec.max_recovery_s
-
-    @property
     def records(self) -> bool:
         """Whether the history has been opened."""
         return self._recorder is not None

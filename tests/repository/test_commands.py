@@ -435,6 +435,8 @@ def test_a_command_that_is_not_run_is_resolved(
         (subprocess, "Popen"),
     ):
         monkeypatch.setattr(module, name, refuse)
+    # Certificates are the reader's files.
+    monkeypatch.setattr("harness.running.resolution.rules.check_tls_files", lambda spec: None)
     name, *options = arguments
     group = cli.make_context("harness", [name])
     command = cli.get_command(group, name)

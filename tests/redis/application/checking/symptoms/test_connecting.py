@@ -2,15 +2,10 @@
 
 from __future__ import annotations
 
-from functools import partial
-from types import SimpleNamespace
-
 import pytest
 
 from harness.environments.fault_proxy import HANGING
-from harness.history.recorded import Recorded
 from harness.spec import Spec
-from tests.redis.application.checking.symptoms import scenario
 from tests.redis.application.checking.symptoms.scenario import (
     READONLY,
     Scenario,
@@ -21,10 +16,8 @@ from tests.redis.application.checking.symptoms.scenario import (
 
 
 @pytest.fixture
-def run(tmp_path, monkeypatch):
-    """A run with `--dns-ttl 5s`, in which n2 replaces n1 at 2 s."""
-    record = SimpleNamespace(spec=Spec(application="app", dns_ttl_s=5), found=None)
-    monkeypatch.setattr(scenario, "Recorded", partial(Recorded, record=record))
+def run(tmp_path):
+    """A run in which n2 replaces n1 at 2 s."""
     run = Scenario(tmp_path)
     run.calls(every(0.2, 0.2, 2), run.connect(0.1), "SET k v")
     run.fault("endpoint-move", 2, 2.1)
@@ -35,7 +28,7 @@ def run(tmp_path, monkeypatch):
 def stuck_verdict(run, recovered, end):
     if recovered < end:
         run.calls(every(0.2, recovered + 0.1, end), run.connect(recovered, "n2"), "SET k v")
-    return run.verdicts(end)["stuck"]
+    return run.verdicts(end, Spec(application="app", dns_ttl_s=5))["stuck"]
 
 
 @pytest.mark.parametrize(
