@@ -378,7 +378,7 @@ ENDLESS_CHECKS = """
 import pathlib, time
 from harness import __main__, campaign
 
-def judge(*args):
+def judge(*args, **options):
     time.sleep(0.2)  # longer than SAME_PRESS_S, so that the next signal counts
     pathlib.Path("checking").touch()
     time.sleep(600)

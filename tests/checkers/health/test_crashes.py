@@ -331,7 +331,8 @@ def test_crash_is_found_even_if_a_wrapper_restarts_the_server(
 ) -> None:
     script = tmp_path / "wrapper.sh"
     server = f"{redis_server} --port $1 --bind 127.0.0.1 --crash-memcheck-enabled no"
-    script.write_text(f"timeout -s SEGV 1 {server}\n{server}\n")  # the wrapper never exits
+    # Without --foreground, timeout sends a second signal, which can kill Redis before it logs.
+    script.write_text(f"timeout --foreground -s SEGV 1 {server}\n{server}\n")  # never exits
     flags = ["--nodes", "1", "--command", f"sh {script} {{port}}", "--time-limit", "2"]
     assert run_command(["run", *flags, "--rate", "50", "--results", str(tmp_path / "r")]) == 1
     why = json.loads((tmp_path / "r" / "latest" / "results.json").read_text())["why"]

@@ -133,7 +133,11 @@ def test_key_deletion_follows_a_failover_in_flight(ports, tmp_path) -> None:
     assert not send_command(ports[0], "EXISTS", "own")
 
 
-def test_a_second_interrupt_does_not_abandon_the_hand_back(ports, tmp_path, monkeypatch) -> None:
+def test_a_second_interrupt_does_not_abandon_the_hand_back(ports, tmp_path, monkeypatch, request):
+    # A shell's background jobs ignore SIGINT.
+    inherited = signal.signal(signal.SIGINT, signal.default_int_handler)
+    request.addfinalizer(lambda: signal.signal(signal.SIGINT, inherited))
+
     async def interrupt(_) -> None:
         asyncio.get_running_loop().call_soon(signal.raise_signal, signal.SIGINT)
         await asyncio.sleep(60)
