@@ -406,7 +406,7 @@ class RedisProbes(Probes):
                     self._remaining_nodes(),
                     slots,
                     run.now,
-                    self._database.options.max_recovery_s,
+                    self._max_recovery_s,
                 )
             )
         if not self._lacks("CLUSTER ROLE") and (
@@ -415,7 +415,7 @@ class RedisProbes(Probes):
                 list(run.keys),
                 self._readonly_connection,
                 run.now,
-                self._database.options.max_recovery_s,
+                self._max_recovery_s,
             )
         ):
             run.note(seen)
@@ -466,7 +466,7 @@ class RedisProbes(Probes):
                     lambda: run.env.now() / 1e9,
                     gone=self._departed_primaries,
                     scope=self._scope,
-                    max_recovery_s=self._database.options.max_recovery_s,
+                    max_recovery_s=self._max_recovery_s,
                 )
                 run.note(self._monitor.add_results(each, compared) if self._monitor else compared)
 
@@ -505,6 +505,11 @@ class RedisProbes(Probes):
                 except EnvironmentFailed as e:
                     count = format_count(len(shard_keys), "test key")
                     self.run.tell(f"could not delete {count} matching {prefix}*: {e}")
+
+    @property
+    def _max_recovery_s(self) -> float | None:
+        # A target that was written for an earlier release need not store its options.
+        return getattr(getattr(self._database, "options", None), "max_recovery_s", None)
 
     async def _unlink_on_primary(self, shard: Shard, keys: Sequence[str]) -> None:
         """Delete keys, following a failover that was in flight when the run was interrupted."""
