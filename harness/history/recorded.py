@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from harness.history.columns import Columns, columns_of
 from harness.history.fault_timeline import fault_spans
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
     from harness.history.events import Events
     from harness.history.fault_timeline import FaultSpan
     from harness.history.record import RunRecord
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,6 +77,7 @@ class Recorded:
         self.record = record
         self.imported_faults: Sequence[FaultSpan] = ()
         self._columns: dict[tuple[bool, bool, bool], Columns] = {}
+        self._derived: dict[Hashable, Any] = {}
 
     @cached_property
     def history(self) -> History:
@@ -124,6 +127,17 @@ class Recorded:
         self.outline = self.history
         self.events.extend(read_events([Pair(invoke, done)]))
         self.__dict__.pop("faults", None)
+        self._derived.clear()
+
+    def derived(self, derive: Callable[[Recorded], T]) -> T:
+        """Return `derive(self)`, which is computed once until an event is added.
+
+        The parts of `harness.account` are shared this way, without an import from this layer.
+        """
+        if derive not in self._derived:
+            self._derived[derive] = derive(self)
+        result: T = self._derived[derive]
+        return result
 
     # --- points in time
 
