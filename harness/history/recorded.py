@@ -157,6 +157,19 @@ class Recorded:
         return healed[-1].time if healed else None
 
     @property
+    def planned_end(self) -> int:
+        """The end of the planned duration, which shares of time and rates cover, in ns.
+
+        This is the time limit plus any overtime, unless the run ended earlier. Clients may continue
+        beyond it, and beyond `healed_at`, to observe the end of an outage. Recorded programs decide
+        their own duration.
+        """
+        end = self.ended_at if self.healed_at is None else self.healed_at
+        if self.record is None or self.is_traffic:
+            return end
+        return min(end, round((self.record.extended_to_s or self.record.spec.time_limit_s) * 1e9))
+
+    @property
     def healing_clause(self) -> str:
         """What happened at `healed_at`, as a clause to follow "after"."""
         return "the faults were healed" if self.events.faults() else "the workload ended"
