@@ -1,7 +1,8 @@
-"""The timeline of a history's faults, which both classification and drawings use."""
+"""Joins the start and the end of each fault. Query the result with `harness.account.faults`."""
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
-    """An injected fault. Times are in ns.
+    """One fault, from its injection until it was healed. Times are in ns.
 
     Attributes:
         label: A clause such as `n1 was killed`.
@@ -25,6 +26,13 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         number: The fault's number in a run; None in an imported history.
         details: What the injection did, such as the nodes that it affected.
         effective: False if the fault is known to have had no effect, or was interrupted.
+        confirmed: Whether an effect was measured when the fault was healed.
+        effect: The measurements, such as the bytes that a partition held back.
+        index, healing_index: Where the injection and the healing begin in a run's history.
+        skipped: Why the fault was skipped, if it was.
+        error, healing_error: Why the injection, or the last failed attempt to heal, failed.
+        interrupted: Whether the history ends during the injection.
+        lingers: How long after its injection the fault may act, even if it is healed sooner.
     """
 
     fault: str
@@ -36,6 +44,39 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
     number: int | None = None
     details: Mapping[str, Any] = {}
     effective: bool = True
+    confirmed: bool = False
+    effect: Mapping[str, Any] = {}
+    index: int = 0
+    healing_index: int | None = None
+    skipped: str | None = None
+    error: str | None = None
+    healing_error: str | None = None
+    interrupted: bool = False
+    lingers: int = 0
+
+    @property
+    def happened(self) -> bool:
+        """Whether the injection was neither skipped nor failed."""
+        return self.skipped is None and self.error is None
+
+    @property
+    def possibly_until(self) -> float:
+        """The last time at which the fault may have been active.
+
+        It is infinite if the fault was never healed. That includes a failed injection, because
+        nothing confirms its rollback.
+        """
+        if self.skipped is not None:
+            return self.injected
+        return math.inf if self.healed is None else max(self.healed, self.injected + self.lingers)
+
+    @property
+    def certain(self) -> tuple[int, int] | None:
+        """The interval in which the fault was provably active, if there is one."""
+        if self.healing is None or not (self.effective and self.confirmed):
+            return None
+        lasts = has_tag(self.kind, "lasting") or has_tag(self.kind, "down")
+        return (self.injected, self.healing) if lasts and self.injected <= self.healing else None
 
     @property
     def kind(self) -> str:
@@ -56,26 +97,44 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         return {name for names in lists for name in names if isinstance(name, str)}
 
     def overlaps(self, begin: int, end: int) -> bool:
-        """Return whether the fault may have been active at some time in an interval."""
+        """Return whether the fault overlaps an interval between its injection and its healing."""
         return self.began <= end and (self.healed is None or self.healed >= begin)
 
 
 def fault_spans(events: Events) -> Iterator[FaultSpan]:
     """Yield the faults that a run injected."""
+    return (each for each in planned_faults(events) if each.happened)
+
+
+def planned_faults(events: Events) -> Iterator[FaultSpan]:
+    """Yield a run's faults, including those that failed or were skipped."""
+    if not events:  # `harness check` starts faster without the event types
+        return
+    from harness.history.events import LINGERS_MS, FaultEnded
+
+    errors = {(e.what.fault, e.what.number): e.error for e in events.of(FaultEnded) if e.error}
     for start, stop in events.faults():
-        if not start.happened:
-            continue
+        effect = {} if stop is None else stop.what.effect
         fault, details = start.what.fault, start.what.did
         # A fault that waits for a trigger names a node only if the trigger fired.
         fired = start.ended is not None and (not has_tag(fault, "deferred") or "node" in details)
         yield FaultSpan(
             fault=fault,
-            label=describe_fault_action(fault, details).what,
+            label=describe_fault_action(fault, details).what if start.happened else fault,
             began=start.time,
             injected=max(start.time, start.ended or 0),
             healing=None if stop is None else stop.time,
             healed=None if stop is None else stop.ended or stop.time,
             number=start.what.number,
             details=details,
-            effective=fired and (stop is None or stop.what.effective),
+            effective=start.happened and fired and (stop is None or stop.what.effective),
+            confirmed=stop is not None and stop.what.effective,
+            effect=effect,
+            index=start.index,
+            healing_index=None if stop is None else stop.index,
+            skipped=start.what.skipped,
+            error=start.error,
+            healing_error=errors.get((fault, start.what.number)),
+            interrupted=start.ended is None,
+            lingers=effect.get(LINGERS_MS, 0) * 10**6,
         )
