@@ -8,12 +8,13 @@ from typing import Final, Protocol
 
 import msgspec
 
+from harness.account.lost_writes import Insertions
 from harness.checkers.durability.ledger import Effect, Ledger, TraceableWorkload, Write
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.events import Primaries
 from harness.history.faults import has_tag
-from harness.history.operations import Op
+from harness.history.operations import Op, Pair
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -67,6 +68,10 @@ class LossInSeconds:
     def __init__(self, workload: GrowOnlyWorkload, max_loss_s: float | None = None) -> None:
         self._workload = workload
         self._max_loss_s = max_loss_s
+
+    def lost_writes(self, recorded: Recorded, /) -> Sequence[Pair] | None:
+        found = Insertions.of(recorded, self._workload)
+        return None if found is None else found.lost
 
     def check(self, recorded: Recorded, /) -> Verdict:
         judged = self._max_loss_s is not None

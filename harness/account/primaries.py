@@ -1,0 +1,155 @@
+"""Who was the primary: where clients were routed, and which roles the nodes reported.
+
+All times are in ns. `harness.account.promotions` combines both sources to date each promotion.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Hashable, Iterator, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from harness.history import events
+from harness.history.columns import OPEN
+from harness.history.recorded import Recorded
+
+Terms = Sequence[tuple[int, str]]  # (start time, primary) for each term of a shard
+
+
+class Route(NamedTuple):
+    """An interval in which a shard's clients were routed to one node, or to none.
+
+    `until` is OPEN for the last route of a shard.
+    """
+
+    shard: str
+    node: str | None
+    since: int
+    until: int
+
+
+class Role(NamedTuple):
+    """An interval in which a node's replies to role queries did not change.
+
+    Attributes:
+        role: `primary`, `replica`, or None while the node did not reply.
+        history: A prefix of its replication id; empty if it has none.
+        until: OPEN for the last interval of a node.
+    """
+
+    node: str
+    role: str | None
+    history: str
+    since: int
+    until: int
+
+
+class Failover(NamedTuple):
+    """The replacement of a shard's primary by another node, at the time when it was seen."""
+
+    shard: str
+    old: str
+    new: str
+    time: int
+
+
+class Primaries:
+    """The primaries of a run. A history that does not name its primaries has no routes.
+
+    Attributes:
+        is_recorded: False for an imported history, and for a run that ended early.
+        routes: The routes of all shards, in time order.
+        roles: The roles of all nodes, in time order. Simulated nodes are not queried.
+        terms: The successive primaries of each shard. A primary that returns continues its term.
+        failovers: In time order. Every output counts this list. It excludes restarts, and
+            promotions that were abandoned before the database routed clients to the node.
+    """
+
+    def __init__(self, recorded: Recorded) -> None:
+        routed = recorded.events.of(events.Primaries)
+        self.is_recorded = bool(routed)
+        changes = [change for event in routed for change in event.what.changes]
+        changes.sort(key=lambda change: change[0])
+        ends = _ends([(shard, since) for since, shard, _ in changes])
+        self.routes = [
+            Route(shard, node, since, until)
+            for (since, shard, node), until in zip(changes, ends, strict=True)
+        ]
+        reports = [each for e in recorded.events.of(events.RolesSeen) for each in e.what.changes]
+        reports.sort(key=lambda each: each.since)
+        ends = _ends([(each.node, each.since) for each in reports])
+        self.roles = [
+            Role(each.node, each.role, each.history, each.since, until)
+            for each, until in zip(reports, ends, strict=True)
+        ]
+        self.terms: dict[str, list[tuple[int, str]]] = {}
+        for route in self.routes:
+            terms = self.terms.setdefault(route.shard, [])
+            if route.node is not None and (not terms or terms[-1][1] != route.node):
+                terms.append((route.since, route.node))
+        self.failovers = [
+            Failover(shard, old, new, time)
+            for shard, terms in self.terms.items()
+            for (_, old), (time, new) in pairwise(terms)
+        ]
+        self.failovers.sort(key=lambda each: each.time)
+
+    @classmethod
+    def of(cls, recorded: Recorded) -> Primaries:
+        return recorded.derived(cls)
+
+    @property
+    def polled_nodes(self) -> list[str]:
+        """The nodes that were queried for their role."""
+        return list(dict.fromkeys(each.node for each in self.roles))
+
+    def routes_to(self, node: str | None) -> list[Route]:
+        """Return the intervals in which clients were routed to a node."""
+        return [each for each in self.routes if each.node == node]
+
+    def became_primary(self, node: str, begin: int, end: int) -> bool:
+        """Return whether clients began to be routed to a node between two times, inclusive."""
+        return any(begin <= each.since <= end for each in self.routes_to(node))
+
+    def roles_of(self, node: str | None) -> list[Role]:
+        """Return the successive roles of a node."""
+        return [each for each in self.roles if each.node == node]
+
+    def reported(self, node: str | None, role: str | None) -> list[tuple[int, int]]:
+        """Return the intervals in which a node reported a role, or did not reply if it is None."""
+        spans: list[tuple[int, int]] = []
+        for each in self.roles_of(node):
+            if each.role == role:
+                continues = spans and spans[-1][1] == each.since
+                spans.append((spans.pop()[0] if continues else each.since, each.until))
+        return spans
+
+    def silences(self, role: str) -> Iterator[Role]:
+        """Yield the intervals in which a node that last reported `role` did not reply.
+
+        `history` is the node's last replication id.
+        """
+        for node in self.polled_nodes:
+            for before, each in pairwise(self.roles_of(node)):
+                if before.role == role and each.role is None:
+                    yield each._replace(history=before.history)
+
+    def new_histories(self) -> Iterator[Role]:
+        """Yield the reports in which a primary has a new replication id without a promotion.
+
+        This happens after a restart, and again when the first replica reconnects.
+        """
+        for node in self.polled_nodes:
+            for before, each in pairwise(r for r in self.roles_of(node) if r.role is not None):
+                if before.role == each.role == "primary" and before.history != each.history:
+                    yield each
+
+
+def _ends(starts: Sequence[tuple[Hashable, int]]) -> list[int]:
+    """Return for each (subject, time) the next time of the same subject, or OPEN."""
+    following: dict[Hashable, int] = {}
+    ends = []
+    for subject, time in reversed(starts):
+        ends.append(following.get(subject, OPEN))
+        following[subject] = time
+    return ends[::-1]
