@@ -11,8 +11,10 @@ from collections.abc import Collection, Mapping
 
 from msgspec import structs
 
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
-from harness.history.events import NodeRole, ProcessEnded, RolesSeen
+from harness.history.events import ProcessEnded
 from harness.history.operations import History
 from harness.history.reasons import Reason
 from harness.history.record import Promise, RunRecord
@@ -42,17 +44,13 @@ def apply_guarantees(
         requested: The checks that the user explicitly requires, which are never excused.
     """
     kinds = {kind for kind, guarantee in guarantees.items() if not guarantee.binds}
-    faults = [
-        began
-        for began, healed in recorded.events.faults()
-        if began.what.fault in kinds and began.happened
-        if healed is None or healed.what.effective
-    ]
+    injected = Faults.of(recorded).injected().named(*kinds)
+    faults = [each for each in injected if each.healed is None or each.confirmed]
     binding = {*requested, *(name for name, check in CHECKS.items() if check.under_any_fault)}
     failed = [n for n, v in claims.items() if v.judged and v.valid is False and n not in binding]
     if not faults or not failed:
         return dict(claims)
-    kind, earlier = faults[0].what.fault, History(recorded.history[: faults[0].index])
+    kind, earlier = faults[0].fault, History(recorded.history[: faults[0].index])
     before = Recorded(earlier, recorded.record, fenced=recorded.fenced)
     # A violation that is already visible before that fault cannot be blamed on the fault.
     if any(
@@ -79,7 +77,7 @@ def applicable_record(record: RunRecord, recorded: Recorded) -> RunRecord:
     """
     if record.asked is None:
         return record
-    injected = {b.what.fault for b, _ in recorded.events.faults() if b.what.skipped is None}
+    injected = Faults.of(recorded).names()
     under = {kind: guarantee for kind, guarantee in record.asked.under.items() if kind in injected}
     asked = structs.replace(record.asked, under=under)
     record = structs.replace(record, asked=asked)
@@ -94,14 +92,6 @@ def _server_stopped(recorded: Recorded) -> bool:
 
     A server without replication ids counts as restarted if it stopped replying.
     """
-    last: dict[str, NodeRole] = {}
-    for event in recorded.events.of(RolesSeen):
-        for now in event.what.changes:
-            before = last.get(now.node)
-            if before is not None and before.role == "primary":
-                new_id = now.role == "primary" and now.history != before.history
-                if new_id or (now.role is None and not before.history):
-                    return True
-            if now.role is not None:
-                last[now.node] = now
-    return bool(recorded.events.of(ProcessEnded))
+    primaries = Primaries.of(recorded)
+    was_silent = any(not each.history for each in primaries.silences("primary"))
+    return was_silent or any(primaries.new_histories()) or bool(recorded.events.of(ProcessEnded))

@@ -15,17 +15,13 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final, Protocol, runtime_checkable
 
-from harness.checkers.durability.write_risk import RiskWindow, WriteTimes, failovers, primary_terms
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
+from harness.checkers.durability.write_risk import RiskWindow, WriteTimes, failover_risks
 from harness.history import remedies
 from harness.history.application_events import TrafficSeen
-from harness.history.events import (
-    Event,
-    FaultBegan,
-    FaultEnded,
-    ReplicasCompared,
-    RolesSeen,
-    SlotsSeen,
-)
+from harness.history.events import ReplicasCompared, SlotsSeen
+from harness.history.fault_timeline import FaultSpan
 from harness.history.observations import FAULT_EFFECTS, BlindSpot
 from harness.history.operations import Op, Pair
 from harness.history.record import FailoverRecord, FaultCoverage, NodeCoverage, RunRecord, Scope
@@ -67,7 +63,7 @@ def scope_of(recorded: Recorded, workload: KeyedWorkload, nodes: Sequence[str]) 
     answered = {p.outcome.node: None for p in succeeded.examples() if p.outcome.node is not None}
     operations.update(omitted_operations(recorded))
     effects = _FaultEffects(recorded, nodes)
-    terms = primary_terms(recorded)
+    terms = Primaries.of(recorded).terms
     return Scope(
         operations=dict(sorted(operations.items())),
         effects=(
@@ -146,7 +142,7 @@ def _node_coverage(
         if event.error is None and event.what.error is None and event.what.keys
         for node in (event.what.primary, *event.what.replicas)
     ]
-    queried = [c.node for e in recorded.events.of(RolesSeen) for c in e.what.changes if c.role]
+    queried = [each.node for each in Primaries.of(recorded).roles if each.role]
     for event in recorded.events.of(SlotsSeen):
         queried += [node for node, owners in event.what.owners.items() if owners is not None]
     found = NodeCoverage()
@@ -163,14 +159,13 @@ class _FaultEffects:
     """Summarizes the effects of a run's faults, including the links that they blocked."""
 
     def __init__(self, recorded: Recorded, nodes: Sequence[str]) -> None:
-        self._faults = recorded.events.faults()
+        self._faults = Faults.of(recorded, with_skipped=True)
         self._nodes = nodes
 
     def links(self) -> dict[str, int] | None:
         """Return the number of blocked links by kind; None if a fault did not record its links."""
         blocked: dict[str, set[frozenset[str]]] = {}
-        for _, ended in self._faults:
-            effect = {} if ended is None else ended.what.effect
+        for effect in (fault.effect for fault in self._faults):
             if "bytes_held" in effect and "by_link" not in effect:
                 return None
             for link in effect.get("by_link", ()):
@@ -181,25 +176,23 @@ class _FaultEffects:
         """Return the summed effects of each fault kind, in alphabetical order."""
         found: dict[str, FaultCoverage] = {}
         reached: dict[str, bool] = {}  # by kind: whether it affected more than client links
-        for began, ended in self._faults:
-            kind = began.what.fault
+        for fault in self._faults:
+            kind = fault.fault
             coverage = found.setdefault(kind, FaultCoverage())
-            coverage.injected += began.happened
-            if ended is not None and ended.what.effective:
+            coverage.injected += fault.happened
+            if fault.confirmed:
                 coverage.effective += 1
-                reached[kind] = reached.get(kind, False) or not self._affects_only_clients(
-                    began, ended
-                )
-                for name, value in ended.what.effect.items():
+                reached[kind] = reached.get(kind, False) or not self._affects_only_clients(fault)
+                for name, value in fault.effect.items():
                     if isinstance(value, int | float) and not isinstance(value, bool):
                         coverage.effect[name] = coverage.effect.get(name, 0) + value
         for kind, more in reached.items():
             found[kind].only_clients = not more
         return dict(sorted(found.items()))
 
-    def _affects_only_clients(self, began: Event[FaultBegan], ended: Event[FaultEnded]) -> bool:
-        links = ended.what.effect.get("by_link", ())
-        return "only" in began.what.did or (
+    def _affects_only_clients(self, fault: FaultSpan) -> bool:
+        links = fault.effect.get("by_link", ())
+        return "only" in fault.details or (
             bool(links) and all(self._link_kind(link) == CLIENTS for link in links)
         )
 
@@ -213,31 +206,30 @@ class _FaultEffects:
 
 def blind_spots_of_faults(recorded: Recorded) -> Iterator[BlindSpot]:
     """Yield a blind spot for each link or file that a fault should have affected, but missed."""
-    for began, end in recorded.events.faults():
-        if end is not None:
-            for where, what in _missed_by(began.what, end.what):
-                yield BlindSpot(observation=FAULT_EFFECTS, what=what, where=where, until=end.time)
+    for fault in Faults.of(recorded):
+        for where, what in _missed_by(fault):
+            yield BlindSpot(observation=FAULT_EFFECTS, what=what, where=where, until=fault.healing)
 
 
-def _missed_by(began: FaultBegan, ended: FaultEnded) -> Iterator[tuple[str, str]]:
+def _missed_by(fault: FaultSpan) -> Iterator[tuple[str, str]]:
     """Yield the place and the description of everything that one fault missed."""
-    if reasons := ended.effect.get("bypassed"):
+    if reasons := fault.effect.get("bypassed"):
         what = (
-            f"the fault {ended.fault} could not discard unsynced writes, because the "
+            f"the fault {fault.fault} could not discard unsynced writes, because the "
             "harness could not track which data was synced to disk "
             f"({', '.join(reasons[:MAX_BYPASS_REASONS])})"
         )
-        yield began.did.get("node", ""), what
-    for path in ended.effect.get("untracked_files", ()):
+        yield fault.details.get("node", ""), what
+    for path in fault.effect.get("untracked_files", ()):
         what = (
-            f"the fault {ended.fault} could not discard unsynced writes to {path}, which is "
+            f"the fault {fault.fault} could not discard unsynced writes to {path}, which is "
             "outside the node's directory: keep the file in {dir}, list its directory in "
             "`data-dirs` or, if it holds no data, list it in `ignore-files`"
         )
         yield path, what
-    for link in ended.effect.get("direct_links", ())[:1]:  # one remedy applies to all links
+    for link in fault.effect.get("direct_links", ())[:1]:  # one remedy applies to all links
         what = (
-            f"traffic bypassed the fault {ended.fault}, because {describe_direct_link(link)}: "
+            f"traffic bypassed the fault {fault.fault}, because {describe_direct_link(link)}: "
             "make peers connect to {address} instead of {listen} (or {NAME_address} for a named "
             "port), or use --env netns"
         )
@@ -246,12 +238,12 @@ def _missed_by(began: FaultBegan, ended: FaultEnded) -> Iterator[tuple[str, str]
 
 def unaffected_clocks(recorded: Recorded) -> Iterator[str]:
     """Yield a warning if clock faults hit servers whose monotonic clock is the CPU's counter."""
-    ends = [e.what for e in recorded.events.of(FaultEnded) if "monotonic_clock" in e.what.effect]
-    if ends:
-        faults = join_with_and(sorted({end.fault for end in ends}))
-        nodes = join_with_and(sorted({end.effect["node"] for end in ends}))
+    missed = Faults.of(recorded).where(lambda each: "monotonic_clock" in each.effect)
+    if missed:
+        faults = join_with_and(sorted(missed.names()))
+        nodes = join_with_and(sorted({each.effect["node"] for each in missed}))
         clocks = join_with_and(
-            sorted({end.effect["monotonic_clock"].partition(" @")[0] for end in ends})
+            sorted({each.effect["monotonic_clock"].partition(" @")[0] for each in missed})
         )
         yield (
             f"{faults} affected only the wall clock of {nodes}: the server reads its monotonic "
@@ -264,9 +256,9 @@ def unaffected_clocks(recorded: Recorded) -> Iterator[str]:
 
 def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[FailoverRecord] | None:
     """Return the failovers by time; None if the history does not record the primaries."""
-    found = failovers(recorded, workload.reads)
+    found = failover_risks(recorded, workload.reads)
     if not found:
-        return [] if primary_terms(recorded) else None
+        return [] if Primaries.of(recorded).terms else None
     table, by_keys = recorded.primary_table, aspect_of(workload.keys_of)
     writes = WriteTimes(table, workload.reads)
     names_keys = any(workload.keys_of(p.invoke) for p in table.examples(by_keys))
@@ -293,7 +285,7 @@ def _failover_records(recorded: Recorded, workload: KeyedWorkload) -> list[Failo
         FailoverRecord(
             shard=shard, old=old, new=new, at_s=time / 1e9, at_risk=sum(map(at_risk, windows))
         )
-        for shard, old, new, time, windows in found
+        for (shard, old, new, time), windows in found
     ]
 
 

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
 from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import Tag, has_tag
 from harness.history.recorded import Recorded
@@ -116,7 +116,7 @@ def _explaining_promotion(
     span: tuple[int, int],
 ) -> Cause | None:
     """Return the promotion of another node that falls within a counterexample, if any."""
-    promotions = Promotions(recorded)
+    promotions = Promotions.of(recorded)
     returned_at = promotions.second_primary_since(exposed_by, end)
     if returned_at is not None and exposed_by != acked_by:
         return Cause(f"after {exposed_by} returned as a second primary", returned_at)

@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.account.promotions import Promotions
 from harness.checkers.accesses import accesses
-from harness.checkers.durability.promotions import Promotions
 from harness.history.events import Primaries
 from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import may_stop_processes
@@ -141,7 +141,7 @@ def lost_at_stale_primary(
     old = node_of(write)
     if violation.rank != "lost" or old is None or not _writes(write, violation.value):
         return None
-    promotions, time = Promotions(recorded), write.invoke.time
+    promotions, time = Promotions.of(recorded), write.invoke.time
     successor, current = promotions.successor(old, time), promotions.other_primary(old, time)
     if successor is None or current is None:
         return None

@@ -13,8 +13,8 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from harness.account.promotions import Promotions
 from harness.checkers.accesses import is_transaction
-from harness.checkers.durability.promotions import Promotions
 from harness.checkers.findings import Finding, keys_of, nodes_of
 from harness.checkers.linearizability.diagnosis import diagnose_stored_witness
 from harness.checkers.linearizability.entry import Entry
@@ -317,7 +317,7 @@ def _is_after_failover(first: Pair, wrong: Pair, recorded: Recorded) -> bool:
         return False
     if before == after and was_stopped(recorded, after, first.invoke.time, wrong.invoke.time):
         return True  # the node may have restarted before any client noticed that it was down
-    terms = Promotions(recorded).between(before, first.invoke.time, wrong.invoke.time)
+    terms = Promotions.of(recorded).between(before, first.invoke.time, wrong.invoke.time)
     return any(node == after for _, node in terms)
 
 

@@ -10,7 +10,7 @@ from typing import Final
 
 import msgspec
 
-from harness.checkers.durability.promotions import terms_of_primaries
+from harness.account.promotions import terms_of_primaries
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_action
 from harness.judging.violation_time import ViolationInterval

@@ -10,7 +10,6 @@ from typing import Final, Literal
 
 import msgspec
 
-from harness.checkers.durability.promotions import promotion_clause
 from harness.history.sentences import format_count
 
 # The effects of a loss on a key that exists both with and without the lost writes.
@@ -29,6 +28,11 @@ _EFFECT_PHRASES: Final = {  # (singular, plural)
     "pending-again": ("has entries that are pending again", "have entries that are pending again"),
     None: ("lost a write", "lost writes"),
 }
+
+
+def promotion_clause(node: str, new: str, at_s: float) -> str:
+    """Return a clause that names the primary that followed `node`."""
+    return f"; {new} was {'primary again' if new == node else 'promoted'} at {at_s:.3f} s"
 
 
 class KeyGroup(msgspec.Struct, kw_only=True):

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from harness.account.primaries import Primaries
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import Primaries
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -69,24 +69,15 @@ class CreatedOnce:
 
 def _is_on_former_primary(recorded: Recorded, first: Pair, repair: Op) -> bool:
     """Return whether a repair ran on a node that was replaced before the state was created."""
-    promotions = [
-        time
-        for event in recorded.events.of(Primaries)
-        for time, _, node in event.what.changes
-        if node == repair.node and time <= repair.time + NOTICE_DELAY_NS
-    ]
+    routes = Primaries.of(recorded).routes_to(repair.node)
+    promotions = [each.since for each in routes if each.since <= repair.time + NOTICE_DELAY_NS]
     is_earlier = bool(promotions) and max(promotions) < first.invoke.time
     return is_earlier and repair.node != first.outcome.node
 
 
 def _shard_of(recorded: Recorded, done: Op) -> str | None:
     """Return the shard that served an operation, or the node if it is no known primary."""
-    shards = {
-        shard
-        for event in recorded.events.of(Primaries)
-        for _, shard, node in event.what.changes
-        if node == done.node
-    }
+    shards = {each.shard for each in Primaries.of(recorded).routes_to(done.node)}
     if len(shards) > 1:
         # The node has changed shards, and the harness may have noticed that late.
         return f"unknown for operation {done.index}"

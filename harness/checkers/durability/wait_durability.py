@@ -7,11 +7,12 @@ from collections.abc import Callable, Container, Hashable, Iterable, Iterator, M
 from functools import cache, partial
 from itertools import accumulate
 
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
 from harness.checkers.durability.ledger import Ledger
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN, freeze
-from harness.history.events import Primaries
 from harness.history.keyed_values import elements_of, key_of, number_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
@@ -49,16 +50,16 @@ class WaitDurability:
 
     def _exempt_spans(self, recorded: Recorded) -> Iterator[tuple[int, int]]:
         """Yield the range of history indices of each slot migration and each process stop."""
-        for began, healed in recorded.events.faults():
-            if began.happened and began.what.fault in self._migrating:
-                goes_on = healed is not None and healed.what.effect.get("goes_on")
-                yield began.index, OPEN if healed is None or goes_on else healed.index
-            elif began.happened and began.what.fault in self._stopping:
-                yield began.index, began.index
+        for each in Faults.of(recorded).injected():
+            if each.fault in self._migrating:
+                end = None if each.effect.get("goes_on") else each.healing_index
+                yield each.index, OPEN if end is None else end
+            elif each.fault in self._stopping:
+                yield each.index, each.index
 
     def _exemption_causes(self, recorded: Recorded) -> str:
         """Name the kinds of exempting faults that occurred."""
-        faults = {began.what.fault for began, _ in recorded.events.faults() if began.happened}
+        faults = Faults.of(recorded).injected().names()
         causes = {"process exits": self._stopping, "slot migrations": self._migrating}
         return join_with_and(
             [cause for cause, kinds in causes.items() if any(fault in kinds for fault in faults)]
@@ -69,11 +70,7 @@ class WaitDurability:
         for p in recorded.pairs:
             by_key.setdefault(key_of(p.invoke), []).append(p)
         findings = Findings(recorded)
-        migrations = (
-            began.index
-            for began, _ in recorded.events.faults()
-            if began.happened and began.what.fault in self._migrating
-        )
+        migrations = (f.index for f in Faults.of(recorded).injected() if f.fault in self._migrating)
         exempt = _ExemptSpans(
             self._exempt_spans(recorded), min(migrations, default=OPEN), _ShardMembers(recorded)
         )
@@ -121,10 +118,9 @@ class _ShardMembers:
         first_primary = {shard.name: shard.primary for shard in shards}
         # The time of a failover is ignored, because clients learn of it after an unknown delay.
         self._permanent_primaries = set(first_primary.values()) - {
-            first_primary.get(shard)
-            for event in recorded.events.of(Primaries)
-            for _, shard, primary in event.what.changes
-            if primary not in (None, first_primary.get(shard))
+            first_primary.get(route.shard)
+            for route in Primaries.of(recorded).routes
+            if route.node not in (None, first_primary.get(route.shard))
         }
 
     def may_lag(self, write: Op, read: Op) -> bool:

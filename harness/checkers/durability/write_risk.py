@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Container, Iterator, Sequence
-from itertools import pairwise
+from collections.abc import Container, Iterator
 from typing import Any, Final, NamedTuple
 
-from harness.history.events import Event, FaultBegan, FaultEnded, LagSeen, Primaries
+from harness.account.faults import Faults
+from harness.account.primaries import Failover, Primaries, Terms
+from harness.history.events import LagSeen
+from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
 
 # A write may be unreplicated if it was acknowledged within this time before the primary stopped, or
 # before a lag measurement first showed the replica to be behind.
 RISK_MARGIN_NS: Final = 10**9
-Terms = Sequence[tuple[int, str]]  # (start time in ns, primary) for each term of a shard
 CATCH_UP_NS: Final = 10**9  # for how long a replica counts as behind after a fault is healed
 
 
@@ -32,27 +33,6 @@ class RiskWindow(NamedTuple):
     visible_at: int
 
 
-class Failover(NamedTuple):
-    """A change of primary at a time in ns, and the writes that the new primary may lack."""
-
-    shard: str
-    old: str
-    new: str
-    time: int
-    windows: list[RiskWindow]
-
-
-def primary_terms(recorded: Recorded) -> dict[str, list[tuple[int, str]]]:
-    """Return the successive primaries of each shard; nothing if the history does not name them."""
-    terms: dict[str, list[tuple[int, str]]] = {}
-    for event in recorded.events.of(Primaries):
-        for since, shard, node in event.what.changes:
-            known = terms.setdefault(shard, [])
-            if node is not None and (not known or known[-1][1] != node):
-                known.append((since, node))
-    return terms
-
-
 def risk_windows(recorded: Recorded, reads: Container[str]) -> list[RiskWindow]:
     """Return the intervals in which acknowledged writes were at risk of being lost.
 
@@ -62,33 +42,37 @@ def risk_windows(recorded: Recorded, reads: Container[str]) -> list[RiskWindow]:
         recorded: The history.
         reads: The kinds of operation that cannot write.
     """
-    failover_windows = [window for each in failovers(recorded, reads) for window in each.windows]
-    return [*failover_windows, *data_reload_windows(recorded)]
+    by_failover = failover_risks(recorded, reads)
+    return [*(w for _, windows in by_failover for w in windows), *data_reload_windows(recorded)]
 
 
-def failovers(recorded: Recorded, reads: Container[str]) -> list[Failover]:
+def failover_risks(
+    recorded: Recorded, reads: Container[str]
+) -> list[tuple[Failover, list[RiskWindow]]]:
     """Return the failovers in time order, each with the intervals whose writes it may lose.
 
     Args:
         reads: The kinds of operation that cannot write.
     """
-    shards = primary_terms(recorded)
-    if all(len(terms) < 2 for terms in shards.values()):
+    primaries = Primaries.of(recorded)
+    if not primaries.failovers:
         return []
     writes = WriteTimes(recorded.primary_table, reads)
     lag, end = ReplicaLag(recorded), recorded.ended_at + 1
     found = []
-    for shard, terms in shards.items():
-        for i, ((_, old), (since, new)) in enumerate(pairwise(terms)):
-            primary_again_at = next((at for at, node in terms[i + 2 :] if node == old), end)
-            stopped = writes.served_until(old, since)
-            start = min(lag.behind_since(new, old, since), stopped) - RISK_MARGIN_NS
-            windows = [
-                RiskWindow(node, max(start, first), until, since)
-                for node, first, until in _missed_terms(terms[: i + 1], new, primary_again_at)
-            ]
-            found.append(Failover(shard, old, new, since, windows))
-    return sorted(found, key=lambda failover: failover.time)
+    for failover in primaries.failovers:
+        shard, old, new, since = failover
+        terms = primaries.terms[shard]
+        i = terms.index((since, new))
+        primary_again_at = next((at for at, node in terms[i:] if node == old), end)
+        stopped = writes.served_until(old, since)
+        start = min(lag.behind_since(new, old, since), stopped) - RISK_MARGIN_NS
+        windows = [
+            RiskWindow(node, max(start, first), until, since)
+            for node, first, until in _missed_terms(terms[:i], new, primary_again_at)
+        ]
+        found.append((failover, windows))
+    return found
 
 
 def _missed_terms(terms: Terms, replica: str, until: int) -> Iterator[tuple[str, int, int]]:
@@ -111,9 +95,9 @@ def slot_migrations(recorded: Recorded) -> Iterator[tuple[int, int]]:
     """Yield the times at which each fault that migrates slots began and was healed, in ns."""
     record = recorded.record
     harms = record.asked.harms if record is not None and record.asked is not None else {}
-    for began, ended in recorded.events.faults():
-        if began.happened and "slots" in harms.get(began.what.fault, ()):
-            yield began.time, recorded.ended_at if ended is None else ended.ended or ended.time
+    for fault in Faults.of(recorded).injected():
+        if "slots" in harms.get(fault.fault, ()):
+            yield fault.began, recorded.ended_at if fault.healed is None else fault.healed
 
 
 def data_reload_windows(recorded: Recorded) -> Iterator[RiskWindow]:
@@ -121,20 +105,20 @@ def data_reload_windows(recorded: Recorded) -> Iterator[RiskWindow]:
 
     Such faults put every earlier write at risk of being lost.
     """
-    record, shards = recorded.record, primary_terms(recorded)
+    record, shards = recorded.record, Primaries.of(recorded).terms
     harms = record.asked.harms if record is not None and record.asked is not None else {}
-    for began, ended in recorded.events.faults():
-        harmed, details = harms.get(began.what.fault, ()) if began.happened else (), began.what.did
-        healed = began.time if ended is None else ended.ended or ended.time
+    for fault in Faults.of(recorded).injected():
+        harmed, details = harms.get(fault.fault, ()), fault.details
+        healed = fault.healed or fault.began
         if "slots" in harmed or ("memory" in harmed and not shards):
-            yield RiskWindow(None, 0, healed, began.time)
+            yield RiskWindow(None, 0, healed, fault.began)
         elif "memory" in harmed:
             victims = details.get("nodes") or ([details["node"]] if details.get("node") else None)
             for terms in shards.values():
                 nodes = [node for since, node in terms if since <= healed]
-                replaced = any(began.time < since <= healed for since, _ in terms)
+                replaced = any(fault.began < since <= healed for since, _ in terms)
                 if nodes and not replaced and (victims is None or nodes[-1] in victims):
-                    yield from (RiskWindow(node, 0, healed, began.time) for node in set(nodes))
+                    yield from (RiskWindow(node, 0, healed, fault.began) for node in set(nodes))
 
 
 class WriteTimes:
@@ -173,7 +157,7 @@ class ReplicaLag:
             for event in recorded.events.of(LagSeen)
             for i, time in enumerate(event.what.times)
         ]
-        self._faults = [fault for fault in recorded.events.faults() if fault[0].happened]
+        self._faults = Faults.of(recorded).injected()
         record = recorded.record
         volatile = record is not None and record.volatile is not None
         harms = record.asked.harms if volatile and record and record.asked else {}
@@ -201,31 +185,27 @@ class ReplicaLag:
     def _was_erased(self, replica: str, caught_up_at: int, promoted_at: int) -> bool:
         """Return whether a replica without persistence was killed after it last caught up."""
         return any(
-            began.what.fault in self._data_erasing_faults
-            and caught_up_at <= began.time < promoted_at
-            and replica in (began.what.did.get("nodes") or [began.what.did.get("node")])
-            for began, _ in self._faults
+            fault.fault in self._data_erasing_faults
+            and caught_up_at <= fault.began < promoted_at
+            and replica in (fault.details.get("nodes") or [fault.details.get("node")])
+            for fault in self._faults
         )
 
     def _disturbed_since(self, replica: str, primary: str, promoted_at: int) -> int:
         """Return the start of the overlapping faults that hit a replica until its promotion."""
         since = promoted_at
-        for began, ended in sorted(self._faults, key=lambda fault: -fault[0].time):
-            healed_at = promoted_at if ended is None else (ended.ended or ended.time)
-            if began.time < since <= healed_at + CATCH_UP_NS:
-                since = began.time if _affects_replica(began, ended, replica, primary) else since
+        for fault in sorted(self._faults, key=lambda fault: -fault.began):
+            healed_at = promoted_at if fault.healed is None else fault.healed
+            if fault.began < since <= healed_at + CATCH_UP_NS:
+                since = fault.began if _affects_replica(fault, replica, primary) else since
         return since
 
 
-def _affects_replica(
-    began: Event[FaultBegan], ended: Event[FaultEnded] | None, replica: str, primary: str
-) -> bool:
+def _affects_replica(fault: FaultSpan, replica: str, primary: str) -> bool:
     """Return whether a fault acted on a replica, or on its link to the primary."""
-    if ended is not None and "by_link" in ended.what.effect:
-        return any(
-            {*link.split(">")} == {replica, primary} for link in ended.what.effect["by_link"]
-        )
-    return replica in _strings_in_json(began.what.did)
+    if "by_link" in fault.effect:
+        return any({*link.split(">")} == {replica, primary} for link in fault.effect["by_link"])
+    return replica in _strings_in_json(fault.details)
 
 
 def _strings_in_json(value: Any) -> Iterator[str]:

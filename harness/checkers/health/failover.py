@@ -8,13 +8,12 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.account.primaries import Primaries
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.checkers.deadlines import Deadline, max_recovery_of
-from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS
-from harness.checkers.durability.write_risk import primary_terms
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.elections import FailoverAwaited
-from harness.history.events import Primaries
 from harness.history.faults import definition, has_tag
 from harness.history.observations import ACCESS, BlindSpot
 from harness.history.reasons import Reason
@@ -41,7 +40,7 @@ class FailsOver:
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
-        if not recorded.events.of(Primaries):
+        if not Primaries.of(recorded).is_recorded:
             return Verdict(
                 valid=UNKNOWN,
                 why="the run ended before its failovers were recorded",
@@ -148,7 +147,7 @@ def _automatic_failovers(recorded: Recorded) -> Iterator[_Failover]:
     faults = [(began, end) for began, end in recorded.events.faults() if began.happened]
     replacements = [each for each in recorded.faults if has_tag(each.kind, "replaced")]
     waits = [event.what for event in recorded.events.of(FailoverAwaited)]
-    for terms in primary_terms(recorded).values():
+    for terms in Primaries.of(recorded).terms.values():
         for (_, old), (time, _) in pairwise(terms):
             active = {b.what.fault for b, e in faults if b.time <= time <= (e.time if e else time)}
             earliest = time - PROMOTION_DETECTION_DELAY_NS

@@ -8,11 +8,14 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
 from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.health.outages import long_gaps
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.history.events import LINGERS_MS, ProcessEnded, RolesSeen
+from harness.history.columns import OPEN
+from harness.history.events import ProcessEnded
 from harness.history.observations import StallsSeen
 from harness.history.operations import DRIVER_TIMED_OUT, Op
 from harness.history.recorded import Recorded
@@ -111,15 +114,7 @@ def _verdict_on(hang: Silence, deadline: Deadline, outcome: Valid) -> Verdict:
 
 def _fault_free_until(recorded: Recorded, time: int) -> int:
     """Return the start of the first fault that was not over by `time`."""
-    starts = []
-    for began, healed in recorded.events.faults():
-        if healed is not None:
-            lingers_ns = (healed.what.effect or {}).get(LINGERS_MS, 0) * 10**6
-            if max(healed.ended or healed.time, (began.ended or began.time) + lingers_ns) <= time:
-                continue
-        if not began.what.skipped:
-            starts.append(began.time)
-    return min(starts, default=recorded.ended_at)
+    return Faults.of(recorded).where(lambda each: each.possibly_until > time).first_began()
 
 
 def _is_empty_poll(done: Op) -> bool:
@@ -180,12 +175,8 @@ def _unanswered_requests(recorded: Recorded) -> Iterator[Silence]:
 
 def _unanswered_role_queries(recorded: Recorded) -> Iterator[Silence]:
     """Yield the intervals in which a replica, which may have no clients, reported no role."""
-    changes = [each for event in recorded.events.of(RolesSeen) for each in event.what.changes]
-    for node in dict.fromkeys(each.node for each in changes):
-        own = [each for each in changes if each.node == node]
-        ends = [*(each.since for each in own[2:]), None]
-        for before, change, end in zip(own, own[1:], ends, strict=False):
-            if before.role == "replica" and change.role is None:
-                # Roles are polled, so the last reply came somewhat before the change.
-                alive_at, until = change.since - MAX_GAP_NS, end or recorded.healed_at or 0
-                yield Silence(node, alive_at, change.since, until, role_at=end)
+    for each in Primaries.of(recorded).silences("replica"):
+        end = None if each.until == OPEN else each.until
+        # Roles are polled, so the last reply came somewhat before the change.
+        alive_at, until = each.since - MAX_GAP_NS, end or recorded.healed_at or 0
+        yield Silence(each.node, alive_at, each.since, until, role_at=end)

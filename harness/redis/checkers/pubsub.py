@@ -17,9 +17,10 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
 from harness.checkers.findings import Findings, process_of
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import Primaries
 from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -273,14 +274,12 @@ class _ShardMap:
         self._shard_by_node = {
             node: s.name for s in (found.shards if found else ()) for node in s.nodes
         }
-        for event in recorded.events.of(Primaries):
-            for _, shard, node in event.what.changes:
-                self._shard_by_node.setdefault(node or "", shard)
-        for began, _ in recorded.events.faults():
-            if "left" in began.what.did:
-                self._shard_by_node[str(began.what.did.get("node"))] = str(
-                    began.what.did.get("node")
-                )
+        for route in Primaries.of(recorded).routes:
+            self._shard_by_node.setdefault(route.node or "", route.shard)
+        for fault in Faults.of(recorded):
+            if "left" in fault.details:
+                node = str(fault.details.get("node"))
+                self._shard_by_node[node] = node
         self._has_single_shard = len(set(self._shard_by_node.values())) <= 1
 
     def shard_of(self, node: str | None) -> str | None:

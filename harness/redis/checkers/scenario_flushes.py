@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from harness.checkers.durability.promotions import terms_of_primaries
+from harness.account.promotions import terms_of_primaries
 from harness.history.dialogues import Step, Transcript, steps_of, transcript_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded

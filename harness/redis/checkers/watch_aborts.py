@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Sequence
 
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import Primaries
+from harness.history.columns import OPEN
 from harness.history.keyed_values import key_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -71,15 +73,10 @@ class JustifiedAborts:
 
 
 def _fault_and_failover_times(recorded: Recorded) -> Iterator[int]:
-    """Yield the start times of faults, and the times at which a shard lost its first primary."""
-    yield from (began.time for began, _ in recorded.events.faults())
-    for event in recorded.events.of(Primaries):
-        first_primary: dict[str, str] = {}
-        for time, shard, node in event.what.changes:
-            if shard in first_primary and node != first_primary[shard]:
-                yield time
-            elif node is not None:
-                first_primary[shard] = node
+    """Yield the start times of faults, and the times at which a shard lost a primary."""
+    yield from (fault.began for fault in Faults.of(recorded, with_skipped=True))
+    routes = Primaries.of(recorded).routes
+    yield from (each.until for each in routes if each.node is not None and each.until != OPEN)
 
 
 def _accessed_keys(p: Pair, *, reads: bool) -> Sequence[tuple[Hashable, Hashable]]:

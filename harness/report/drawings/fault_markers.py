@@ -11,7 +11,7 @@ from typing import Final
 
 import msgspec
 
-from harness.checkers.durability.promotions import Promotions
+from harness.account.promotions import Promotions
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
 from harness.judging.violation_time import LossWindow, Replacement
@@ -51,7 +51,7 @@ class FaultMarks:
         self._injected = [each for each in recorded.faults if each.promoted]
         self._elections = [
             term
-            for term in Promotions(recorded).failovers()
+            for term in Promotions.of(recorded).failovers()
             if not any(
                 each.promoted == term.node
                 and each.began <= term.since < each.injected + ROUTING_DELAY_NS

@@ -17,9 +17,9 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from harness.account.promotions import Promotions
 from harness.checkers.datatypes.expiry import ClockErrors
-from harness.checkers.durability.loss_groups import describe_groups
-from harness.checkers.durability.promotions import Promotions, promotion_clause
+from harness.checkers.durability.loss_groups import describe_groups, promotion_clause
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen, Verified
@@ -285,7 +285,7 @@ class AcknowledgedWritesChecker:
     def _loss_verdict(
         self, recorded: Recorded, lost: list[LostWrite], evidence: dict[str, Any]
     ) -> Verdict:
-        findings, promotions = Findings(recorded), Promotions(recorded)
+        findings, promotions = Findings(recorded), Promotions.of(recorded)
         describe = self._analyzer.describe
         effects = describe_groups(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
         for each in sorted(lost, key=key_lifetime_rank, reverse=True):

@@ -21,7 +21,7 @@ from functools import cached_property
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS, terms_of_primaries
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, terms_of_primaries
 from harness.checkers.durability.write_risk import (
     RiskWindow,
     data_reload_windows,

@@ -13,8 +13,9 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
+from harness.account.faults import Faults
+from harness.account.promotions import Promotions
 from harness.checkers.durability.loss_groups import Effect, KeyGroup, Term
-from harness.checkers.durability.promotions import Promotions
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.formatting import describe_command, key_text
@@ -51,7 +52,7 @@ def losses_by_term(
         lost: The lost writes, without duplicates.
         describe: Formats the command of an operation.
     """
-    promotions = Promotions(recorded)
+    promotions = Promotions.of(recorded)
     by_term: dict[tuple[str, int], list[LostWrite]] = {}
     for each in sorted(lost, key=_acknowledgement_time):
         node = (each.write.pair.done or each.write.pair.invoke).node or ""
@@ -161,7 +162,6 @@ def _acknowledgement_time(lost: LostWrite) -> int:
 def _active_faults(recorded: Recorded, begin: int, end: int) -> Iterator[tuple[str, int, float]]:
     """Yield (name, number, start in seconds) of each fault that was active between two times in
     ns."""
-    for fault, healed in recorded.events.faults():
-        until = None if healed is None else healed.ended or healed.time
-        if fault.happened and fault.time <= end and (until is None or until >= begin):
-            yield fault.what.fault, fault.what.number, fault.time / 1e9
+    for fault in Faults.of(recorded).injected():
+        if fault.overlaps(begin, end):
+            yield fault.fault, fault.number or 0, fault.began / 1e9

@@ -13,8 +13,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
-from harness.checkers.durability.write_risk import primary_terms
+from harness.account.primaries import Primaries
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.operations import AppOperation
@@ -53,8 +53,8 @@ class Takeovers:
 
     def __init__(self, recorded: Recorded) -> None:
         self._recorded = recorded
-        self._shards = primary_terms(recorded)
-        self._promotions = Promotions(recorded)
+        self._shards = Primaries.of(recorded).terms
+        self._promotions = Promotions.of(recorded)
         self._serving_since: dict[tuple[int, str], int] = {}
 
     def after(self, write: AppOperation) -> tuple[int, str] | None:

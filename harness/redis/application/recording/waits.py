@@ -23,7 +23,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final, Literal, NamedTuple, Protocol
 
-from harness.checkers.durability.promotions import PROMOTION_DETECTION_DELAY_NS
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.client import WriteConcern
 from harness.history.wait_outcomes import UNCONFIRMED, UNWAITED, WaitOutcomes
 from harness.redis.resp import Command, decode

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
 from typing import Final, NamedTuple
 
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
 from harness.checkers.deadlines import max_recovery_of
 from harness.history import client_activity
 from harness.history.application_events import ApplicationEnded
 from harness.history.client_activity import ClientActivity
-from harness.history.events import Primaries, RolesSeen
 from harness.history.faults import has_tag, may_stop_processes
 from harness.history.recorded import Recorded
 
@@ -36,14 +36,6 @@ _MOMENTARY: Final = frozenset(
 # What a client does this shortly before the application ends may be part of its shutdown.
 SHUTDOWN_NS: Final = 2 * SECOND_NS
 Interval = tuple[float, float]
-
-
-class Promotion(NamedTuple):
-    """A change of a shard's primary."""
-
-    time: int
-    old: str
-    new: str
 
 
 class Fault(NamedTuple):
@@ -73,9 +65,8 @@ class Recovery:
         events = recorded.events
         self.max_recovery_s = max_recovery_of(recorded)
         self.until = max([activity.until, *(event.time for event in events.of(ApplicationEnded))])
-        self._changes = [change for event in events.of(Primaries) for change in event.what.changes]
-        self._roles = [role for event in events.of(RolesSeen) for role in event.what.changes]
-        self.promotions = list(self._promotions())
+        self.primaries = Primaries.of(recorded)
+        self.promotions = self.primaries.failovers
         self.faults = list(self._faults(recorded))
         down: list[Interval] = [(fault.since, fault.down_until) for fault in self.faults]
         down += self._without_primary(activity)
@@ -85,37 +76,21 @@ class Recovery:
         self.working = _complement(down, self.until)
         self._calm = _complement([*down, *((f.since, f.healed) for f in self.faults)], self.until)
 
-    def _terms(self) -> Iterator[tuple[int, float, str, str | None]]:
-        """Yield (start, end, shard, primary), with the terms of each shard in order."""
-        for shard in dict.fromkeys(shard for _, shard, _ in self._changes):
-            changes = [(time, node) for time, name, node in self._changes if name == shard]
-            ends = [*(time for time, _ in changes[1:]), math.inf]
-            for (since, node), until in zip(changes, ends, strict=True):
-                yield since, until, shard, node
-
-    def _promotions(self) -> Iterator[Promotion]:
-        terms = [(shard, node, since) for since, _, shard, node in self._terms() if node]
-        for (old_shard, old, _), (shard, new, since) in pairwise(terms):
-            if old_shard == shard and old != new:
-                yield Promotion(since, old, new)
-
     def _faults(self, recorded: Recorded) -> Iterator[Fault]:
-        for began, ended in recorded.events.faults():
-            if began.what.skipped is not None:
-                continue
-            name, injected = began.what.fault, began.ended or began.time
-            healed = math.inf if ended is None else ended.ended or ended.time
-            if name in _MOMENTARY or began.error is not None:
-                yield Fault(name, began.time, injected, injected, began.what.kind)
+        for fault in Faults.of(recorded):
+            name, injected = fault.fault, fault.injected
+            healed = math.inf if fault.healed is None else fault.healed
+            if name in _MOMENTARY or fault.error is not None:
+                yield Fault(name, fault.began, injected, injected, fault.kind)
                 continue
             endings = self.promotions if _is_ended_by_promotion(name) else []
-            if hanging := began.what.did.get("hanging"):  # the processes that clients cannot reach
+            if hanging := fault.details.get("hanging"):  # the processes that clients cannot reach
                 endings = [p for p in self.promotions if p.old in hanging and p.new not in hanging]
-            times = [each.time for each in endings if began.time <= each.time < healed]
-            if endings and self._was_replaced(began.what.did.get("node"), began.time):
+            times = [each.time for each in endings if fault.began <= each.time < healed]
+            if endings and self._was_replaced(fault.details.get("node"), fault.began):
                 times.append(injected)
             down_until = max(injected, *times) if times else healed
-            yield Fault(name, began.time, down_until, healed, began.what.kind)
+            yield Fault(name, fault.began, down_until, healed, fault.kind)
 
     def _was_replaced(self, node: str | None, time: int) -> bool:
         """Return whether a node is a former primary, without which clients must be able to work."""
@@ -124,26 +99,21 @@ class Recovery:
 
     def _without_primary(self, activity: ClientActivity) -> Iterator[Interval]:
         """Yield the intervals in which a shard's primary was missing, silent or refusing work."""
-        for since, until, _, node in self._terms():
+        reported = self.primaries.reported
+        for _, node, since, until in self.primaries.routes:
             if node is None:
                 yield since, until
                 continue
-            spans = [*self.reported(node, None), *self.reported(node, "replica")]
+            spans = [*reported(node, None), *reported(node, "replica")]
             for start, end in (*spans, *activity.unavailable.get(node, ())):
                 if start < until and end >= since:
                     yield max(start, since), min(end, until)
 
-    def reported(self, node: str, role: str | None) -> list[Interval]:
-        """Return the intervals in which a node reported a role, or did not reply if it is None."""
-        reports = [each for each in self._roles if each.node == node]
-        ends = [*(each.since for each in reports[1:]), math.inf]
-        return [(r.since, end) for r, end in zip(reports, ends, strict=False) if r.role == role]
-
     def was_primary(self, node: str, time: int) -> bool:
         """Return whether clients were routed to a node at `time`, or shortly before."""
         return any(
-            primary == node and since <= time + POLL_DELAY_NS and time < until
-            for since, until, _, primary in self._terms()
+            each.since <= time + POLL_DELAY_NS and time < each.until
+            for each in self.primaries.routes_to(node)
         )
 
     def working_ns(self, since: float, until: float) -> int:

@@ -11,6 +11,7 @@ import math
 from collections.abc import Iterator
 from typing import Final
 
+from harness.account.primaries import Failover
 from harness.history.client_activity import ClientActivity, Span
 from harness.redis.application.checking.symptoms.base import (
     ClientCheck,
@@ -21,7 +22,6 @@ from harness.redis.application.checking.symptoms.base import (
 )
 from harness.redis.application.checking.symptoms.recovery import (
     MIN_GRACE_NS,
-    Promotion,
     Recovery,
 )
 
@@ -61,7 +61,7 @@ class StalePrimary(ClientCheck):
 
 
 def _has_switched(
-    promotion: Promotion, last_stale: int, activity: ClientActivity, recovery: Recovery
+    promotion: Failover, last_stale: int, activity: ClientActivity, recovery: Recovery
 ) -> bool:
     """Return whether the client wrote to a later primary after its last stale write."""
     successors = {promotion.new}
@@ -72,18 +72,20 @@ def _has_switched(
     return recovery.has_resumed(last_stale) and max(ends, default=0) > last_stale
 
 
-def _stale_writes(promotion: Promotion, activity: ClientActivity, recovery: Recovery) -> Span:
+def _stale_writes(promotion: Failover, activity: ClientActivity, recovery: Recovery) -> Span:
     """Return the times from a promotion to the first and the last write to the old primary."""
     # Once the node is a replica, it serves only scripts that do not write. Once it is promoted
     # again, the writes are in the right place.
-    demoted = (since for since, _ in recovery.reported(promotion.old, "replica"))
+    demoted = (since for since, _ in recovery.primaries.reported(promotion.old, "replica"))
     returned = (
         max(each.time - EARLY_CLIENT_NS, promotion.time + 1)
         for each in recovery.promotions
         if each.new == promotion.old and each.time > promotion.time
     )
     until = min((time for time in (*demoted, *returned) if time > promotion.time), default=math.inf)
-    if any(a <= promotion.time < b for a, b in recovery.reported(promotion.old, "replica")):
+    if any(
+        a <= promotion.time < b for a, b in recovery.primaries.reported(promotion.old, "replica")
+    ):
         return 0, 0
     writes = activity.writes.get(promotion.old, ())
     stale = [(start, end) for start, end in writes if start < until and end > promotion.time]
