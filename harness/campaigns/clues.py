@@ -8,9 +8,9 @@ from typing import Final, Protocol
 
 import msgspec
 
+from harness.account.faults import Faults
 from harness.db import TARGETS
 from harness.history.differential_events import MismatchFound, command_family
-from harness.history.events import FaultBegan
 from harness.history.logged_errors import load_errors, logged_errors
 from harness.judging.violations import Violation
 from harness.pipeline import CheckedRun
@@ -67,11 +67,11 @@ def crash_error(cause: str) -> str:
 
 def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
     record, events = checked.record, checked.recorded.events
-    faults = [each for each in events.of(FaultBegan) if each.happened]
+    faults = Faults.of(checked.recorded).injected()
     clues, error = Clues(), ""
     found = next((e.what for e in events.of(MismatchFound) if _reports(violation, e.what)), None)
     if found is not None:
-        earlier = [each.what.fault for each in faults if each.time < found.at]
+        earlier = [each.fault for each in faults if each.began < found.at]
         clues = _mismatch_clues(found, earlier)
     elif violation.claim == "copies" and violation.cause:
         # The key's last write, which the cause also names, may have followed the divergence.
@@ -90,7 +90,7 @@ def clues_of(violation: Violation, checked: CheckedRun) -> Clues:
         f"rank {violation.rank}",
         f"error {error or violation.cause}",
         f"trigger {clues.trigger}",
-        f"faults {' '.join(each.what.fault for each in faults)}",
+        f"faults {' '.join(each.fault for each in faults)}",
         f"run {record.command}",
         f"sentence {violation.sentence}",
         # A script that is not minimized may contain the commands of any bug by chance.

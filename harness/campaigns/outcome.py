@@ -10,13 +10,14 @@ from pathlib import Path
 import msgspec
 
 from harness import pipeline
+from harness.account.faults import Faults
 from harness.campaigns.clues import Clues, clues_of
 from harness.campaigns.independent import fingerprint, independent_violations
 from harness.campaigns.load import cpu_time
 from harness.campaigns.unexpected import requested_checks, unexpected_violations
 from harness.campaigns.unused_commands import CommandWatch
 from harness.errors import HarnessError, UsageError
-from harness.history.events import FaultBegan, ProcessEnded
+from harness.history.events import ProcessEnded
 from harness.history.reasons import Reason
 from harness.history.results import Results
 from harness.judging.baseline import KnownFailure
@@ -227,7 +228,7 @@ def outcome_of(judged: CheckedRun, fixed: Collection[str] | None = None) -> Outc
         application="" if application is None else application.label,
         application_undecided=results.application_exit_code == UNDECIDED,
         failures=_independent_failures(judged, found),
-        faults=sorted({e.what.fault for e in judged.recorded.events.of(FaultBegan) if e.happened}),
+        faults=sorted(Faults.of(judged.recorded).injected().names()),
         known_bugs=_bug_labels(judged, "known_bugs", "avoided_bugs"),
         occurred_bugs=_bug_labels(judged, "known_bugs"),
         unknown_cause=None if found else _unknown_cause(results, requested_checks(results, fixed)),

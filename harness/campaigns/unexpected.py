@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from harness.account.faults import Faults
 from harness.history.results import Results
 from harness.hunting import RunFacts, hunt_config_of
 from harness.judging.violations import Violation, violations
@@ -32,10 +33,9 @@ def unexpected_violations(
     results, spec = judged.results, judged.record.spec
     hunting = hunt_config_of(spec.target, spec.program)
     failovers = (results.tested.failovers if results.tested else None) or ()
-    faults = (began.what for began, _ in judged.recorded.events.faults())
     run = RunFacts(
         spec=spec,
-        injections=[(each.fault, each.did) for each in faults if each.skipped is None],
+        injections=[(each.fault, each.details) for each in Faults.of(judged.recorded)],
         failovers=[(each.old, each.new) for each in failovers],
     )
     found = violations(results, judged.recorded)

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from harness.account.faults import Faults
 from harness.checkers.health.crashes import reported_as_crashes
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.stalls import Stalls
@@ -21,7 +22,7 @@ from harness.checkers.scope import blind_spots_of_faults, omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import remedies
 from harness.history.application_events import ApplicationEnded
-from harness.history.events import Alarm, Doubt, Ended, FaultEnded, ProcessEnded, Settled
+from harness.history.events import Alarm, Doubt, Ended, ProcessEnded, Settled
 from harness.history.keyed_values import key_of
 from harness.history.observations import OPERATIONS, BlindSpot
 from harness.history.operations import CRASHED, DRIVER_FAILED, Pair
@@ -281,13 +282,11 @@ def _why_without_effect(kind: str, count: FaultCount, recorded: Recorded) -> str
     In order of preference: why healing failed, why injection failed, what was measured, or why the
     faults were skipped.
     """
-    faults = [pair for pair in recorded.events.faults() if pair[0].what.fault == kind]
-    reasons = [began.what.skipped for began, _ in faults] if not count.injected else []
-    reasons += [
-        describe_fault_effect(ended.what.effect) for _, ended in faults if ended is not None
-    ]
-    reasons += [began.error for began, _ in faults]
-    reasons += [e.error for e in recorded.events.of(FaultEnded) if e.what.fault == kind]
+    faults = Faults.of(recorded, with_skipped=True).named(kind)
+    reasons = [each.skipped for each in faults] if not count.injected else []
+    reasons += [describe_fault_effect(each.effect) for each in faults if each.healed is not None]
+    reasons += [each.error for each in faults]
+    reasons += [each.healing_error for each in faults]
     if not faults and recorded.events.of(ApplicationEnded):
         return (
             ": the application exited before the first fault; keep it running longer, for example "
@@ -324,9 +323,9 @@ def _run_problems(recorded: Recorded) -> Iterator[tuple[str, Reason]]:
     """Yield the problems that make a run inconclusive without being violations."""
     # A process whose disk a fault has damaged is expected to log errors about corrupt data.
     damaged = {
-        began.what.did.get("process") or began.what.did.get("node")
-        for began, healed in recorded.events.faults()
-        if healed is not None and any(map(healed.what.effect.get, ("noticed", "failed_calls")))
+        each.details.get("process") or each.details.get("node")
+        for each in Faults.of(recorded)
+        if any(map(each.effect.get, ("noticed", "failed_calls")))
     }
     crashes = reported_as_crashes(recorded)
     for event in recorded.events:
@@ -374,14 +373,14 @@ def count_operations(table: OperationTable) -> dict[str, dict[str, int]]:
 def count_faults(recorded: Recorded) -> dict[str, FaultCount]:
     """Return the counts of each kind of fault, in alphabetical order."""
     counts: dict[str, FaultCount] = {}
-    for began, ended in recorded.events.faults():
-        count = counts.setdefault(began.what.fault, FaultCount())
-        if began.what.skipped is not None:
+    for each in Faults.of(recorded, with_skipped=True):
+        count = counts.setdefault(each.fault, FaultCount())
+        if each.skipped is not None:
             count.skipped += 1
             continue
-        if began.error is not None:
+        if each.error is not None:
             count.failed += 1
             continue
         count.injected += 1
-        count.effective += ended is not None and ended.what.effective
+        count.effective += each.confirmed
     return dict(sorted(counts.items()))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator, Set
 
+from harness.account.faults import Faults
 from harness.checkers.scope import BUS_LINK_SUFFIX
 from harness.history import remedies
 from harness.history.fault_timeline import FaultSpan
@@ -28,7 +29,7 @@ class EmptyShardFaults:
         self._shards = record.found.shards if record and record.found else []
         self._nodes = {node for shard in self._shards for node in shard.nodes}
         self._has_data_since: dict[str | None, int] = {}  # by node
-        faults = [each for each in recorded.faults if each.effective and len(self._shards) > 1]
+        faults = Faults.of(recorded).effective() if len(self._shards) > 1 else ()
         for pair in recorded.table.sorted_by("ended").examples() if faults else ():
             # An application may also read data that existed before the run.
             if pair.type == "ok" and (recorded.is_traffic or pair.invoke.f not in reads):
@@ -58,7 +59,8 @@ class EmptyShardFaults:
         until = fault.injected if has_tag(fault.kind, "restarts") else fault.healed
         until = self._recorded.ended_at if until is None else until
         holders = {node for node, since in self._has_data_since.items() if since <= until}
-        has_migrated = any("source" in f.details for f in self._recorded.faults if f.began <= until)
+        earlier = Faults.of(self._recorded).possibly_active(0, until)
+        has_migrated = any("source" in each.details for each in earlier)
         if has_migrated or not holders <= self._nodes:  # the data may be in any shard
             return True
         empty = {node for s in self._shards if holders.isdisjoint(s.nodes) for node in s.nodes}

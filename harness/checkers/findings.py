@@ -9,6 +9,7 @@ from typing import Any
 
 import msgspec
 
+from harness.account.faults import Faults
 from harness.checkers.durability.promotions import Promotions
 from harness.checkers.verdict import Verdict
 from harness.history.columns import freeze
@@ -339,22 +340,16 @@ class TableBuilder:
 
         If there are more than `MAX_FAULT_ROWS`, the rows in the middle are omitted.
         """
-        rows = []
-        for began, healed in self._recorded.events.faults():
-            until = None if healed is None else healed.ended or healed.time
-            if not began.happened or began.time > end or (until is not None and until < begin):
-                continue
-            rows.append(
-                Row(
-                    begin_s=began.time / 1e9,
-                    end_s=None if until is None else until / 1e9,
-                    who=began.what.fault,
-                    what=str(describe_fault_action(began.what.fault, began.what.did))[
-                        :MAX_FAULT_CHARS
-                    ],
-                    fault=began.what.number,
-                )
+        rows = [
+            Row(
+                begin_s=each.began / 1e9,
+                end_s=None if each.healed is None else each.possibly_until / 1e9,
+                who=each.fault,
+                what=str(describe_fault_action(each.fault, each.details))[:MAX_FAULT_CHARS],
+                fault=each.number,
             )
+            for each in Faults.of(self._recorded).injected().possibly_active(begin, end)
+        ]
         # The first fault may have caused the violation, and the last may have exposed it.
         half = MAX_FAULT_ROWS // 2
         return rows if len(rows) <= MAX_FAULT_ROWS else [*rows[:half], *rows[-half:]]

@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
+from harness.account.faults import Faults
 from harness.checkers.findings import Finding, TableBuilder
 from harness.checkers.witness import witnesses
 from harness.history.events import FaultBegan, FaultEnded
@@ -166,12 +167,12 @@ def roles(recorded: Recorded, shown: Axis, nodes: Sequence[str]) -> list[Span]:
         for its in lane.periods
         if its.kind in ROLES
     ]
-    for began, healed in recorded.events.faults():
-        end = recorded.ended_at if healed is None else healed.ended or healed.time
-        for value in began.what.did.values() if began.happened else ():
+    for each in Faults.of(recorded).injected():
+        end = recorded.ended_at if each.healed is None else each.healed
+        for value in each.details.values():
             acted = value if isinstance(value, list) else [value]
             spans += [
-                Span(node=node, start_s=began.time / 1e9, end_s=end / 1e9, role=began.what.fault)
+                Span(node=node, start_s=each.began / 1e9, end_s=end / 1e9, role=each.fault)
                 for node in nodes
                 if node in acted
             ]

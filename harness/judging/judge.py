@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
+from harness.account.faults import Faults
 from harness.checkers.durability.interference import excuse_interference
 from harness.checkers.empty_shards import EmptyShardFaults
 from harness.checkers.guarantees import apply_guarantees
@@ -226,13 +227,8 @@ def _faults_of_worst_violation(results: Results, recorded: Recorded) -> set[str]
         return set()
     first = results.violations[0]
     begin, end = first.start_ns or 0, first.end_ns or recorded.ended_at
-    before, during = set(), set()
-    for began, healed in recorded.events.faults():
-        if began.happened and began.time <= end:
-            before.add(began.what.fault)
-            if healed is None or (healed.ended or healed.time) >= begin:
-                during.add(began.what.fault)
-    return during or before
+    before = Faults.of(recorded).injected().possibly_active(0, end)
+    return (before.possibly_active(begin, end) or before).names()
 
 
 def _missing_probes(recorded: Recorded, record: RunRecord) -> Iterator[str]:
@@ -277,10 +273,10 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
             "primary and could not "
             "be reached afterwards"
         )
-    for began, ended in recorded.events.faults():
-        if ended is not None and (replied := ended.what.effect.get(REPLIED)):
+    for each in Faults.of(recorded):
+        if replied := each.effect.get(REPLIED):
             yield (
-                f"the {began.what.fault} fault at {began.time / 1e9:.1f} s had no effect: "
+                f"the {each.fault} fault at {each.began / 1e9:.1f} s had no effect: "
                 f"{describe_fault_effect({REPLIED: replied})}"
             )
     if omitted := sum(omitted_operations(recorded).values()):

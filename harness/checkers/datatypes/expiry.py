@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from harness.account.faults import Faults
 from harness.checkers.linearizability.checker import check_columns, unknown_unless_write_observed
 from harness.checkers.verdict import Checker, Verdict
 from harness.history.columns import columns_of
@@ -56,14 +57,12 @@ class ClockErrors:
         if measured_spread is not None:
             self.usual = min(self.usual, measured_spread + 2 * DEFAULT_CLOCK_ERROR_MS * 1_000_000)
         self._faults: list[tuple[int, int, int]] = []  # (start, end, error), all in ns
-        for began, healed in recorded.events.faults():
-            if not began.happened or began.what.did.keys().isdisjoint(CLOCK_FAULT_FIELDS):
-                continue
-            if healed is None or "ahead_ms" not in healed.what.effect:
-                self._faults.append((began.time, recorded.ended_at, UNBOUNDED_ERROR_NS))
+        for each in _clock_faults(recorded):
+            if each.healed is None or "ahead_ms" not in each.effect:
+                self._faults.append((each.began, recorded.ended_at, UNBOUNDED_ERROR_NS))
             else:
-                error = round(abs(healed.what.effect["ahead_ms"]) * 1e6)
-                self._faults.append((began.time, healed.ended or healed.time, error))
+                error = round(abs(each.effect["ahead_ms"]) * 1e6)
+                self._faults.append((each.began, each.healed, error))
 
     def since(self, begin: int) -> int:
         """Return the error bound in ns for clock readings from `begin` on.
@@ -99,8 +98,11 @@ class WithoutClockTolerance:
 
 
 def has_clock_faults(recorded: Recorded) -> bool:
-    faults = recorded.events.faults()
-    return any(not began.what.did.keys().isdisjoint(CLOCK_FAULT_FIELDS) for began, _ in faults)
+    return bool(_clock_faults(recorded))
+
+
+def _clock_faults(recorded: Recorded) -> Faults:
+    return Faults.of(recorded).where(lambda each: each.details.keys() & CLOCK_FAULT_FIELDS)
 
 
 def _is_clock_fault(op: Op) -> bool:

@@ -13,6 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness.account.faults import Faults
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.crash_reports import find_crashes
@@ -22,12 +23,10 @@ from harness.history.events import (
     CrashKind,
     Doubt,
     Ended,
-    Event,
-    FaultBegan,
-    FaultEnded,
     InvariantBroken,
     ProcessEnded,
 )
+from harness.history.fault_timeline import FaultSpan
 from harness.history.migrations import reports_lost_log
 from harness.history.reasons import Reason
 from harness.history.record import ResolvedSpec
@@ -181,16 +180,15 @@ def crash_excuse(crash: Crashed, recorded: Recorded) -> str | None:
             "this does not count as a failure to load its data, because it had already served "
             "clients since it started"
         )
-    for began, ended in recorded.events.faults():
-        skipped = began.what.skipped is not None  # a failed injection may still cause harm
-        if skipped or (crash.until is not None and began.time > crash.until):
+    for fault in Faults.of(recorded):
+        if crash.until is not None and fault.began > crash.until:
             continue
-        if began.what.fault in ("damage", "wipe") and "node" in began.what.did:
+        if fault.fault in ("damage", "wipe") and "node" in fault.details:
             continue  # a run records only the crashes of nodes whose files were intact
-        victims = _disk_fault_victims(began.what)
+        victims = _disk_fault_victims(fault)
         if victims and crash.process not in victims:
             continue
-        if why := _reason_crash_is_allowed(began, ended, crash, recorded):
+        if why := _reason_crash_is_allowed(fault, crash, recorded):
             return why
     return None
 
@@ -207,11 +205,9 @@ def _has_served(crash: Crashed, recorded: Recorded) -> bool:
     )
 
 
-def _reason_crash_is_allowed(
-    began: Event[FaultBegan], ended: Event[FaultEnded] | None, crash: Crashed, recorded: Recorded
-) -> str | None:
+def _reason_crash_is_allowed(fault: FaultSpan, crash: Crashed, recorded: Recorded) -> str | None:
     """Return why a fault that hit a process before its crash permits that crash, or None."""
-    record, kind, details = recorded.record, began.what.fault, began.what.did
+    record, kind, details = recorded.record, fault.fault, fault.details
     asked = (None if record is None else record.asked) or ResolvedSpec()
     is_command = record is not None and kind in record.spec.fault_commands
     guarantee = None if is_command else asked.under.get(kind)
@@ -219,7 +215,7 @@ def _reason_crash_is_allowed(
     if crash.kind == "restart" and (alters_data or kind in _RECONFIGURING_FAULTS):
         return f"a server may refuse to start after {kind} faults"
     earliest = (crash.until if crash.fatal else crash.after) or 0
-    end = (ended.ended or ended.time) if ended else began.ended if began.error else None
+    end = fault.injected if fault.error else fault.healed
     active = end is None or earliest <= end + EXIT_DELAY_NS
     may_have_loaded = alters_data and crash.after is not None  # a restart reads the altered data
     same_start = end is None or (crash.after or 0) <= end
@@ -241,9 +237,9 @@ def _reason_crash_is_allowed(
     return None
 
 
-def _disk_fault_victims(fault: FaultBegan) -> list[str]:
+def _disk_fault_victims(fault: FaultSpan) -> list[str]:
     """Return the processes whose disks a fault hit; empty if it may affect any process."""
-    details = fault.did
+    details = fault.details
     if "fails" in details:
         return [str(details.get("node"))]
     return (
@@ -255,13 +251,13 @@ def _unspecified_exits(recorded: Recorded) -> Iterator[str]:
     """Describe exits under disk faults for which the target specifies no behaviour."""
     asked = None if recorded.record is None else recorded.record.asked
     is_described = recorded.record is not None and recorded.record.spec.database is not None
-    for _, ended in recorded.events.faults():
-        if asked is None or ended is None or not ended.what.effect.get("gave_up"):
+    for fault in Faults.of(recorded):
+        if asked is None or not fault.effect.get("gave_up"):
             continue
         # A test file cannot state guarantees, so the manual's default applies: exiting is safe.
-        if ended.what.fault not in asked.under and not is_described:
+        if fault.fault not in asked.under and not is_described:
             yield (
-                f"{ended.what.effect.get('node')} exited under {ended.what.fault}, and the target "
+                f"{fault.effect.get('node')} exited under {fault.fault}, and the target "
                 "does not specify whether a server may exit under that fault, so the verdict is "
                 "unknown"
             )
@@ -291,10 +287,12 @@ class UnexplainedDamage:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         findings = Findings(recorded)
-        for began, healed in recorded.events.faults():
-            if healed is not None and healed.what.effect.get("noticed") is False:
-                process, file = began.what.did["process"], began.what.did["file"]
-                findings.report(UNDETECTED_CORRUPTION, nodes=[process], time=healed.time, file=file)
+        for fault in Faults.of(recorded):
+            if fault.healing is not None and fault.effect.get("noticed") is False:
+                process, file = fault.details["process"], fault.details["file"]
+                findings.report(
+                    UNDETECTED_CORRUPTION, nodes=[process], time=fault.healing, file=file
+                )
         if findings:
             return findings.verdict({})
         alarms = [event for event in recorded.events.of(Alarm) if event.what.damage]
@@ -304,13 +302,8 @@ class UnexplainedDamage:
                 return Verdict(valid=UNKNOWN, judged=False, why=why)
             why = "no server process reported corrupt data"
             return Verdict(valid=True, judged=False, why=why)
-        explained = sorted(
-            {
-                began.what.fault
-                for began, _ in recorded.events.faults()
-                if began.happened and began.what.fault in self._disk_faults
-            }.difference(_DELAYING_FAULTS)
-        )
+        injected = Faults.of(recorded).injected().where(lambda f: f.fault in self._disk_faults)
+        explained = sorted(injected.names().difference(_DELAYING_FAULTS))
         if explained:
             why = (
                 "a server process reported corrupt data, which the injected faults "

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from harness.account.faults import Faults
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.recorded import Recorded
@@ -47,9 +48,7 @@ class Redirections:
     def check(self, recorded: Recorded, /) -> Verdict:
         findings, changes, migrations = Findings(recorded), 0, 0
         excuses = Excuses(self._server)
-        # A fault that failed may have had an effect, unlike a fault that was skipped.
-        starts = [b.time for b, _ in recorded.events.faults() if b.what.skipped is None]
-        first_fault = min(starts, default=recorded.ended_at)
+        first_fault = Faults.of(recorded).first_began()
         for pair in recorded.pairs:
             if (
                 pair.type != "ok"

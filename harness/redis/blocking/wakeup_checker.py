@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.account.faults import Faults
 from harness.checkers.findings import Findings, Row
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.faults import Tag, has_tag
@@ -141,13 +142,8 @@ def _flushes_cluster(pair: Pair) -> bool:
 def faults_during(recorded: Recorded, pair: Pair) -> list[str]:
     """Return the kinds of the faults that overlap a completed operation."""
     assert pair.done is not None
-    return [
-        began.what.kind
-        for began, healed in recorded.events.faults()
-        if began.time <= pair.done.time
-        for last in [healed if began.what.skipped is None else began]  # a skip is never healed
-        if last is None or pair.invoke.time <= (last.ended or last.time)
-    ]
+    faults = Faults.of(recorded, with_skipped=True)  # a skipped fault may have sent commands
+    return [each.kind for each in faults.possibly_active(pair.invoke.time, pair.done.time)]
 
 
 def report(findings: Findings, pair: Pair, found: Violation, node: str, rows: list[Row]) -> None:

@@ -15,11 +15,12 @@ from collections.abc import Hashable, Iterator, Sequence
 from itertools import product
 from typing import Any, NamedTuple
 
+from harness.account.faults import Faults
 from harness.checkers.datatypes.expiry import ClockErrors, deadline_of
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import OPEN
-from harness.history.faults import Tag, has_tag
+from harness.history.faults import Tag
 from harness.history.keyed_values import elements_of, key_of, number_of, optional_number_of
 from harness.history.operations import Pair
 from harness.history.recorded import Recorded
@@ -56,10 +57,7 @@ def blocked_samples(recorded: Recorded) -> list[BlockedSample]:
     """
     # Redis and Valkey also pause all writes during a planned failover or a slot migration.
     tags: list[Tag] = ["holds-writes"] if recorded.fenced else ["holds-writes", "hands-over"]
-    pauses = [(began.time, recorded.ended_at if healed is None else healed.ended or healed.time)
-              for began, healed in recorded.events.faults()
-              if any(has_tag(began.what.kind, tag) for tag in tags)
-              if began.what.skipped is None]  # fmt: skip
+    pauses = Faults.of(recorded).tagged(*tags).possible_periods()
     completion_index = {p.invoke.index: p.done.index for p in recorded.pairs
                 if p.done is not None and p.type != "info"}  # fmt: skip
     return [

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from harness.account.faults import Faults
 from harness.history.recorded import Recorded
 from harness.violations import TYPES
 
@@ -23,22 +24,20 @@ class SlowFsyncIntervals:
     """
 
     def __init__(self, recorded: Recorded) -> None:
-        slow = [
-            (began, ended)
-            for began, ended in recorded.events.faults()
-            if began.happened and began.ended is not None and FSYNC_DELAY_FIELD in began.what.did
-        ]
-        self.faults = {began.what.number for began, _ in slow}
+        slow = Faults.of(recorded).injected().where(lambda f: FSYNC_DELAY_FIELD in f.details)
+        self.faults = {each.number for each in slow}
         # The start or end of any slow-fsync fault resets the delay on all disks, and so ends the
         # current interval of slow fsync.
-        resets = sorted((each.index, each.time) for both in slow for each in both if each)
+        resets = [(each.index, each.began) for each in slow]
+        resets += [(f.healing_index, f.healing) for f in slow if f.healing_index and f.healing]
+        resets.sort()
         self._intervals = [
             (
-                began.ended or began.time,
-                next((time for index, time in resets if index > began.index), began.time),
-                began.what.did[FSYNC_DELAY_FIELD] * 1_000_000,
+                each.injected,
+                next((time for index, time in resets if index > each.index), each.began),
+                each.details[FSYNC_DELAY_FIELD] * 1_000_000,
             )
-            for began, _ in slow
+            for each in slow
         ]
         self.longest: int = max((sync for _, _, sync in self._intervals), default=0)
 

@@ -8,6 +8,7 @@ from typing import Any, Final, Protocol, runtime_checkable
 
 import msgspec
 
+from harness.account.faults import Faults
 from harness.checkers.durability.ledger import Effect, TraceableWorkload
 from harness.checkers.findings import Findings
 from harness.checkers.linearizability.entry import Entry
@@ -107,7 +108,7 @@ class LogAudit:
         self._check_commit_times(findings, recorded)
         problems = findings.summary()
         violation_count = findings.counts.total()
-        damaged = {str(began.what.did.get("file")) for began, _ in recorded.events.faults()}
+        damaged = {str(each.details.get("file")) for each in Faults.of(recorded)}
         differing = [
             what for digests in shards for what in self._digest_mismatches(digests, damaged)
         ]

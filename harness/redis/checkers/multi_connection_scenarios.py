@@ -16,6 +16,7 @@ from bisect import bisect_left
 from collections import Counter
 from typing import Any, Final, NamedTuple
 
+from harness.account.faults import Faults
 from harness.checkers.datatypes.expiry import ClockErrors
 from harness.checkers.durability.promotions import terms_of_primaries
 from harness.checkers.findings import Findings, Row
@@ -176,17 +177,22 @@ class UnexplainedScenarioReplies:
         )
 
 
+def _other_faults(recorded: Recorded, syncs: SlowFsyncIntervals) -> Faults:
+    """Return the faults other than slow fsync. Even a skipped fault may have sent commands."""
+    return Faults.of(recorded, with_skipped=True).where(lambda f: f.number not in syncs.faults)
+
+
 def _fault_free_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
     """Return the start of the first fault other than slow fsync, or else the end of the run.
 
     Returns 0 if there was a failover without any such fault.
     """
-    fault_times = [b.time for b, _ in recorded.events.faults() if b.what.number not in syncs.faults]
+    faults = _other_faults(recorded, syncs)
     first_primary: dict[str, str] = {}
     for _, shard, node in terms_of_primaries(recorded):
-        if node is not None and first_primary.setdefault(shard, node) != node and not fault_times:
+        if node is not None and first_primary.setdefault(shard, node) != node and not faults:
             return 0  # the cause of this unplanned failover may have begun at any time
-    return min(fault_times, default=recorded.ended_at)
+    return faults.first_began()
 
 
 def _delays_bounded_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
@@ -198,18 +204,14 @@ def _delays_bounded_until(recorded: Recorded, syncs: SlowFsyncIntervals) -> int:
     record = recorded.record
     if record is None or not record.environment.simulated or record.spec.world is not None:
         return 0
-    other_fault_times = [
-        began.time
-        for began, _ in recorded.events.faults()
-        if began.what.number not in syncs.faults and began.what.fault != "move-slots"
-    ]
+    faults = _other_faults(recorded, syncs).where(lambda each: each.fault != "move-slots")
     first_primary: dict[str, str | None] = {}
     terms = terms_of_primaries(recorded)
     # The cause of a failover may have begun well before the failover, so go back one second.
     failover_times = [
         time - 10**9 for time, shard, node in terms if first_primary.setdefault(shard, node) != node
     ]
-    return min(other_fault_times + failover_times, default=recorded.ended_at)
+    return min([faults.first_began(), *failover_times])
 
 
 class _SharedRunContext(NamedTuple):

@@ -6,12 +6,12 @@ then find no violation, although they tested almost nothing.
 
 from __future__ import annotations
 
-import math
 import re
 from collections import Counter
 from collections.abc import Hashable, Iterator
 from typing import Any, Final, NamedTuple
 
+from harness.account.faults import Faults
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import TrafficSeen
 from harness.history.client_activity import ClientActivity
@@ -137,9 +137,9 @@ class _Writes:
         self._last = max(self._last_by_node.values(), default=0)
         self.has_stopped = recovery.working_ns(self._last, recovery.until) >= MIN_GRACE_NS
         self._injected = [
-            (began.time, math.inf if ended is None else ended.ended or ended.time, code)
-            for began, ended in recorded.events.faults()
-            if began.what.fault == "command" and (code := began.what.did.get("error"))
+            (each.began, each.possibly_until, code)
+            for each in Faults.of(recorded).named("command")
+            if (code := each.details.get("error"))
         ]
 
     def _add(self, pair: Pair, node: str | None) -> None:

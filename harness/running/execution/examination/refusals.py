@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Hashable
 from functools import cached_property
 from typing import NamedTuple
 
+from harness.account.faults import Faults
 from harness.checkers.coverage import error_pattern
 from harness.checkers.health.hangs import TIMEOUT
 from harness.history.operations import Op, is_client_error
@@ -49,8 +50,7 @@ class Refusals:
 
     @cached_property
     def _patterns(self) -> set[str]:
-        faults = (began for began, _ in self._recorded.events.faults() if not began.what.skipped)
-        first_fault = min((began.time for began in faults), default=math.inf)
+        first_fault = min((each.began for each in Faults.of(self._recorded)), default=math.inf)
         refusals, failures = set[str](), set[str]()
         for pair in self._recorded.table.where(lambda p: p.type != "ok"):
             if (done := pair.done) and done.time < first_fault and _is_error_reply(done):
