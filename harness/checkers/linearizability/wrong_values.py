@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Sequence
-from itertools import islice
+from itertools import islice, product
 from typing import Any, Final, NamedTuple
 
 from harness.checkers.accesses import INSERTS, OVERWRITES, READS, REMOVALS, Access, element_of
@@ -40,7 +40,8 @@ class MissingValue(NamedTuple):
         known: The access by `first`, with the value that is missing.
         seen: The access by `wrong`, with the value that it returned instead.
         returned_by: An operation that was invoked after `wrong` and shows the value.
-        may_be_lost: No later operation shows the value or might show it.
+        may_be_lost: No later operation shows the value or might show it, and no overwrite explains
+            its absence.
         is_lost: `may_be_lost` holds, and the last reply about the key is a read with the same
             error, which no other operation explains. For a register, that must be a later read than
             `wrong`, because the next write hides whether a single read was only stale.
@@ -195,9 +196,41 @@ def _with_later_replies(history: KeyHistory, found: MissingValue) -> MissingValu
         if shows:
             return found._replace(returned_by=e)
         may_be_lost = may_be_lost and shows is not None
+    may_be_lost = may_be_lost and (known.collection or not _may_be_overwritten(history, found))
     return found._replace(
         may_be_lost=may_be_lost, is_lost=may_be_lost and _is_still_missing_at_end(history, found)
     )
+
+
+def _may_be_overwritten(history: KeyHistory, found: MissingValue) -> bool:
+    """Return whether a register's missing value may have been replaced by an ordinary write.
+
+    A stale read then explains the counterexample, and nothing need be lost. That is the case if the
+    incorrect read or a later read returned a value that may have replaced the missing one in time.
+    """
+    known, wrong = found.known, found.wrong
+    writes = history.writers(known.part, known.value, wrong) if known.read else [found.first]
+    writes = [e for e in writes if invocation_index(e) < completion_index(found.first)]
+    later = [each.value for each in _later_accesses_in_reverse(history, found) if each.read]
+    values = dict.fromkeys(map(freeze, [found.seen.value, *reversed(later)]))
+    for value in islice(values, MAX_READS_TRIED):
+        read = found.seen._replace(value=value)
+        others = history.writers(known.part, value, wrong)
+        readers = [
+            e for e in history.operations_involving(value, wrong) if read in history.accesses(e)
+        ]
+        # A value's only write has taken effect once the value is read, even if it is in flight.
+        read_by = min(map(completion_index, readers), default=OPEN) if len(others) == 1 else OPEN
+        for other, write in product(others, writes):
+            if value == freeze(found.seen.value):
+                is_in_time = invocation_index(other) < completion_index(wrong)
+            else:
+                is_in_time = completion_index(other) < invocation_index(wrong)
+            is_older = min(completion_index(other), read_by) < invocation_index(write)
+            # A compare-and-set follows the write of the value that it expected.
+            if is_in_time and not is_older and read not in history.accesses(write):
+                return True
+    return False
 
 
 def _reply_shows_effect(history: KeyHistory, e: Entry, known: Access) -> bool | None:
