@@ -91,11 +91,14 @@ class RunFacts(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         injections: The kind and the details (`did`) of each fault that was not skipped.
         failovers: The old and the new primary of each failover.
+        restart_involved: False if the violation is a lost write, and no restarted node served or
+            spread the state that lacks the write.
     """
 
     spec: Spec
     injections: Sequence[tuple[str, Mapping[str, Any]]] = ()
     failovers: Sequence[tuple[str, str]] = ()
+    restart_involved: bool = True
 
     def injected(self, faults: Collection[str]) -> bool:
         """Return whether any of these kinds of fault was injected."""

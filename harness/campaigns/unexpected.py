@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from msgspec.structs import replace
+
 from harness.account.faults import Faults
 from harness.history.results import Results
 from harness.hunting import RunFacts, hunt_config_of
+from harness.judging.restarts import restart_explains
 from harness.judging.violations import Violation, violations
 from harness.pipeline import CheckedRun
 from harness.spec import FLAGS
@@ -40,8 +43,11 @@ def unexpected_violations(
     )
     found = violations(results, judged.recorded)
     requested = requested_checks(results, fixed)
-    return [
-        v
-        for v in found
-        if v.claim in requested or not hunting.excuses(v.claim, run, lost=v.rank == "lost")
-    ]
+
+    def is_excused(violation: Violation) -> bool:
+        lost = violation.rank == "lost"
+        # Other violations, such as a wrong total, can appear long after the loss that caused them.
+        involved = not lost or restart_explains(violation, judged.recorded)
+        return hunting.excuses(violation.claim, replace(run, restart_involved=involved), lost=lost)
+
+    return [v for v in found if v.claim in requested or not is_excused(v)]

@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from harness.spec import Spec
 
-LOSS_LIMIT: Final = {"max_loss_s": 2.0}  # the change to a spec that tolerates a brief loss
+# Tests whether a spec accepts --max-loss. Advice takes its limit from the measured loss instead.
+LOSS_LIMIT: Final = {"max_loss_s": 2.0}
 
 
 class Purpose(StrEnum):

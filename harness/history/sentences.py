@@ -131,6 +131,18 @@ def join_with_and(names: Sequence[str], most: int | None = None) -> str:
     return " and ".join([", ".join(names[:-1]), names[-1]] if names[1:] else names)
 
 
+def format_ms(ms: float, rounding: Callable[[float], int] = round) -> str:
+    """Format a duration in milliseconds or seconds, such as `0.42 ms` or `1.8 s`.
+
+    Pass `math.floor` for a lower bound and `math.ceil` for an upper bound, so that it stays one.
+    """
+    step = next(
+        (s for least, s in ((1000, 100), (10, 1), (1, 0.1), (0.1, 0.01)) if ms >= least), 1e-3
+    )
+    ms = rounding(round(ms / step, 6)) * step
+    return f"{ms / 1000:.1f} s" if ms >= 1000 else f"{ms:g} ms"
+
+
 def format_count(count: int, noun: str, plural: str = "") -> str:
     """Format a count with its noun, such as `1 key` or `2,500 keys`.
 

@@ -1,8 +1,8 @@
 """Finds the fault or promotion that most likely explains a violation.
 
-A fault or a promotion is named in the run's summary only if it falls within the counterexample.
-That shows order in time, and does not prove causation. The preferred explanation is a promotion,
-then a killed node, then any other fault, such as a partition.
+A fault or a promotion is named in the run's summary only if it falls within the counterexample, and
+a fault not if it hit only uninvolved nodes. That does not prove causation. The preferred
+explanation is a promotion, then a killed node, then any other fault, such as a partition.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.account.faults import Faults
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
 from harness.history.fault_timeline import FaultSpan
 from harness.history.faults import Tag, has_tag
@@ -39,6 +40,7 @@ def likely_cause(
     *,
     timed: bool = False,
     span: tuple[int, int] | None = None,
+    nodes: Sequence[str] = (),
 ) -> Cause | None:
     """Return the most likely cause of a violation between two times, or None if there is none.
 
@@ -51,14 +53,15 @@ def likely_cause(
         timed: The violation concerns timing, so clock faults are preferred and promotions are
             ignored.
         span: The interval of the whole counterexample, if `begin` to `end` is only part of it.
+        nodes: The nodes that served the counterexample's operations, if they are known.
     """
     span = span or (begin, end)
     candidates = [
         each
-        for each in recorded.faults
-        if each.effective
+        for each in Faults.of(recorded).effective()
         if (each.began if has_tag(each.kind, "gradual") else each.injected) <= end
         if each.injected >= begin or (has_tag(each.kind, "lasting") and each.overlaps(begin, end))
+        if not nodes or not _hit_only_bystanders(each, nodes, end, recorded)
     ]
     if (
         not timed
@@ -79,11 +82,41 @@ def likely_cause(
     return None
 
 
+def shard_peers(recorded: Recorded, nodes: Sequence[str]) -> set[str]:
+    """Return the nodes that can exchange data with any of `nodes`; an empty set if unknown."""
+    found = recorded.record and recorded.record.found
+    shards = [set(shard.nodes) for shard in found.shards] if found else []
+    if Faults.of(recorded).named("move-slots", "move-and-kill", "move-replica", "membership"):
+        return set()  # the record lists only the initial shards
+    return {node for shard in shards if not shard.isdisjoint(nodes) for node in shard}
+
+
+def _hit_only_bystanders(
+    fault: FaultSpan, nodes: Sequence[str], end: int, recorded: Recorded
+) -> bool:
+    """Return whether a fault hit only other shards, or replicas that are not among `nodes`."""
+    grudge = fault.details.get("grudge", {})
+    hit = fault.victims.union(*({node, *cut} for node, cut in grudge.items() if cut))
+    # The effect of a fault on any other process, such as a Sentinel or a log replica, is unknown.
+    if not hit or recorded.record is None or not hit <= {*recorded.record.nodes} - {*nodes}:
+        return False
+    hit &= shard_peers(recorded, nodes) or hit
+    return not any(may_have_been_primary(recorded, node, fault.began, end) for node in hit)
+
+
+def may_have_been_primary(recorded: Recorded, node: str, begin: int, end: int) -> bool:
+    """Return False if other nodes were the primary of a node's shard throughout an interval."""
+    promotions = Promotions.of(recorded)
+    return promotions.other_primary(node, begin) is None or any(
+        new == node for _, new in promotions.between(node, begin, end)
+    )
+
+
 def was_stopped(recorded: Recorded, node: str, begin: int, end: int) -> bool:
     """Return whether a fault stopped a node's process between two times, in ns."""
     return any(
         has_tag(each.kind, "restarts") and node in _detail_values(each.details)
-        for each in recorded.faults
+        for each in Faults.of(recorded).injected()
         if begin <= each.injected and each.began <= end
     )
 
@@ -95,7 +128,7 @@ def fault_behind_failover(recorded: Recorded, old: str, new: str, time: int) -> 
     of a partition is reduced to the two nodes, so that it fits into a headline and a drawing.
     """
     earliest = time - PROMOTION_DETECTION_DELAY_NS
-    for each in recorded.faults:
+    for each in Faults.of(recorded).injected():
         if not each.effective or each.promoted or not each.overlaps(earliest, time):
             continue
         grudge = each.details.get("grudge", {})

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator
 
 from harness.history.record import Results, RunRecord
@@ -34,7 +35,8 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
         return
     # The advice about failovers is wrong for a database that claims a consistency model.
     lossy_failover = (
-        results.tested is not None
+        not results.by_settings
+        and results.tested is not None
         and results.tested.failovers
         and not (spec.consistency or record.target.consistency)
     )
@@ -48,7 +50,8 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
     elif lossy_failover:
         yield (
             "data loss in a failover is expected if replication is asynchronous, as in Redis and "
-            f"Valkey: pass {_loss_limit_advice(record)}--expect invalid to require a violation"
+            f"Valkey: pass {_loss_limit_advice(results, record)}--expect invalid to require a "
+            "violation"
         )
     elif results.by_settings:
         yield (
@@ -57,11 +60,17 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
         )
 
 
-def _loss_limit_advice(record: RunRecord) -> str:
+def _loss_limit_advice(results: Results, record: RunRecord) -> str:
     """Return the options that make the run tolerate a loss, followed by "or"; "" without any."""
     spec = record.spec
     tolerant = spec.changed(**record.follow_ups.get(Purpose.LOSS_LIMIT, LOSS_LIMIT))
     if tolerant is None or tolerant.max_loss_s is None:
         return ""
     workload = "" if tolerant.workload == spec.workload else f"--workload {tolerant.workload} "
-    return f"{workload}--max-loss {tolerant.max_loss_s:g}s to tolerate a limited loss, or "
+    losses = results.claims["loss"].evidence.get("losses") if "loss" in results.claims else None
+    limit = ""  # only a measured window can justify a number
+    if losses:
+        if not all(each["successor"] for each in losses):
+            return ""  # a window without an end passes no limit
+        limit = f" {math.floor(max(each['seconds'] for each in losses)) + 1}s"
+    return f"{workload}--max-loss{limit} to tolerate a limited loss, or "

@@ -17,6 +17,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness.account.faults import Faults
 from harness.history.record import Results, Scope, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
@@ -237,6 +238,7 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
             node_of(exposing) if recorded.on_primary(exposing) else None,
             timed=violation.rank == "time",
             span=(violation.start_ns, violation.end_ns),
+            nodes=violation.nodes,
         )
         successor = node_of(exposing)
         if found and successor is not None and found.promoted == successor:
@@ -256,10 +258,8 @@ def _stale_primary_clause(replaced: Replacement) -> str:
 def _partition_clause(recorded: Recorded, old: str | None, new: str | None, time: int) -> str:
     """Name a partition that kept the old primary's writes from the new primary at its promotion."""
     is_blocked = any(
-        old in began.what.did.get("grudge", {}).get(new, ())
-        for began, healed in recorded.events.faults()
-        if began.happened and began.ended is not None and healed and healed.what.effective
-        if began.ended <= time <= healed.time and _is_partition(began.what.fault)
+        _is_partition(each.fault) and old in each.details.get("grudge", {}).get(new, ())
+        for each in Faults.of(recorded).certainly_active(time)
     )
     return f" while partitioned from {old}" if is_blocked else ""
 

@@ -52,8 +52,9 @@ from harness.judging.requirements import (
     resolve_requirements,
     unchecked_model_warnings,
 )
+from harness.judging.restarts import restart_explains
 from harness.judging.selection import checkers_of_workload, common_checkers
-from harness.judging.violation_time import may_involve_restart
+from harness.judging.violations import violations
 from harness.spec import Spec
 from harness.violations.checks import tolerates_data_loss
 from harness.violations.titles import title
@@ -122,9 +123,11 @@ def judge(
     why = decisive[first] if valid is False else "; ".join(decisive.values())
     # Persistence settings can explain only the failure of a check on the data.
     by_settings = valid is False and record.volatile is not None and first in {*lossy, "waited"}
-    by_settings = by_settings and may_involve_restart(
-        Results(valid=valid, why=why, expect=spec.expect, claims=claims), recorded
-    )
+    if by_settings:
+        found = violations(
+            Results(valid=valid, why=why, expect=spec.expect, claims=claims), recorded
+        )
+        by_settings = restart_explains(found[0], recorded)
     if by_settings:
         why = f"the target's settings allow data loss when a node is killed: {why}"
     if spec.beyond_tolerance and valid is False:

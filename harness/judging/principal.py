@@ -16,9 +16,11 @@ from msgspec.structs import replace
 
 from harness.checkers.consistency.checker import implied_models
 from harness.checkers.health.performance import latency_quantiles
+from harness.checkers.replication.replica_reads import backwards_clause
 from harness.checkers.replication.sessions import AGGREGATE_SOURCES, LINEARIZABLE
 from harness.history.recorded import Recorded
 from harness.history.results import PrincipalResult, Results, Verdict
+from harness.history.sentences import format_ms
 from harness.verdicts import UNKNOWN, worst
 from harness.violations.titles import title
 from harness.workloads.base import Workload
@@ -78,13 +80,6 @@ def summarize(labels: Mapping[str, str], checks: Mapping[str, Verdict]) -> list[
     ]
 
 
-def format_ms(ms: float) -> str:
-    """Format a duration in milliseconds or seconds, such as `0.42 ms` or `1.8 s`."""
-    if ms >= 1000:
-        return f"{ms / 1000:.1f} s"
-    return f"{ms:.0f} ms" if ms >= 10 else f"{ms:.2g} ms"
-
-
 def _describe(name: str, check: Verdict, *, alone: bool) -> str:
     topic = "" if alone else f"{title(name, decided=False).lower()}: "
     if check.valid == UNKNOWN:
@@ -112,10 +107,12 @@ def _staleness(check: Verdict) -> str:
     nodes = check.evidence.values()
     stale, reads = (sum(node[count] for node in nodes) for count in ("stale", "reads"))
     percent = 100 * stale / reads
-    if not stale:
-        return f"none of {reads:,} stale"
     share = "under 1" if percent < 1 else "over 99" if 99 < percent < 100 else f"{percent:.0f}"
-    return f"{share}% stale, by up to {format_ms(max(node['ms']['max'] for node in nodes))}"
+    longest = format_ms(max(node["ms"]["max"] for node in nodes), math.floor)
+    lag = f"{share}% stale, the worst by at least {longest}"
+    if backwards := backwards_clause(check.evidence):
+        return f"{backwards}; {lag if stale else 'no other read was stale'}"
+    return lag if stale else f"none of {reads:,} stale"
 
 
 def _convergence(check: Verdict) -> str:
@@ -123,7 +120,8 @@ def _convergence(check: Verdict) -> str:
         return "did not converge"
     # The nodes may have agreed before they were read, so the time is an upper bound.
     moment = "healing" if check.evidence.get("after_faults", True) else "the workload's end"
-    return f"converged within {format_ms(1000 * check.evidence['within_s'])} of {moment}"
+    within = format_ms(1000 * check.evidence["within_s"], math.ceil)
+    return f"converged within {within} of {moment}"
 
 
 def _loss(check: Verdict) -> str:

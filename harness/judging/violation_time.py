@@ -14,11 +14,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
 from harness.account.promotions import Promotions
 from harness.checkers.accesses import accesses
-from harness.history.events import Primaries
 from harness.history.fault_timeline import FaultSpan
-from harness.history.faults import may_stop_processes
 from harness.history.keyed_values import elements_of, key_of, payload_of
 from harness.history.names import client_name
 from harness.history.operations import Pair
@@ -117,23 +117,6 @@ def violation_interval(results: Results, recorded: Recorded) -> ViolationInterva
     return ViolationInterval(begin, end, sorted(annotations), loss)
 
 
-def may_involve_restart(results: Results, recorded: Recorded) -> bool:
-    """Return False if the most severe violation is known to need no stopped process."""
-    worst = next(iter(violations(results, recorded)), None)
-    found = None if worst is None else endpoints(worst, recorded)
-    # A single operation does not show when the data was lost.
-    if worst is None or found is None or found[0] is found[1]:
-        return True
-    if lost_at_stale_primary(worst, *found, recorded):
-        return False
-    times = [time for pair in found for time in (pair.invoke.time, pair.outcome.time)]
-    begin, end = min(times), max(times)
-    if loss := loss_window_of(worst, *found, recorded):
-        begin, end = min(begin, loss.since), loss.until
-    active = [each.kind for each in recorded.faults if each.overlaps(begin, end)]
-    return not active or any(map(may_stop_processes, active))
-
-
 def lost_at_stale_primary(
     violation: Violation, write: Pair, exposing: Pair, recorded: Recorded
 ) -> Replacement | None:
@@ -147,11 +130,8 @@ def lost_at_stale_primary(
         return None
     since, new = successor
     # A failover can be abandoned after its promotion, so require that clients used a new primary.
-    if current[1] != node_of(exposing) and not any(
-        node == new and since <= at <= time
-        for event in recorded.events.of(Primaries)
-        for at, _, node in event.what.changes
-    ):
+    was_used = Primaries.of(recorded).became_primary(new, since, time)
+    if current[1] != node_of(exposing) and not was_used:
         return None
     return Replacement(old, new, since, fault_behind_failover(recorded, old, new, since))
 
@@ -181,7 +161,7 @@ def endpoints(violation: Violation, recorded: Recorded) -> tuple[Pair, Pair] | N
     # violation's first operation, prefer the last successful one on another node than the incorrect
     # reply, then the last one before the most recent fault.
     before = [pair for pair in others if pair.invoke.index < violation.wrong] or others[:1]
-    faults = [began.index for began, _ in recorded.events.faults() if began.happened]
+    faults = [each.index for each in Faults.of(recorded).injected()]
     last_fault_index = max(
         (index for index in faults if index < violation.wrong), default=violation.wrong
     )
@@ -205,7 +185,7 @@ def loss_window_of(
     else:
         presence = value_presence(violation.value, first, removed=violation.id in _REMOVAL_TYPES)
     if _is_final_read_elsewhere(first, exposing, recorded):
-        first = _write_of(violation.value, first, recorded) or first
+        first = write_of(violation.value, first, recorded) or first
     return loss_window(presence, first, None if first == exposing else exposing, recorded)
 
 
@@ -218,7 +198,7 @@ def _is_final_read_elsewhere(pair: Pair, exposing: Pair, recorded: Recorded) -> 
     return final is not None and pair.invoke.index >= final and node_of(pair) != node_of(exposing)
 
 
-def _write_of(value: Any, read: Pair, recorded: Recorded) -> Pair | None:
+def write_of(value: Any, read: Pair, recorded: Recorded) -> Pair | None:
     """Return the last operation before `read` that may have written `value` to its key."""
     writes = (
         pair

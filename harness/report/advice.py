@@ -201,11 +201,15 @@ def _loss_policy_advice(record: RunRecord, results: Results) -> Iterator[Advice]
     is_durable = record.asked is not None and "fenced" in (record.asked.promises or ())
     if kept is None or kept.valid is not False or is_durable:
         return
-    confirm = "confirm important writes with WAIT and pass --write-concern, "
+    spec = record.spec
+    ways = [f"list {'more ' if spec.may_lose else ''}expendable keys with --may-lose"]
+    if not spec.driver and spec.write_concern == "none":
+        ways.insert(0, "confirm important writes with WAIT and pass --write-concern")
+    if spec.max_loss_s is None:
+        ways.append("limit the loss window with --max-loss")
+    listed = ", or ".join(filter(None, [", ".join(ways[:-1]), ways[-1]]))
     yield Advice(
-        text=f"Declare the loss that you accept: {'' if record.spec.driver else confirm}list "
-        "expendable keys with --may-lose, or limit the loss window with --max-loss. See "
-        "docs/guides/red-to-green.md."
+        text=f"Declare the loss that you accept: {listed}. See docs/guides/red-to-green.md."
     )
 
 
@@ -225,14 +229,14 @@ def _is_outage_only(results: Results) -> bool:
 
 def _outage_advice(record: RunRecord) -> Iterator[Advice]:
     """Yield suggestions for shortening an outage."""
-    if record.sooner:
+    if record.sooner and not _is_applied(record, record.sooner):
         yield Advice(text=record.sooner, command=_command_with_options(record, record.sooner))
     yield Advice(text=OUTAGE_LOGS)
 
 
 def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
     """Yield target settings that would reduce data loss, starting with the cause of the loss."""
-    if record.volatile is not None and results.by_settings:
+    if record.volatile and results.by_settings and not _is_applied(record, record.volatile):
         yield Advice(
             text=f"{record.volatile}.", command=_command_with_options(record, record.volatile)
         )
@@ -249,8 +253,20 @@ def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
     ):
         yield Advice(text=OUTAGE_LOGS)
         return
+    persistence = _suggested_options(record, record.volatile or "")
     for text in sorted(record.remedies, key=lambda each: bool(_suggested_options(record, each))):
-        yield Advice(text=text, command=_command_with_options(record, text))
+        is_about_persistence = persistence.keys() & _suggested_options(record, text)
+        if not _is_applied(record, text) and (results.by_settings or not is_about_persistence):
+            yield Advice(text=text, command=_command_with_options(record, text))
+
+
+def _is_applied(record: RunRecord, sentence: str) -> bool:
+    """Return whether advice suggests options, all of which the run already has."""
+    suggested, given = (
+        {(name.lower(), value.lower()) for name, value in options.items()}
+        for options in (_suggested_options(record, sentence), record.spec.options)
+    )
+    return bool(suggested) and suggested <= given
 
 
 def _suggested_options(record: RunRecord, sentence: str) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Final
 
 import msgspec
@@ -9,7 +10,7 @@ import msgspec
 from harness.checkers.replication.replica_reads import measure_staleness
 from harness.history.record import Results
 from harness.history.recorded import Recorded
-from harness.judging.principal import format_ms
+from harness.history.sentences import format_ms
 
 BUCKETS: Final = 200
 
@@ -35,6 +36,7 @@ def staleness_plot(results: Results, recorded: Recorded) -> StalenessPlot | None
     if not any(isinstance(node, dict) and "versions" in node for node in nodes):
         return None
     reads, _ = measure_staleness(recorded)
+    reads = [read for read in reads if not read.backwards]
     top_ms = max((read.ms for read in reads), default=0.0)
     peaks: dict[str, dict[int, float]] = {}
     for read in reads:
@@ -42,4 +44,4 @@ def staleness_plot(results: Results, recorded: Recorded) -> StalenessPlot | None
         of_node = peaks.setdefault(read.node, {})
         of_node[bucket] = max(of_node.get(bucket, 0.0), 100 * read.ms / (top_ms or 1))
     replicas = {node: sorted(peaks[node].items()) for node in sorted(peaks)}
-    return StalenessPlot(top=format_ms(top_ms), buckets=BUCKETS, replicas=replicas)
+    return StalenessPlot(top=format_ms(top_ms, math.floor), buckets=BUCKETS, replicas=replicas)

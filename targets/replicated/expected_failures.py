@@ -119,7 +119,11 @@ WEAKNESSES: Final = (
         keeps=GUARANTEED_CHECKS | {"waited"},
         loses_writes=False,
     ),
-    Weakness(faults=TERMINATING_FAULTS, when=_restart_may_lose, keeps=GUARANTEED_CHECKS),
+    Weakness(
+        faults=TERMINATING_FAULTS,
+        when=lambda run: run.restart_involved and _restart_may_lose(run),
+        keeps=GUARANTEED_CHECKS,
+    ),
     # A node that restarts with old data has keys of the slots that it has given away.
     Weakness(faults=MIGRATIONS, when=_restart_may_lose, keeps=GUARANTEED_CHECKS - {"slots"}),
     # A demoted primary that stays writable executes the writes that were in flight.

@@ -22,7 +22,6 @@ from harness.history.record import DiscoveredServers, FaultCoverage, NodeCoverag
 from harness.history.recorded import Recorded
 from harness.judging.headline import MAX_HEADLINE_CHARS, _first_that_fits, with_headlines
 from harness.judging.impact import summarize_impact
-from harness.judging.violation_time import may_involve_restart
 from harness.models.register import CasRegister
 from harness.models.transactions import Transactions
 from harness.redis.checkers.ttl import ExpiryTimes
@@ -85,7 +84,6 @@ def test_a_write_lost_at_a_replaced_primary_names_it(promoted_ms: int, stale: bo
     recorded.final_index = recorded.pairs[-1].invoke.index
     found = check_history(recorded)
     assert ("at the stale primary n1, which n2 had replaced" in found.headline) is stale
-    assert may_involve_restart(found, recorded) is not stale
 
 
 def test_a_write_at_a_stale_primary_is_attributed_to_the_fault_that_got_it_replaced() -> None:

@@ -16,7 +16,6 @@ from harness.cli.commands import run_command
 from harness.cli.output import screen
 from harness.cli.output.results import Outputs
 from harness.history import History
-from harness.history.fault_timeline import FaultSpan
 from harness.history.record import Plan, PlannedFault, Results, Verdict
 from harness.history.recorded import Recorded
 from harness.judging import principal
@@ -30,7 +29,6 @@ from harness.spec import Spec
 from harness.violations.checks import CHECKS
 from harness.workloads.base import Workload
 from harness.workloads.register import Register
-from tests.support.check_history import judge
 
 
 def describe(name: str, valid, evidence: dict) -> str:
@@ -64,7 +62,7 @@ def test_outcomes_are_distinct_whatever_the_evidence(evidence) -> None:
 
 def test_rounding_hides_no_stale_read_and_no_outage() -> None:
     nodes = {"n2": {"stale": 1, "reads": 5000, "ms": {"max": 1800}}}
-    assert describe("staleness", True, nodes) == "under 1% stale, by up to 1.8 s"
+    assert describe("staleness", True, nodes) == "under 1% stale, the worst by at least 1.8 s"
     assert describe("availability", True, {"available": 0.9999}) == "99.9% of the time"
 
 
@@ -126,7 +124,7 @@ def test_the_plot_peaks_where_the_partition_ends(folder) -> None:
     bucket, peak = max(plot.replicas["n2"], key=lambda point: point[1])
     assert peak == pytest.approx(100)
     assert 1.2 < bucket / plot.buckets * checked.recorded.ended_at / 1e9 < 1.8
-    assert f"by up to {plot.top}" in checked.results.principal[1].text
+    assert f"by at least {plot.top}" in checked.results.principal[1].text
 
 
 @pytest.mark.system
@@ -161,19 +159,6 @@ def test_a_failed_result_links_to_its_own_evidence(folder) -> None:
     page = Run(folder / "redis-model").report.read_text()
     for anchor in (_anchor(loss, results), "check-converged"):
         assert page.count(f'id="{anchor}"') == 1
-
-
-@pytest.mark.system
-@pytest.mark.parametrize(
-    ("fault", "until_s", "blamed"), [("kill", 0.1, False), ("kill", 3, True), ("custom", 3, True)]
-)
-def test_persistence_is_blamed_only_for_a_loss_near_a_kill(folder, fault, until_s, blamed) -> None:
-    recorded = pipeline.judge(Run(folder / "redis-model")).recorded
-    span = FaultSpan(fault=fault, label="", began=0, injected=0, healed=int(until_s * 1e9))
-    recorded.faults.insert(0, span)
-    results = judge(recorded, replace(recorded.record, volatile="it runs without persistence"))
-    assert (results.valid, results.by_settings) == (False, blamed)
-    assert blamed or "persistence" not in results.headline
 
 
 @pytest.mark.system

@@ -243,10 +243,21 @@ def test_evictions_get_advice_about_the_memory_limit(limit: str) -> None:
     assert "maxmemory" not in step.command
 
 
+def test_advice_omits_the_settings_that_a_run_already_has() -> None:
+    text = "Pass --option appendonly=yes"
+    record = msgspec.structs.replace(
+        record_of("--target redis-model --option appendonly=yes --application true --max-loss 1"),
+        volatile=text, sooner=text, remedies=[text], suggested_options=None,
+    )  # fmt: skip
+    for check in ("kept-writes", "availability"):
+        results = msgspec.structs.replace(results_of(False, check=check), by_settings=True)
+        assert not any(re.search("appendonly|--max-", a.text) for a in advice(record, results))
+
+
 def test_a_loss_limit_is_suggested_with_a_workload_that_supports_it() -> None:
     record = record_of("--workload list-append --plan plan.json")
     (warning,) = expected_loss_warnings(results_of(False, FAILOVER), record, fenced=False)
-    assert "pass --workload set --max-loss 2s" in warning
+    assert "pass --workload set --max-loss to tolerate" in warning
     assert "--nemesis" not in record.command
 
 

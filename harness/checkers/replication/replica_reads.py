@@ -15,10 +15,12 @@ look the same as a value that was restored.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+import math
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
+from harness.account.faults import Faults
 from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import Findings
 from harness.checkers.health.performance import quantiles
@@ -28,7 +30,7 @@ from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Pair
 from harness.history.reasons import Reason
 from harness.history.recorded import Read, Recorded
-from harness.history.sentences import format_count
+from harness.history.sentences import format_count, format_ms, join_with_and
 from harness.violations import TYPES, ViolationType
 
 NOT_CONVERGED = TYPES["replicas-not-converged"]
@@ -362,8 +364,8 @@ class Converged:
             "nodes": self._nodes,
             "differing_keys": len(differing),
             "missing": [list(map(str, m)) for m in missing[:20]],
-            "within_s": round(took_s, 3),
-            "after_faults": bool(recorded.events.faults()),
+            "within_s": math.ceil(round(1000 * took_s, 6)) / 1000,
+            "after_faults": bool(Faults.of(recorded, with_skipped=True)),
             "bound_s": deadline.seconds,
         }
         if differing and read_after_s < deadline.seconds:
@@ -391,8 +393,9 @@ class Converged:
             why = "all final reads were empty, so there was no data on which to compare the nodes"
             return Verdict(valid=UNKNOWN, why=why, evidence=evidence)
         agree = (
-            f"{format_count(len(self._nodes), 'node')} had converged {took_s:.1f} s "
-            f"after {recorded.healing_clause}: all returned the same data for "
+            f"{format_count(len(self._nodes), 'node')} had converged "
+            f"{math.ceil(round(10 * took_s, 8)) / 10:.1f} s after {recorded.healing_clause}: "
+            "all returned the same data for "
             f"{format_count(len(keys), 'key')}"
         )
         return Verdict(valid=True, evidence=evidence, why=agree)
@@ -411,36 +414,101 @@ def final_elements(recorded: Recorded) -> dict[Hashable, set[Any]] | None:
 
 
 class ReadStaleness(NamedTuple):
-    """How far a replica's read, invoked at `time`, lagged behind; see `Staleness`."""
+    """How far a replica's read, invoked at `time`, lagged behind; see `Staleness`.
+
+    Attributes:
+        backwards: The read went backwards. Its lag is unknown, so `ms` and `versions` are 0.
+        faults: The kinds of fault that overlap the step backwards.
+    """
 
     node: str
     time: int
     ms: float
     versions: int
+    backwards: bool = False
+    faults: Sequence[str] = ()
 
 
 def measure_staleness(recorded: Recorded) -> tuple[list[ReadStaleness], int]:
     """Return the staleness of each replica read, and the number of lost appends it ignores."""
     acknowledged: dict[Hashable, list[tuple[int, Any]]] = {}
-    final_values = final_elements(recorded)
+    last_states = _last_states(recorded)
     lost = 0
     for p in recorded.pairs:
         if p.invoke.f == "append" and p.type == "ok":
             assert p.done is not None
             key, (value, _) = p.done.value
-            if final_values is not None and value not in final_values.get(key, ()):
+            read_at, values = last_states.get(key, (-1, set()))
+            if p.done.index < read_at and value not in values:
                 lost += 1
                 continue
             acknowledged.setdefault(key, []).append((p.done.time, value))
+    backwards = dict(_backward_reads(recorded, last_states))
     reads = []
     for r in recorded.node_reads:
         if r.role == "primary":
             continue
+        if r.call in backwards:
+            reads.append(ReadStaleness(r.node, r.called, 0.0, 0, True, backwards[r.call]))
+            continue
         seen = set(r.value)
         missed = [t for t, v in acknowledged.get(r.key, ()) if t < r.called and v not in seen]
-        ms = (r.called - min(missed, default=r.called)) / 1e6
+        ms = (r.called - min(missed, default=r.called)) // 1000 / 1000
         reads.append(ReadStaleness(r.node, r.called, ms, len(missed)))
     return reads, lost
+
+
+LastStates = dict[Hashable, tuple[int, set[Any]]]
+
+
+def _last_states(recorded: Recorded) -> LastStates:
+    """Return the index and the values of each key's last read that shows which writes were kept.
+
+    Earlier final reads may come from a node that had not yet discarded its lost writes.
+    """
+    start = math.inf if recorded.final_index is None else recorded.final_index
+    reads = [r for r in recorded.primary_reads if r.call < start]
+    reads += [r for r in recorded.node_reads + recorded.primary_reads if r.call >= start]
+    last = {r.key: r for r in reads if r.role != "replica"}
+    return {key: (r.call, set(r.value)) for key, r in last.items()}
+
+
+def _backward_reads(recorded: Recorded, last: LastStates) -> Iterator[tuple[int, list[str]]]:
+    """Yield (index, overlapping faults) for each read that lacks a value its node had returned.
+
+    A discarded lost write counts once, because its absence would otherwise hide all later lag.
+    """
+    groups: dict[tuple[str, Hashable], list[Read]] = {}
+    for r in recorded.node_reads:
+        groups.setdefault((r.node, r.key), []).append(r)
+    faults = Faults.of(recorded).effective()
+    for (_, key), by_return in groups.items():
+        returned, intact_at = 0, 0
+        shown: set[Any] = set()
+        overlapping: list[str] | None = None  # the faults of the current step backwards
+        for r in sorted(by_return, key=lambda r: r.call):
+            while by_return[returned].ret < r.call:
+                earlier = by_return[returned]
+                shown.update(earlier.value)
+                if len(shown) <= len(earlier.value):
+                    intact_at = earlier.called
+                returned += 1
+            if not (lacking := shown.difference(r.value)):
+                overlapping = None
+                continue
+            if overlapping is None:
+                overlapping = sorted(faults.possibly_active(intact_at, r.time).names())
+            yield r.call, overlapping
+            if key in last:
+                shown -= lacking - last[key][1]
+
+
+def backwards_clause(evidence: Mapping[str, Any]) -> str:
+    """Describe the backward reads in the evidence of `Staleness`; "" if there are none."""
+    count = sum(node.get("backwards", 0) for node in evidence.values())
+    faults = {name for node in evidence.values() for name in node.get("backwards_faults", ())}
+    overlap = f", overlapping {join_with_and(sorted(faults))}" if faults else ""
+    return f"{format_count(count, 'read')} went backwards{overlap}" if count else ""
 
 
 class Staleness:
@@ -448,43 +516,39 @@ class Staleness:
 
     The staleness of a read runs from the acknowledgement of the first append that the read misses
     to the read's invocation, which is a lower bound. Appends that are absent at the end are lost
-    rather than late, and are ignored.
+    rather than late, and are ignored. A read that lacks a value that its node had already returned
+    went backwards. Lag cannot explain that, so such reads are counted separately.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
         reads, lost = measure_staleness(recorded)
-        ms: dict[str, list[float]] = {}
-        versions: dict[str, list[int]] = {}
-        for read in reads:
-            ms.setdefault(read.node, []).append(read.ms)
-            versions.setdefault(read.node, []).append(read.versions)
-        evidence = {
-            node: {
-                "reads": len(ms[node]),
-                "stale": sum(each > 0 for each in ms[node]),
-                "ms": quantiles(ms[node]),
-                "versions": quantiles(versions[node]),
-            }
-            for node in sorted(ms)
-        }
-        if not evidence:
+        if not reads:
             return Verdict(
                 valid=UNKNOWN,
                 why="no read was served by a replica, so staleness could not be measured",
                 judged=False,
             )
-        worst = max(ms, key=lambda n: max(ms[n]))
-        stale = sum(1 for node in ms for v in ms[node] if v > 0)
-        total = sum(len(v) for v in ms.values())
-        why = f"{stale:,} of {total:,} replica reads were stale"
+        evidence: dict[str, Any] = {}
+        for node in sorted({read.node for read in reads}):
+            own = [read for read in reads if read.node == node]
+            forwards = [read for read in own if not read.backwards]
+            evidence[node] = {
+                "reads": len(own),
+                "stale": sum(read.versions > 0 for read in own),
+                "ms": quantiles([read.ms for read in forwards or own]),
+                "versions": quantiles([read.versions for read in forwards or own]),
+                "backwards": len(own) - len(forwards),
+                "backwards_faults": sorted({name for read in own for name in read.faults}),
+            }
+        stale = sum(node["stale"] for node in evidence.values())
+        why = f"{stale:,} of {len(reads):,} replica reads were stale"
         if stale:
-            late = max(ms[worst])
-            why += f", by up to {late:{'.0f' if late >= 10 else '.2g'}} ms and "
-            why += f"{format_count(max(versions[worst]), 'write')} (on {worst})"
+            worst = max(reads, key=lambda read: (read.ms, read.versions))
+            why += f", the worst by at least {format_ms(worst.ms, math.floor)} and "
+            why += f"{format_count(worst.versions, 'write')} (on {worst.node})"
+        if clause := backwards_clause(evidence):
+            why += f"; {clause}"
         if lost:
-            why += (
-                f"; {format_count(lost, 'lost write')} {'are' if lost > 1 else 'is'} "
-                "not counted as "
-                "staleness"
-            )
+            why += f"; {format_count(lost, 'lost write is', 'lost writes are')} not counted as "
+            why += "staleness"
         return Verdict(valid=True, judged=False, evidence=evidence, why=why)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import math
+import random
+
 import pytest
 
 from harness.checkers.linearizability import Linearizable
@@ -13,10 +16,14 @@ from harness.checkers.replication.replica_reads import (
     Staleness,
 )
 from harness.history import NEMESIS, History, Op
+from harness.history.events import FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
+from harness.history.sentences import format_ms
 from harness.judging.principal import summarize
 from harness.models.list_append import ListAppend
 from harness.spec import Spec
+from tests.support.histories.summaries import with_events
+from tests.support.history_builders import MS
 from tests.support.timelines import record_with
 
 Row = tuple[str, str | None, list[int], int, int]  # kind, node, value, call, ret
@@ -236,6 +243,50 @@ def test_a_read_that_lacks_only_lost_values_is_not_stale() -> None:
     assert (
         verdict.why == "0 of 1 replica reads were stale; 1 lost write is not counted as staleness"
     )
+
+
+@pytest.mark.parametrize("final_at", [None, 60])
+def test_a_lost_write_is_no_lag_even_without_agreeing_final_reads(final_at) -> None:
+    rows = append(1, 1, 0), read("n2", [], 50), read("n3", [1], 70), read(None, [], 80)
+    assert Staleness().check(history(*rows, final_at=final_at)).evidence["n2"]["stale"] == 0
+
+
+def test_reads_that_go_backwards_are_reported_apart_from_lag() -> None:
+    reads = [read("n2", v, ms * MS) for ms, v in ((3, []), (10, [1]), (20, []), (900, []))]
+    events = [
+        event
+        for name, ms in (("pause", 4), ("move-slots", 15), ("kill", 500))
+        for event in (
+            (ms, FaultBegan(fault=name)),
+            (ms + 1, FaultEnded(fault=name, effective=True)),
+        )
+    ]
+    verdict = Staleness().check(with_events(history(append(1, 1, 0, MS), *reads), *events))
+    backwards = "2 reads went backwards, overlapping move-slots"
+    assert verdict.why.endswith(backwards)
+    (result,) = summarize({"staleness": ""}, {"staleness": verdict})
+    assert result.text == f"{backwards}; 25% stale, the worst by at least 2 ms"
+
+
+def test_a_rollback_counts_once_and_hides_no_later_lag() -> None:
+    rows = append(1, 1, 0), read("n2", [1], 2), read("n2", [], 4), append(2, 1, 6)
+    found = Staleness().check(history(*rows, read("n2", [], 8), read(None, [2], 10))).evidence
+    assert (found["n2"]["backwards"], found["n2"]["stale"]) == (1, 1)
+
+
+def test_overlapping_reads_do_not_go_backwards() -> None:
+    built = history(append(1, 1, 0), read("n2", [1], 2, 5), read("n2", [], 3, 9))
+    assert Staleness().check(built).evidence["n2"]["backwards"] == 0
+
+
+def test_rounding_keeps_a_bound_true() -> None:
+    rng = random.Random(1)
+    for ms in (10 ** rng.uniform(-3, 5) for _ in range(1000)):
+        texts = (format_ms(ms, rounding).split() for rounding in (math.floor, math.ceil))
+        low, high = (float(number) * {"s": 1000, "ms": 1}[unit] for number, unit in texts)
+        assert low <= ms <= high
+    late = check_convergence(read("n1", [1], 101), read("n2", [1], 1200 * MS + 1000))
+    assert "within 1.3 s" in summarize({"converged": ""}, {"converged": late})[0].text
 
 
 def test_a_run_without_faults_does_not_mention_healing() -> None:
