@@ -200,7 +200,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         clients_began: Time zero of the history, in ISO 8601, in the machine's time zone and on the
             clock of the logs. A simulated clock starts in 1970.
         sooner: Advice on options that would speed up failover.
-        extended_to_s: When the clients stopped, if the run continued in overtime.
+        extended_to_s: The end of the overtime, if the run needed any.
         overtime_faults: The faults that were added to `plan` in overtime.
         suggested_options: The `--option` values for each piece of advice and for `volatile`; None
             in earlier releases.

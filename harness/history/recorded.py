@@ -169,6 +169,16 @@ class Recorded:
             return end
         return min(end, round((self.record.extended_to_s or self.record.spec.time_limit_s) * 1e9))
 
+    @cached_property
+    def clients_stopped_at(self) -> int:
+        """When the faults were healed and the last operation before the final reads had ended."""
+        if self.healed_at is None:
+            return self.ended_at
+        late = self.table.between("ended", self.healed_at).completed()
+        if self.final_index is not None:
+            late = late.between("call", high=self.final_index)
+        return late.latest("ended", self.healed_at)
+
     @property
     def healing_clause(self) -> str:
         """What happened at `healed_at`, as a clause to follow "after"."""

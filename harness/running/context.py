@@ -46,6 +46,7 @@ class RunContext:
         undo: The cleanup callbacks of the phases. They run in reverse order, however the run ends.
         before_detaching: The callbacks between the cleanup of the target and of the environment.
         is_healed: Whether the faults have been healed for the rest of the run.
+        recovery_deadline: When all waits for recovery end; None until the faults are healed.
         recovery_failed: Whether the database has already failed to recover.
         began_with_several_leaders: Whether a shard had two leaders before any fault.
         first_addresses: The addresses of existing servers before any fault, by process.
@@ -70,6 +71,7 @@ class RunContext:
         self.keys = parts.system.keys
         self.owns_keys = True
         self.is_healed = self.recovery_failed = self.began_with_several_leaders = False
+        self.recovery_deadline: int | None = None
         self.first_addresses: dict[str, Address] = {}
         self.stalls = StallMeter(self.now)
         self._blind_spots: dict[BlindSpot, None] = {}

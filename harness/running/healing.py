@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from collections import Counter
+from collections.abc import AsyncIterator, Callable
 
 import msgspec
 
 from harness.checkers.deadlines import Deadline
 from harness.environments.pods import ManagesPods
-from harness.environments.protocol import CanCutClients, CanPartition
+from harness.environments.protocol import CanCutClients, CanPartition, CanStart
 from harness.errors import EnvironmentFailed, StepIncomplete
 from harness.generators import Generator, TimeLimit
 from harness.history.events import FaultBegan, Healed, Settled
@@ -19,6 +22,94 @@ from harness.nemesis.schedule import FaultSchedule
 from harness.running.context import RunContext
 
 HEAL_ATTEMPTS = 3
+POLL_S = 0.02
+
+
+class PlannedDuration(msgspec.Struct, frozen=True):
+    """The times before `limit`, in ns, and the later times that `is_overtime` accepts."""
+
+    limit: int
+    is_overtime: Callable[[int], bool] = lambda time: False
+
+    def __contains__(self, time: int) -> bool:
+        return time < self.limit or self.is_overtime(time)
+
+
+class HealingState(msgspec.Struct, frozen=True, kw_only=True):
+    """The progress of the healing, from which clients decide when to stop.
+
+    Attributes:
+        has_faults: A fault is active or still to come.
+        is_recovering: The run has faults, and the database is not yet known to have recovered.
+        deadline: When to stop waiting for service, in ns; None until the wait has begun.
+    """
+
+    has_faults: bool
+    is_recovering: bool
+    deadline: int | None
+
+
+class ConcurrentHealing:
+    """Heals while the clients continue, if a fault or an outage outlasts the planned duration.
+
+    Otherwise it does nothing, and the phase `heal` follows when the clients have stopped.
+    """
+
+    def __init__(self, run: RunContext, planned: PlannedDuration) -> None:
+        self._run, self._planned = run, planned
+        self._is_plan_done = self._has_begun = self._is_futile = False
+        self._task: asyncio.Task[None] | None = None
+
+    @contextlib.asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Enclose the clients. A healing that has begun is completed, unless the block raises."""
+        try:
+            yield
+            if self._task is not None and self._has_begun:
+                await self._task
+        finally:
+            if self._task is not None:
+                self._task.cancel()
+                await asyncio.gather(self._task, return_exceptions=True)
+
+    def end_plan(self, faults_left: Generator) -> None:
+        """Take over from the nemesis, whose generator is exhausted."""
+        run = self._run
+        self._is_plan_done, run.faults_left = True, faults_left
+        if run.nemesis.faults_to_heal() or run.now() not in self._planned:
+            self.start()
+
+    def start(self) -> None:
+        """Heal at the planned end. This has no effect until the nemesis has finished."""
+        if self._is_plan_done and self._task is None:
+            self._task = asyncio.create_task(self._heal())
+
+    def state(self) -> HealingState:
+        run = self._run
+        deadline = 0 if self._is_futile else run.recovery_deadline
+        has_faults = not self._is_plan_done or bool(run.nemesis.faults_to_heal())
+        return HealingState(
+            has_faults=has_faults and deadline is None,
+            is_recovering=bool(run.faults) and not run.is_healed,
+            deadline=deadline,
+        )
+
+    async def _heal(self) -> None:
+        run = self._run
+        while run.now() in self._planned:  # noqa: ASYNC110 - overtime has no fixed end
+            await asyncio.sleep(POLL_S)
+        self._has_begun = is_futile = True
+        try:
+            await heal_once(run)
+            # From here on, nothing restarts a server that has exited.
+            nodes = run.target.current_members if isinstance(run.env, CanStart) else ()
+            is_futile = run.recovery_failed or {await run.env.state(n) for n in nodes} == {"dead"}
+        finally:
+            self._is_futile = is_futile
+
+
+def recovery_limit(run: RunContext) -> Deadline:
+    return Deadline.for_recovery(run.spec.max_recovery_s, run.target.features.relinks_ms)
 
 
 async def heal(run: RunContext) -> None:
@@ -46,6 +137,7 @@ async def heal_once(run: RunContext) -> None:
             )
         )
     run.note(Healed())
+    run.recovery_deadline = run.now() + recovery_limit(run).ns
     if run.faults or run.spec.max_recovery_s is not None:
         settled, error = await _recover(run)
         if error is not None and await _stopped_damaged_nodes(run):  # they stopped meanwhile
@@ -98,8 +190,7 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
     if departing:  # the members are unknown, so waiting for them would prove nothing
         why = f"{min(departing)} did not rejoin the cluster: {run.nemesis.last_error}"
         return Settled(unfinished=True), why
-    relinks_ms = run.target.features.relinks_ms
-    timeout_s = Deadline.for_recovery(run.spec.max_recovery_s, relinks_ms).seconds
+    timeout_s = recovery_limit(run).seconds
     if isinstance(run.env, ManagesPods):  # a target would not wait for a process that is down
         await run.env.await_processes(timeout_s)
     settled, error = await await_recovery(run, began_at, timeout_s, run.tried)

@@ -215,7 +215,10 @@ def _with_fewer_operations(trials: CandidateRunner, candidate: Candidate) -> Can
 def _with_operations(candidate: Candidate, operations: Sequence[PlannedOperation]) -> Candidate:
     """Return a candidate with these operations in time order, and a trimmed time limit."""
     ordered = sorted(operations, key=lambda each: each.at_s)
-    return _trim_time_limit(replace(candidate, operations=tuple(ordered)))
+    spec = candidate.spec
+    if ordered and ordered[-1].at_s >= spec.time_limit_s:  # the clients waited for a recovery
+        spec = replace(spec, time_limit_s=math.floor(ordered[-1].at_s) + 1.0)
+    return _trim_time_limit(replace(candidate, spec=spec, operations=tuple(ordered)))
 
 
 def _with_needed_faults(trials: CandidateRunner, candidate: Candidate) -> Candidate:

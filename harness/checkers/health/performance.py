@@ -11,7 +11,6 @@ from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.events import Healed
 from harness.history.operations import Pair
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
@@ -23,7 +22,7 @@ RATE_TOLERANCE: Final = 0.8  # sending this share of --rate counts as reaching i
 
 
 class Performance:
-    """Measures the latency of successful operations, and the throughput until the final healing.
+    """Measures the latency of successful operations, and the throughput in the planned duration.
 
     If `max_p99_s` is set, the p99 latency of every kind of operation must not exceed it. That
     figure includes operations that timed out.
@@ -42,8 +41,7 @@ class Performance:
                 why="no operation completed, so throughput and latency could not be measured",
                 reasons=(Reason.TOO_FEW_OPERATIONS,),
             )
-        # Healing and the final reads are not under load, so they are excluded from the throughput.
-        until = next((event.time for event in recorded.events.of(Healed)), recorded.ended_at)
+        until = recorded.planned_end
         seconds = max(1e-9, (until - recorded.began_at) / 1e9)
         by_f = pairs.succeeded().groups(lambda p: p.invoke.f)
         rate = len(pairs.between("ended", high=until)) / seconds
@@ -90,8 +88,7 @@ def rate_warning(recorded: Recorded, rate: float) -> str | None:
     Reaching the rate in one time window is enough, because faults may block the clients in all
     other windows.
     """
-    healed = recorded.events.of(Healed)
-    until = healed[0].time if healed else recorded.ended_at
+    until = recorded.planned_end
     width = max(NS_PER_S, round(NS_PER_S * MIN_OPS_PER_WINDOW / rate))
     times = recorded.table.between("began", high=until - 1).sorted_by("began").column("began")
     if until - recorded.began_at < width or not times:

@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from harness.account.faults import Faults
 from harness.checkers.coverage import most_common_failure
 from harness.checkers.deadlines import Deadline
 from harness.checkers.health.stalls import MAX_STALLED_SHARE, Stalls
@@ -174,8 +175,7 @@ def may_have_written(done: Op, wrote: Callable[[Op], bool | None] | None) -> boo
 
 def last_fault_end(recorded: Recorded) -> int | None:
     """Return when the last fault had been healed, or None if there was no fault."""
-    last = [end or began for began, end in recorded.events.faults() if not began.what.skipped]
-    return max((event.ended or event.time for event in last), default=None)
+    return max((each.healed or each.injected for each in Faults.of(recorded)), default=None)
 
 
 def examined_writes(recorded: Recorded) -> list[Event[ServiceExamined]]:

@@ -31,7 +31,7 @@ class Stalls:
     def __init__(self, recorded: Recorded) -> None:
         self._stalls = [each for e in recorded.events.of(StallsSeen) for each in e.what.stalls]
         self._gaps = [e.what for e in recorded.events.of(BlindSpot) if e.what.observation == ACCESS]
-        self._clients_until = recorded.healed_at or recorded.ended_at
+        self._clients_until = recorded.clients_stopped_at
 
     def within(self, since: int, until: int) -> int:
         """Return how long the harness was stalled during an interval, in ns."""

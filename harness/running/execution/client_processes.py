@@ -3,7 +3,7 @@
 Each process has a share of the clients and of the rate, its own generator and its own keys, so an
 operation needs no communication between processes. Each writes its operations to a file, with
 timestamps from the machine's monotonic clock, and the files are merged by time at the end. The main
-process injects the faults and sends topology changes to the others.
+process injects the faults and sends the topology and the progress of the healing to the others.
 
 A single shared generator would limit the rate, however many processes there are. The processes are
 forked because a running target cannot be serialized.
@@ -29,7 +29,7 @@ import msgspec
 from msgspec import structs
 
 from harness.errors import EnvironmentFailed
-from harness.generators import Context, Generator, Step, TimeLimit, rate, seconds
+from harness.generators import Context, Generator, Step, rate, seconds
 from harness.history.files import HistoryWriter
 from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Op
@@ -40,11 +40,14 @@ from harness.running.context import RunContext
 from harness.running.execution.clients import WorkerFactory
 from harness.running.execution.compatibility import compatibility_of
 from harness.running.execution.interpreter import Interpreter
+from harness.running.execution.until_recovered import OpenOutages, UntilRecovered
+from harness.running.healing import ConcurrentHealing, HealingState, PlannedDuration
 from harness.topology import Shard, Topology
 
 # Process n adds n times this offset to its key numbers, so that processes do not share keys.
 KEY_OFFSET: Final = 10**7
 TOPOLOGY_POLL_S: Final = 0.005
+DRAIN_S: Final = 0.25  # clients that still run this long after the time limit wait for the healing
 STOP_TIMEOUT_S: Final = 5.0  # the time that a process gets to stop before it is killed
 
 
@@ -74,13 +77,20 @@ class _ClientProcess:
     """The main process's handle on a client process.
 
     Attributes:
-        channel: The socket that carries topologies to the process, and its final report back.
+        channel: The socket that carries updates to the process, and its final report back.
         file: The file to which the process writes its operations.
     """
 
     pid: int
     channel: socket.socket
     file: Path
+
+
+class _Update(msgspec.Struct, frozen=True):
+    """The message that the main process sends to a client process after each change."""
+
+    shards: tuple[Shard, ...]
+    healing: HealingState
 
 
 class _FinalReport(msgspec.Struct):
@@ -96,8 +106,8 @@ class _FinalReport(msgspec.Struct):
 
 
 @contextlib.asynccontextmanager
-async def run_client_processes(run: RunContext) -> AsyncIterator[None]:
-    """Run the client processes until the time limit. Raises `EnvironmentFailed`.
+async def run_client_processes(run: RunContext, healing: ConcurrentHealing) -> AsyncIterator[None]:
+    """Run the client processes; see `UntilRecovered`. Raises `EnvironmentFailed`.
 
     Operations that the main process records during the block are merged with the operations of the
     client processes into the history, even if the run is interrupted.
@@ -107,10 +117,16 @@ async def run_client_processes(run: RunContext) -> AsyncIterator[None]:
     run.recorder.hold()
     try:
         children.extend(_fork_client_process(run, number, count) for number in range(count))
-        supervisors = asyncio.gather(*(_supervise(run, child) for child in children))
+        supervisors = asyncio.gather(*(_supervise(run, child, healing) for child in children))
         try:
-            yield
-            await supervisors
+            # The healing ends before the merge, which would stall its measurement of recovery.
+            async with healing.running():
+                yield
+                left_s = run.spec.time_limit_s + DRAIN_S - run.now() / 1e9
+                await asyncio.wait([supervisors], timeout=max(0, left_s))
+                if not supervisors.done():
+                    healing.start()
+                await supervisors
         finally:
             supervisors.cancel()
             await asyncio.gather(supervisors, return_exceptions=True)
@@ -124,17 +140,17 @@ async def run_client_processes(run: RunContext) -> AsyncIterator[None]:
             child.file.unlink(missing_ok=True)
 
 
-async def _supervise(run: RunContext, child: _ClientProcess) -> None:
-    """Send each new topology to a client process, until its final report arrives."""
+async def _supervise(run: RunContext, child: _ClientProcess, healing: ConcurrentHealing) -> None:
+    """Send each update to a client process, until its final report arrives."""
     reader, writer = await asyncio.open_connection(sock=child.channel.dup())
-    received, known_topology = asyncio.ensure_future(reader.read()), None
+    received, sent = asyncio.ensure_future(reader.read()), None
     try:
         while not received.done():
             run.primaries.update()
-            now = run.target.topology()
-            if now != known_topology:
-                writer.write(msgspec.json.encode(now.shards) + b"\n")
-                known_topology = now
+            update = _Update(tuple(run.target.topology().shards), healing.state())
+            if update != sent:
+                writer.write(msgspec.json.encode(update) + b"\n")
+                sent = update
             await asyncio.wait([received], timeout=TOPOLOGY_POLL_S)
         report = msgspec.json.decode(received.result(), type=_FinalReport)
     except (OSError, msgspec.DecodeError):
@@ -223,7 +239,7 @@ def _child_main(
         with contextlib.suppress(OSError):
             channel.setblocking(True)
             channel.sendall(msgspec.json.encode(report))
-            # Wait until the main process stops sending topologies. Exiting earlier would reset the
+            # Wait until the main process stops sending updates. Exiting earlier would reset the
             # connection, and the main process would conclude that this process was killed.
             channel.shutdown(socket.SHUT_WR)
             _drain(channel)
@@ -251,13 +267,13 @@ async def _run_clients(
     file: Path,
     report: _FinalReport,
 ) -> None:
-    """Run this process's share of the clients, until the time limit or until `channel` closes."""
+    """Run this process's share of the clients, until they finish or until `channel` closes."""
     spec, total_clients = run.spec, run.spec.concurrency
     first, end = total_clients * number // count, total_clients * (number + 1) // count
     local_spec = structs.replace(spec, concurrency=end - first, client_processes=None)
     reader, channel_writer = await asyncio.open_connection(sock=channel, limit=1 << 24)
-    known_topology = [_decode_topology(await reader.readline())]
-    run.target.topology = lambda: known_topology[0]  # type: ignore[method-assign]
+    topology, healing = _decode_update(await reader.readline())
+    run.target.topology = lambda: topology  # type: ignore[method-assign]
     workload = workload_for(run.parts, local_spec, run.folder.path)
     if (servers := compatibility_of(run)) is not None:
         servers.adapt(workload)
@@ -271,13 +287,16 @@ async def _run_clients(
         writer.append(structs.replace(op, process=generation * total_clients + first + worker))
 
     async def listen() -> None:
+        nonlocal topology, healing
         while line := await reader.readline():
-            known_topology[0] = _decode_topology(line)
+            topology, healing = _decode_update(line)
 
     operations = OffsetKeys(workload.generator(), number * KEY_OFFSET)
-    operations_in_time = TimeLimit(
+    operations_in_time = UntilRecovered(
         rate(spec.rate * local_spec.concurrency / total_clients, operations),
-        seconds(spec.time_limit_s) - run.now(),
+        OpenOutages(workload, lambda: topology),
+        PlannedDuration(seconds(spec.time_limit_s)),
+        lambda: healing,
     )
     interpreter = Interpreter(
         operations_in_time,
@@ -301,5 +320,6 @@ async def _run_clients(
     report.other_keys = list(workload.other_keys())
 
 
-def _decode_topology(line: bytes) -> Topology:
-    return Topology(msgspec.json.decode(line, type=tuple[Shard, ...]))
+def _decode_update(line: bytes) -> tuple[Topology, HealingState]:
+    update = msgspec.json.decode(line, type=_Update)
+    return Topology(update.shards), update.healing

@@ -39,6 +39,8 @@ from harness.running.execution.overtime import Overtime, OvertimeClients
 from harness.running.execution.planned_operations import replay_operations
 from harness.running.execution.probing_nemesis import ProbingNemesis
 from harness.running.execution.record import start_history_clock
+from harness.running.execution.until_recovered import OpenOutages, UntilRecovered
+from harness.running.healing import ConcurrentHealing, PlannedDuration
 from harness.workloads.base import ScriptContext, Scripted, retry_until_ok
 from harness.workloads.promises import RelaxableWorkload
 
@@ -65,7 +67,7 @@ async def run_script(run: RunContext) -> None:
 
 
 async def drive(run: RunContext) -> None:
-    """Run the clients and the nemesis until the time limit."""
+    """Run the clients and the nemesis until the time limit, and the clients until recovery."""
     processes = run.spec.client_processes
     run.begin("drive", "" if processes is None else f"running clients in {processes} processes")
     _start_clock(run)
@@ -77,22 +79,40 @@ async def drive(run: RunContext) -> None:
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
     async with run.probes.watch_replicas(run.workload):
-        if run.spec.overtime_s and run.parts.plan.operations is None:
+        if (operations := run.parts.plan.operations) is not None:
+            clients = TimeLimit(replay_operations(operations, run.workload), limit)
+            run.faults_left = await _run_generators(run, clients, faults=faults)
+        elif run.spec.overtime_s:
             await _drive_with_overtime(run, faults)
         elif processes is None:
-            clients = TimeLimit(_client_generator(run), limit)
-            run.faults_left = await _run_generators(run, clients, faults=faults)
+            planned = PlannedDuration(run.now() + limit)
+            await _drive_until_recovered(run, _client_generator(run), faults, planned)
         else:
-            async with run_client_processes(run):
-                run.faults_left = await _run_generators(run, Nothing(), faults=faults)
+            healing = ConcurrentHealing(run, PlannedDuration(limit))
+            async with run_client_processes(run, healing):
+                healing.end_plan(await _run_generators(run, Nothing(), faults=faults))
+
+
+async def _drive_until_recovered(
+    run: RunContext, clients: Generator, faults: Generator, planned: PlannedDuration
+) -> None:
+    healing = ConcurrentHealing(run, planned)
+    outages = OpenOutages(run.workload, lambda: run.primaries.topology)
+    clients = UntilRecovered(clients, outages, planned, healing.state, healing.start)
+
+    def after_faults(left: Generator) -> None:
+        healing.end_plan(left.planned if isinstance(left, Overtime) else left)
+
+    async with healing.running():
+        await _run_generators(run, clients, faults=faults, after_faults=after_faults)
 
 
 async def _drive_with_overtime(run: RunContext, faults: Generator) -> None:
     """Run until the run has tested enough, and record the extension for `harness shrink`."""
     overtime = Overtime(run, faults)
     clients = OvertimeClients(_client_generator(run), overtime)
-    await _run_generators(run, clients, faults=overtime)
-    run.faults_left = overtime.planned
+    planned = PlannedDuration(seconds(run.spec.time_limit_s), overtime.needs_clients_at)
+    await _drive_until_recovered(run, clients, overtime, planned)
     end_s = max([clients.last_invocation_s, *(fault.until_s for fault in overtime.added)])
     if end_s >= run.spec.time_limit_s:
         record = run.folder.read_record()
@@ -102,10 +122,6 @@ async def _drive_with_overtime(run: RunContext, faults: Generator) -> None:
 
 
 def _client_generator(run: RunContext) -> Generator:
-    """Return a generator of the operations in the run's plan file, or else the workload's."""
-    planned_ops = run.parts.plan.operations
-    if planned_ops is not None:
-        return replay_operations(planned_ops, run.workload)
     generator = run.workload.generator()
     # A simulated seed must keep its history.
     elects = run.parts.system.is_consensus_group and not run.env.simulated
@@ -195,25 +211,34 @@ async def _repeat_stale_reads(
 
 
 async def _run_generators(
-    run: RunContext, generator: Generator, streams: str = "", faults: Generator | None = None
+    run: RunContext,
+    generator: Generator,
+    streams: str = "",
+    faults: Generator | None = None,
+    after_faults: Callable[[Generator], None] = lambda faults_left: None,
 ) -> Generator:
     """Run the generators to completion with new clients, and return the remaining faults.
 
     Args:
         streams: The prefix for the names of the seeded random number generators.
     """
-    n, seed = run.spec.concurrency, run.spec.seed
+    n, seed, recorder = run.spec.concurrency, run.spec.seed, run.recorder
+
+    def record(op: Op) -> None:
+        op.index = recorder.index  # the healing may record events meanwhile
+        recorder(op)
+
     interpreter = Interpreter(
         generator,
         n,
         run.clients.of,
         ProbingNemesis(run.nemesis, run.probes),
         faults=faults,
-        record=run.recorder,
+        record=record,
         now=run.now,
         stream=lambda name: stream(seed, streams + name),
-        first_index=run.recorder.index,
         first_process=run.next_process,
+        after_faults=after_faults,
     )
     await interpreter.run()
     highest = max(p for p in interpreter.processes if isinstance(p, int))

@@ -83,6 +83,7 @@ class Interpreter:
         stream: Stream,
         first_index: int = 0,
         first_process: int = 0,
+        after_faults: Callable[[Generator], None] = lambda faults_left: None,
     ) -> None:
         """Create a client for each worker.
 
@@ -92,6 +93,7 @@ class Interpreter:
             stream: Returns the seeded random number generator with a given name.
             first_process: A multiple of the number of clients, so that a second interpreter in one
                 run uses fresh process numbers.
+            after_faults: Called with `faults_left` when the nemesis has finished.
         """
         self._clients = WorkerGroup(generator, range(concurrency))
         self._nemesis = WorkerGroup(faults or Nothing(), range(concurrency, concurrency + 1))
@@ -99,6 +101,7 @@ class Interpreter:
         self._new_client = new_client
         self._concurrency = concurrency
         self._record = record
+        self._after_faults = after_faults
         self._now = now
         self._choice = stream("workers")
         self._streams = [stream(f"client/{worker}") for worker in range(concurrency)]
@@ -184,6 +187,8 @@ class Interpreter:
             step = group.generator.next(ctx)
             if step is None:
                 group.exhausted = True
+                if group is self._nemesis:
+                    self._after_faults(group.generator)
                 return False
             result, group.generator = step
             if isinstance(result, Op):

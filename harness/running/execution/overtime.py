@@ -19,7 +19,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from harness.generators import NANOS, Context, Generator, Later, Once, Step, seconds
+from harness.generators import NANOS, Context, Generator, Once, Step, seconds
 from harness.history import events
 from harness.history.operations import Op
 from harness.history.record import PlannedFault
@@ -150,10 +150,10 @@ class Overtime:
 
 
 class OvertimeClients:
-    """Runs the clients' generator for as long as `Overtime` needs it.
+    """Wraps the clients' generator, and counts its successful operations for `Overtime`.
 
     Attributes:
-        last_invocation_s: The time of the latest invocation.
+        last_invocation_s: The time of the latest invocation that `Overtime` needed.
     """
 
     def __init__(self, inner: Generator, overtime: Overtime) -> None:
@@ -162,19 +162,16 @@ class OvertimeClients:
         self._named_node: dict[int | str, str | None] = {}  # of each process's pending operation
 
     def next(self, ctx: Context, /) -> Step:
-        if not self._overtime.needs_clients_at(ctx.time) or (step := self._inner.next(ctx)) is None:
+        if (step := self._inner.next(ctx)) is None:
             return None
         result, self._inner = step
-        if isinstance(result, Later) and not self._overtime.needs_clients_at(result.time):
-            if result.everyone:
-                return None
-            result = Later(min(result.time, ctx.time + seconds(MIN_STEP_S)))
         return result, self
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
         self._inner = self._inner.update(ctx, op)
         if op.type == "invoke":
-            self.last_invocation_s = ctx.time / NANOS
+            if self._overtime.needs_clients_at(ctx.time):
+                self.last_invocation_s = ctx.time / NANOS
             self._named_node[op.process] = op.node
         elif self._named_node.pop(op.process) is None and op.type == "ok" and op.role != "replica":
             self._overtime.succeeded[op.f] += 1

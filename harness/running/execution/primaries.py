@@ -12,6 +12,7 @@ from harness.environments.protocol import Environment
 from harness.history.events import EventPayload, LagSeen, NodeRole, RolesSeen
 from harness.history.events import Primaries as PrimariesSeen
 from harness.running.execution.failover_watch import FailoverWatch
+from harness.topology import Topology
 
 # Events are split into chunks, because a line of the history has a size limit.
 CHANGES_PER_LINE, LAGS_PER_LINE = 20, 100
@@ -28,6 +29,7 @@ class PrimaryTracker:
 
     Attributes:
         changes: (time, shard, primary) for each change of the primary that clients are routed to.
+        topology: The last topology seen. Reading it, unlike the target's, triggers no query.
         roles: Each change of the role that a node reports.
         failovers: Runs while the roles are polled; None in a simulation.
     """
@@ -37,6 +39,7 @@ class PrimaryTracker:
     ) -> None:
         self._env, self._target, self._probes, self._now = env, target, probes, now
         self.changes: list[tuple[int, str, str | None]] = []
+        self.topology: Topology | None = None
         self.roles: list[NodeRole] = []
         self._lags: list[tuple[int, Mapping[str, int]]] = []
         self._primary_of: dict[str, str | None] = {}  # by shard
@@ -48,7 +51,8 @@ class PrimaryTracker:
     def update(self) -> None:
         """Record the current primaries. Called for every line that is written to the history."""
         self._updated_at = self._now()
-        for shard in self._target.topology().shards:
+        self.topology = self._target.topology()
+        for shard in self.topology.shards:
             if self._primary_of.get(shard.name, "") != shard.primary:
                 self._primary_of[shard.name] = shard.primary
                 self.changes.append((self._now(), shard.name, shard.primary))

@@ -7,7 +7,6 @@ import contextlib
 from collections.abc import AsyncIterator, Hashable, Mapping
 from typing import Final
 
-from harness.checkers.deadlines import Deadline
 from harness.formats.run_history import read_run_history
 from harness.generators import seconds
 from harness.history.keyed_values import key_of
@@ -17,7 +16,7 @@ from harness.running.context import RunContext
 from harness.running.execution.examination.refusals import Refusals
 from harness.running.execution.interpreter import crashed_completion
 from harness.running.execution.worker import Worker
-from harness.running.healing import exclude_stopped_nodes
+from harness.running.healing import exclude_stopped_nodes, recovery_limit
 from harness.workloads.base import is_list
 
 # The final reads can outlast the recovery deadline. A failure must still persist for this long.
@@ -61,7 +60,7 @@ class Examiner:
             is_list(value, 2) and type(value[0]) is int for value in values
         )
         self._refusals = Refusals(self.recorded, self._key_of, run.workload.reads)
-        self._limit = Deadline.for_recovery(run.spec.max_recovery_s, run.target.features.relinks_ms)
+        self._limit = recovery_limit(run)
         self._since = run.now()
 
     def _key_of(self, op: Op) -> Hashable:
@@ -89,7 +88,7 @@ class Examiner:
         self._since = now()
         deadline = self._since + seconds(MIN_WAIT_S)
         if self._limit.is_explicit or not brief:
-            deadline = max(deadline, (self.recorded.healed_at or 0) + self._limit.ns)
+            deadline = max(deadline, self._run.recovery_deadline or 0)
         while now() < deadline:
             yield
             await asyncio.sleep(max(0.001, min(pause_s, (deadline - now()) / 1e9)))
