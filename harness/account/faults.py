@@ -88,6 +88,11 @@ class Faults:
         """Return the start of the first fault, or the end of the run if there is none."""
         return min((each.began for each in self), default=self._ended_at)
 
+    def with_ends(self) -> Iterator[tuple[FaultSpan, int]]:
+        """Yield each fault with the time until which it lasted, at most the end of the run."""
+        for each in self:
+            yield each, self._ended_at if each.ended is None else min(each.ended, self._ended_at)
+
     def possible_periods(self) -> list[tuple[int, int]]:
         """Return the disjoint periods in which any of the faults may have been active."""
         return _union((f.began, int(min(f.possibly_until, self._ended_at))) for f in self)

@@ -343,7 +343,7 @@ class TableBuilder:
         rows = [
             Row(
                 begin_s=each.began / 1e9,
-                end_s=None if each.healed is None else each.possibly_until / 1e9,
+                end_s=None if each.ended is None else each.ended / 1e9,
                 who=each.fault,
                 what=str(describe_fault_action(each.fault, each.details))[:MAX_FAULT_CHARS],
                 fault=each.number,

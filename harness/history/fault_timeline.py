@@ -60,11 +60,19 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         return self.skipped is None and self.error is None
 
     @property
+    def ended(self) -> int | None:
+        """The end of the fault as reports show it; None if it lasted beyond the history."""
+        if not self.happened or (has_tag(self.kind, "momentary") and not self.interrupted):
+            return self.injected + self.lingers
+        return self.healed
+
+    @property
     def possibly_until(self) -> float:
         """The last time at which the fault may have been active.
 
         It is infinite if the fault was never healed. That includes a failed injection, because
-        nothing confirms its rollback.
+        nothing confirms its rollback. A momentary fault counts until its scheduled healing, because
+        the servers may still be recovering from it.
         """
         if self.skipped is not None:
             return self.injected

@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 
 Tag = Literal[
     "lasting",  # the fault stays active until it is healed
+    "momentary",  # the injection returns a `CompletedFault`, so there is nothing to heal
     # The fault waits for a trigger, such as a failpoint. Its start event names a node only if the
     # trigger fired.
     "deferred",

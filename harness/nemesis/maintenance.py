@@ -33,6 +33,7 @@ class Defragments(Operations):
 class _Maintenance(Definition):
     """A fault that calls the target's method of the same name."""
 
+    tags = frozenset({"momentary"})
     # The first layer, so that overlapping faults hit a node that has just rewritten its storage.
     traits = Traits(
         layer=Layer.LINKS, disturbs=frozenset({"processes"}), in_all=False, administrative=True

@@ -328,6 +328,7 @@ class Reset(Definition):
     connections and, if the environment supports it, connections to other processes."""
 
     name = "reset"
+    tags = frozenset({"momentary"})
     traits = LINK_FAULT_TRAITS
     requires = (ANY_LINKS,)
     parameters = {"victim": ANY_NODE}

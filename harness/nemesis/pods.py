@@ -87,7 +87,8 @@ class RollingRestart(PodFault):
 
     name = "rolling-restart"
     traits = replace(PodFault.traits, in_all=False)
-    tags = PodFault.tags - {"restarts", "replaced"}  # both imply that the nodes stop together
+    # "restarts" and "replaced" imply that the nodes stop together.
+    tags = PodFault.tags - {"restarts", "replaced"} | {"momentary"}
     requires = Evict.requires
     parameters = {
         "between_ms": Parameter(

@@ -188,7 +188,7 @@ class Restart(Definition):
 
     name = "restart"
     traits = KILL_TRAITS
-    tags = frozenset({"kills", "restarts"})
+    tags = frozenset({"kills", "restarts", "momentary"})
     requires = (KILLS,)
     parameters, records = Kill.parameters, Kill.records
     measures = ("node", "nodes", "away_ms", "outlived")
@@ -304,6 +304,7 @@ class PauseAtLease(Definition):
     """
 
     name = "pause-lease"
+    tags = frozenset({"momentary"})
     traits = PAUSE_TRAITS
     requires = (
         PAUSES,
@@ -388,7 +389,7 @@ class Upgrade(Definition):
 
     name = "upgrade"
     traits = KILL_TRAITS
-    tags = frozenset({"kills", "hands-over"})
+    tags = frozenset({"kills", "hands-over", "momentary"})
     requires = (
         STARTS,
         KILLS,

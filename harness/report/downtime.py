@@ -4,20 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from harness.history.faults import has_tag
+from harness.account.faults import Faults
 from harness.history.recorded import Recorded
 
 
 def down_intervals(recorded: Recorded) -> dict[str, list[tuple[int, int]]]:
     """Return the intervals in which each node's process was down, in time order."""
-    intervals: dict[str, list[tuple[int, int]]] = {}
-    for began, healed in recorded.events.faults():
-        if began.happened and has_tag(began.what.kind, "down"):
-            until = recorded.ended_at if healed is None else healed.ended or healed.time
-            action = began.what.did
-            for node in action.get("nodes") or [action.get("node")]:
-                intervals.setdefault(node, []).append((began.time, until))
-    return intervals
+    down = Faults.of(recorded).effective().tagged("down")
+    nodes = sorted({node for each in down for node in each.victims})
+    return {node: down.on(node).possible_periods() for node in nodes}
 
 
 def subtract_intervals(

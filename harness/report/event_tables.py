@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import msgspec
 
+from harness.account.faults import Faults
 from harness.history import event_descriptions, sentences
-from harness.history.events import Event, FaultBegan, FaultEnded, Healed, Settled
+from harness.history.events import FaultBegan, FaultEnded, Healed, Settled
+from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
 
 
@@ -42,42 +44,33 @@ class EventRow(msgspec.Struct, kw_only=True):
 
 def faults(recorded: Recorded) -> list[FaultRow]:
     """Return a table row for each fault of the run, including skipped faults."""
-    rows = []
-    for began, ended in recorded.events.faults():
-        end = recorded.ended_at if ended is None else ended.ended or ended.time
-        if not began.happened:
-            end = began.ended or began.time
-        rows.append(
-            FaultRow(
-                fault=began.what.fault,
-                number=began.what.number,
-                start_s=began.time / 1e9,
-                end_s=end / 1e9,
-                did=_describe_action(began),
-                effect="" if ended is None else _describe_effect(ended),
-                effective=ended is not None and ended.what.effective,
-                skipped=began.what.skipped is not None,
-            )
+    return [
+        FaultRow(
+            fault=each.fault,
+            number=each.number or 0,
+            start_s=each.began / 1e9,
+            end_s=end / 1e9,
+            did=_describe_action(each),
+            effect="" if each.healed is None else sentences.describe_fault_effect(each.effect),
+            effective=each.confirmed,
+            skipped=each.skipped is not None,
         )
-    return rows
+        for each, end in Faults.of(recorded, with_skipped=True).with_ends()
+    ]
 
 
-def _describe_action(began: Event[FaultBegan]) -> str:
-    if began.ended is None:
+def _describe_action(fault: FaultSpan) -> str:
+    if fault.interrupted:
         return "not completed"
-    if began.what.skipped is not None:
-        return f"skipped: {began.what.skipped}"
-    return began.error or str(sentences.describe_fault_action(began.what.fault, began.what.did))
-
-
-def _describe_effect(ended: Event[FaultEnded]) -> str:
-    return ended.error or sentences.describe_fault_effect(ended.what.effect)
+    if fault.skipped is not None:
+        return f"skipped: {fault.skipped}"
+    return fault.error or str(sentences.describe_fault_action(fault.fault, fault.details))
 
 
 def events(recorded: Recorded) -> list[EventRow]:
     """Return the events that have a description, except faults, which have their own table."""
     others = [e for e in recorded.events if not isinstance(e.what, FaultBegan | FaultEnded)]
-    if not recorded.events.faults():  # there was nothing to heal or to recover from
+    if not Faults.of(recorded, with_skipped=True):  # there was nothing to heal or to recover from
         others = [e for e in others if e.error or not isinstance(e.what, Healed | Settled)]
     return [
         EventRow(time_s=event.time / 1e9, what=event.what.NAME, said=description)

@@ -10,6 +10,7 @@ from typing import Final
 
 import msgspec
 
+from harness.account.faults import Faults
 from harness.account.promotions import terms_of_primaries
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_action
@@ -111,9 +112,9 @@ def _fault_rows(recorded: Recorded, end: int) -> Iterator[Line]:
     """Yield a row for each kind of fault. If there are too many kinds, the last ones share a
     row."""
     by_kind: dict[str, list[Segment]] = {}
-    for each in recorded.faults:
+    for each, until in Faults.of(recorded).injected().with_ends():
         description = str(describe_fault_action(each.fault, each.details))
-        segment = _make_segment(each.began, each.healed or end, end, description)
+        segment = _make_segment(each.began, until, end, description)
         by_kind.setdefault(each.fault, []).append(segment)
     kinds = list(by_kind)
     with_own_row = kinds if len(kinds) <= MAX_ROWS else kinds[: MAX_ROWS - 1]

@@ -8,15 +8,17 @@ operations.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import accumulate, chain, groupby, pairwise
+from itertools import accumulate, chain, pairwise
 from typing import Any, Final
 
 import msgspec
 
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
 from harness.checkers.health.availability import MIN_OUTAGE_NS
 from harness.checkers.health.outages import long_gaps
 from harness.history import sentences
-from harness.history.events import LagSeen, NodeRole, Primaries, RolesSeen
+from harness.history.events import LagSeen
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.history.wording import format_grudge
@@ -164,14 +166,11 @@ def _replication_lag(recorded: Recorded, lane: Lane) -> Lag | None:
 def _fault_lanes(recorded: Recorded) -> list[Lane]:
     """Return one time-axis row for each kind of fault that was injected."""
     lanes: dict[str, Lane] = {}
-    for began, healed in recorded.events.faults():
-        if began.happened:
-            name, did = began.what.fault, began.what.did
-            until = recorded.ended_at if healed is None else healed.ended or healed.time
-            sentence = sentences.describe_fault_action(name, did)
-            labels = dict.fromkeys([str(sentence), sentence.what, _short_label(did)])
-            period = _period_from_nanos(began.time, until, "fault", str(sentence), *labels)
-            lanes.setdefault(name, Lane(name=name, periods=[])).periods.append(period)
+    for each, until in Faults.of(recorded).injected().with_ends():
+        sentence = sentences.describe_fault_action(each.fault, each.details)
+        labels = dict.fromkeys([str(sentence), sentence.what, _short_label(each.details)])
+        period = _period_from_nanos(each.began, until, "fault", str(sentence), *labels)
+        lanes.setdefault(each.fault, Lane(name=each.fault, periods=[])).periods.append(period)
     return list(lanes.values())
 
 
@@ -193,32 +192,19 @@ def _reported_primaries(
     Also yield the instants at which a primary started a new replication history without having been
     promoted.
     """
-    changes_by_node: dict[str, list[NodeRole]] = {}
-    for seen in recorded.events.of(RolesSeen):
-        for change in seen.what.changes:
-            changes_by_node.setdefault(change.node, []).append(change)
-    for node, changes in changes_by_node.items():
-        routed_periods = (
-            [(p.begin * 1000, p.end * 1000) for p in roles[node].periods] if node in roles else []
-        )
-        ends = [*(change.since for change in changes[1:]), recorded.ended_at]
-        terms = groupby(zip(changes, ends, strict=True), lambda each: each[0].role == "primary")
-        for _, term in (each for each in terms if each[0]):
-            (first, until), *later = term
-            for begin, end in subtract_intervals(
-                routed_periods, first.since, later[-1][1] if later else until
-            ):
+    primaries = Primaries.of(recorded)
+    for node in primaries.polled_nodes:
+        periods = roles[node].periods if node in roles else []
+        routed = sorted((p.begin * 1000, p.end * 1000) for p in periods)
+        sentence = f"{node} reports the primary role, but clients are not routed to it"
+        for since, until in primaries.reported(node, "primary"):
+            for begin, end in subtract_intervals(routed, since, min(until, recorded.ended_at)):
                 if end - begin > ROLE_POLL_DELAY_NS:
-                    sentence = f"{node} reports the primary role, but clients are not routed to it"
-                    yield (
-                        node,
-                        _period_from_nanos(begin, end, "claims", sentence, "reports primary"),
-                    )
-        for last, change in pairwise(change for change in changes if change.role is not None):
-            if last.role == change.role == "primary" and last.history != change.history:
-                # This happens after a restart, and again when the first replica reconnects.
-                sentence = f"{node} starts a new replication history"
-                yield node, _period_from_nanos(change.since, change.since, "restart", sentence)
+                    period = _period_from_nanos(begin, end, "claims", sentence, "reports primary")
+                    yield node, period
+    for each in primaries.new_histories():
+        sentence = f"{each.node} starts a new replication history"
+        yield each.node, _period_from_nanos(each.since, each.since, "restart", sentence)
 
 
 def _routed_primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
@@ -227,26 +213,15 @@ def _routed_primaries(recorded: Recorded) -> Iterator[tuple[str, Period]]:
     The routing is recorded only at the end of a run. If the run has no such record, the primaries
     are inferred from the replies.
     """
-    routed = recorded.events.of(Primaries)
-    if not routed:
+    primaries, downtime = Primaries.of(recorded), down_intervals(recorded)
+    if not primaries.is_recorded:
         yield from _primaries_from_replies(recorded)
-    by_shard: dict[str, list[tuple[int, str | None]]] = {}
-    for event in routed:
-        for nanos, shard, node in event.what.changes:
-            by_shard.setdefault(shard, []).append((nanos, node))
-    downtime = down_intervals(recorded)
-    for shard, changes in by_shard.items():
-        shard_suffix = f" of {shard}" if len(by_shard) > 1 else ""
-        for (since, node), (until, _) in pairwise([*changes, (recorded.ended_at, None)]):
-            if node is not None:
-                sentence = f"{node} is the primary{shard_suffix}"
-                for up in subtract_intervals(downtime.get(node, ()), since, until):
-                    yield (
-                        node,
-                        _period_from_nanos(
-                            *up, "primary", sentence, f"primary{shard_suffix}", "primary"
-                        ),
-                    )
+    for route in primaries.routes:
+        if (node := route.node) is not None:
+            role = f"primary of {route.shard}" if len(primaries.terms) > 1 else "primary"
+            sentence, until = f"{node} is the {role}", min(route.until, recorded.ended_at)
+            for up in subtract_intervals(downtime.get(node, ()), route.since, until):
+                yield node, _period_from_nanos(*up, "primary", sentence, role, "primary")
 
 
 def _primaries_from_replies(recorded: Recorded) -> Iterator[tuple[str, Period]]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import itertools
 import string
 import subprocess
@@ -42,6 +43,8 @@ def test_a_definition_is_complete(name: str) -> None:
     assert fault.takes.__annotations__.keys() == fault.parameters.keys() >= set(fault.waits)
     details = {field: EXAMPLE_DETAILS.get(field, 7) for field in fault.records}
     assert not describe_fault_action(name, details).what.startswith("the fault ")
+    is_momentary = "return CompletedFault(" in inspect.getsource(fault.inject)
+    assert ("momentary" in fault.tags) == is_momentary
     # A fault that waits for a trigger records further fields when the trigger fires.
     if "deferred" not in fault.tags:
         used = {field for _, field, _, _ in string.Formatter().parse(fault.detail) if field}

@@ -168,8 +168,9 @@ def witnesses(draw: st.DrawFn) -> tuple[list[Operation], list[Mark]]:
             position += 1
             busy[call] = (process, position)
     found += [generate_operation(draw, began, None, by) for by, began in busy.values()]
-    marks = draw(st.lists(st.builds(Mark, label=texts, time=st.integers(0, position * 1000)),
-                          max_size=3))  # fmt: skip
+    times = st.integers(0, position * 1000)
+    mark = st.builds(Mark, label=texts, time=times, until=st.none() | times)
+    marks = draw(st.lists(mark, max_size=3))
     return sorted(found, key=lambda o: o.index), sorted(marks, key=lambda m: m.time)
 
 

@@ -110,7 +110,7 @@ class ServerFailover(Definition):
         moves_primary=True,
         administrative=True,
     )
-    tags = frozenset({"hands-over"})
+    tags = frozenset({"hands-over", "momentary"})
     requires = (
         Requirement("servers that have a failover command", _check_supports_failover),
         ADMIN_COMMANDS,
@@ -330,6 +330,7 @@ class DebugSleep(Definition):
     """Block a server for a while with DEBUG SLEEP, as if it were swapped out."""
 
     name = "debug-sleep"
+    tags = frozenset({"momentary"})
     traits = replace(PAUSE_TRAITS, in_all=False, administrative=True)
     requires = (ADMIN_COMMANDS,)
     parameters = {

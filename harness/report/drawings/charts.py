@@ -52,6 +52,7 @@ def static_chart(series: Mapping[str, Any], lanes: Sequence[Lane] = ()) -> Marku
         x = _x_position(k * step, end_s)
         parts.append(f'<path class="grid" d="M{x:.1f} 0V{height - 18}"/>')
         parts.append(_svg_text(x, height - 5, f"{k * step:g} s", "middle"))
+    parts.append(_shade_faults(lanes, top - GAP, end_s))
     parts += _latency_chart(series, end_s)
     parts += _throughput_chart(series, end_s)
     for i, lane in enumerate(lanes):
@@ -61,6 +62,15 @@ def static_chart(series: Mapping[str, Any], lanes: Sequence[Lane] = ()) -> Marku
 
 def _x_position(seconds: float, end_s: float) -> float:
     return LEFT + (WIDTH - LEFT - RIGHT) * min(1.0, seconds / end_s)
+
+
+def _shade_faults(lanes: Sequence[Lane], height: int, end_s: float) -> str:
+    """Shade the periods with a fault. They form one path, so overlapping faults are no darker."""
+    boxes = []
+    for period in (each for lane in lanes for each in lane.periods if each.kind == "fault"):
+        x, to = _x_position(period.begin / 1e6, end_s), _x_position(period.end / 1e6, end_s)
+        boxes.append(f"M{x:.1f} 0H{max(to, x + 2):.1f}V{height}H{x:.1f}z")
+    return f'<path class="axis-shade" d="{"".join(boxes)}"/>'
 
 
 def _svg_text(x: float, y: float, text: str, anchor: str = "start", colour: str = "") -> str:

@@ -11,6 +11,7 @@ from typing import Final
 
 import msgspec
 
+from harness.account.faults import Faults
 from harness.account.promotions import Promotions
 from harness.history.fault_timeline import FaultSpan
 from harness.history.recorded import Recorded
@@ -31,12 +32,20 @@ class Mark(msgspec.Struct, frozen=True, kw_only=True):
         time: When the injection began, in ns.
         end: When the injection was complete; None for an instantaneous event.
         fault: The fault's number; None for an election, and in an imported history.
+        until: When the fault ended, if it outlasted its injection.
+        is_unhealed: Whether the fault lasted beyond the history.
     """
 
     label: str
     time: int
     end: int | None = None
     fault: int | None = None
+    until: int | None = None
+    is_unhealed: bool = False
+
+    @property
+    def outlasts_injection(self) -> bool:
+        return self.is_unhealed or self.until is not None
 
     @property
     def is_election(self) -> bool:
@@ -47,8 +56,8 @@ class FaultMarks:
     """A run's faults and promotions of replicas, for marking on a drawing's time axis."""
 
     def __init__(self, recorded: Recorded) -> None:
-        self._faults = [each for each in recorded.faults if each.effective and not each.promoted]
-        self._injected = [each for each in recorded.faults if each.promoted]
+        self._faults = Faults.of(recorded).effective().where(lambda each: not each.promoted)
+        self._injected = Faults.of(recorded).where(lambda each: each.promoted)
         self._elections = [
             term
             for term in Promotions.of(recorded).failovers()
@@ -136,6 +145,9 @@ class FaultMarks:
 
 
 def _mark(fault: FaultSpan) -> Mark:
-    label = f"{fault.promoted} was promoted" if fault.promoted else fault.label
     end = fault.injected if fault.injected > fault.began else None
-    return Mark(label=label, time=fault.began, end=end, fault=fault.number)
+    mark = Mark(label=fault.label, time=fault.began, end=end, fault=fault.number)
+    if fault.promoted:  # an event, which healing does not undo
+        return msgspec.structs.replace(mark, label=f"{fault.promoted} was promoted")
+    until = None if fault.ended == fault.injected else fault.ended
+    return msgspec.structs.replace(mark, until=until, is_unhealed=fault.ended is None)

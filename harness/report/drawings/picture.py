@@ -9,8 +9,9 @@ downwards.
 
 from __future__ import annotations
 
+import math
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -31,6 +32,7 @@ LABEL_WIDTHS_PX: Final = (400, 260, 190, 130)
 WIDE_PAGE_PX, NARROW_PAGE_PX = 1000, 330  # px available to a drawing on wide and on narrow pages
 MIN_WIDTH_PX: Final = 560  # minimum width of a horizontal drawing
 COLUMN_WIDTH_PX: Final = 14  # width of one column of bars in the vertical drawing
+RULE_GAP_PX: Final = 5  # between the lines that distinguish overlapping faults
 
 
 class DrawingStyle(msgspec.Struct, frozen=True, kw_only=True):
@@ -53,13 +55,20 @@ class DrawingStyle(msgspec.Struct, frozen=True, kw_only=True):
         """Format a point on the time axis: its timestamp, or its history index if untimed."""
         return f"{time / 1e9:.{self.digits}f} s" if self.timed else f"event {position}"
 
-    def period(self, mark: Mark) -> str:
-        """Format the time in which a fault was injected; empty without timestamps."""
+    def period(self, mark: Mark, *, brief: bool = False) -> str:
+        """Format when a fault began and ended; empty without timestamps.
+
+        Args:
+            brief: Omit the end of the injection if the fault outlasted it.
+        """
         if not self.timed:
             return ""
         begin, end = (self.moment(time, 0) for time in (mark.time, mark.end or mark.time))
-        # A bare interval would read as the duration of the fault.
-        return begin if begin == end else f"onset {begin} to {end}"
+        is_point = begin == end or (brief and mark.outlasts_injection)
+        onset = begin if is_point else f"onset {begin} to {end}"
+        if mark.until is not None:
+            return f"{onset}, until {self.moment(mark.until, 0)}"
+        return f"{onset}, not healed" if mark.is_unhealed else onset
 
 
 def draw(operations: Sequence[Operation], marks: Sequence[Mark], style: DrawingStyle) -> Markup:
@@ -144,10 +153,15 @@ def _ordered_moments(
     return sorted([*known, *mark_moments.values()]), mark_moments
 
 
-def _injection_end(mark: Mark, start: _Moment, moments: Iterable[_Moment]) -> _Moment:
-    """Return the last point of the time axis that lies within the injection of a fault."""
-    end = -1 if mark.end is None else mark.end
-    return max([start, *(each for each in moments if each != END and each.time <= end)])
+def _band_ends(mark: Mark, start: _Moment, moments: Collection[_Moment]) -> tuple[_Moment, _Moment]:
+    """Return the last points of the time axis within a fault's injection, and within the fault."""
+    injected = -1 if mark.end is None else mark.end
+    until = math.inf if mark.is_unhealed else mark.until or injected
+    onset, last = (
+        max([start, *(each for each in moments if each != END and each.time <= time)])
+        for time in (injected, until)
+    )
+    return onset, last
 
 
 def draw_horizontal(
@@ -265,7 +279,7 @@ class _HorizontalLayout:
         return f"{100 * px / self._needed:.2f}%"
 
     def drawn(self, mark_moments: Mapping[int, _Moment]) -> Drawing:
-        top = y = LINE_HEIGHT_PX + 6 if self._marks else 2
+        top = y = LINE_HEIGHT_PX + 4 + RULE_GAP_PX * len(self._marks) if self._marks else 2
         parts = []
         for lane in self._lanes.values():
             tall = max(_bar_height(o) for o in lane)
@@ -287,15 +301,22 @@ class _HorizontalLayout:
     def _draw_marks(self, mark_moments: Mapping[int, _Moment], bottom: int) -> list[str]:
         parts = []
         for i, moment in mark_moments.items():
-            x, label = self._as_percent(self._x[moment]), self._marks[i].label
-            last = _injection_end(self._marks[i], moment, self._x)
-            wide = self._as_percent(self._x[last] - self._x[moment] + MIN_EVENT_GAP_PX / 2)
+            mark, begin = self._marks[i], self._x[moment]
+            onset, last = _band_ends(mark, moment, self._x)
+            injected = end = self._x[onset] + MIN_EVENT_GAP_PX / 2
+            if mark.outlasts_injection:
+                after = min(each for each in self._x if each > last)
+                end = self._x[END] if after == END else (self._x[last] + self._x[after]) / 2
+            x, middle, right = map(self._as_percent, (begin, injected, end))
+            y, label = LINE_HEIGHT_PX + 2 + RULE_GAP_PX * i, escape_unprintable(mark.label)
             parts.append(
                 f'<g class="mark" data-op="{moment.time}-ns">'
-                f'<rect x="{x}" y="{LINE_HEIGHT_PX}" width="{wide}" '
-                f'height="{bottom - LINE_HEIGHT_PX}"/>'
+                f'<rect x="{x}" y="{y}" width="{self._as_percent(end - begin)}" '
+                f'height="{bottom - y}"/>'
+                f'<line class="onset" x1="{x}" x2="{middle}" y1="{y}" y2="{y}"/>'
+                f'<line class="active" x1="{middle}" x2="{right}" y1="{y}" y2="{y}"/>'
                 f'<line x1="{x}" x2="{x}" y1="2" y2="{bottom}"/><text x="{x}" dx="4" y="12">'
-                f"{escape(shortened(escape_unprintable(label), 2 * self._max_label_px))}</text></g>"
+                f"{escape(shortened(label, 2 * self._max_label_px))}</text></g>"
             )
         return parts
 
@@ -375,7 +396,8 @@ def draw_vertical(
     by_call = {o.index: o for o in operations}
     mark_at = {moment: marks[i] for i, moment in mark_moments.items()}
     column, columns = _assign_columns(operations)
-    left = columns * COLUMN_WIDTH_PX + 8
+    indent = RULE_GAP_PX * len(marks)
+    left = indent + columns * COLUMN_WIDTH_PX + 8
     max_label_px = NARROW_PAGE_PX - left
     y, top, ends, extents = 4, {}, {}, {}
     for moment in moments:
@@ -390,18 +412,22 @@ def draw_vertical(
             ends[moment.position] = y - 6
         extents[moment] = begin, y - 4
     texts = []
-    for moment, mark in mark_at.items():
-        begin, end = extents[moment][0], extents[_injection_end(mark, moment, moments)][1]
+    for i, (moment, mark) in enumerate(mark_at.items()):
+        begin, x = extents[moment][0], 1 + RULE_GAP_PX * i
+        injected, end = (extents[each][1] for each in _band_ends(mark, moment, moments))
         label = shortened(escape_unprintable(mark.label), max_label_px)
+        when = style.period(mark, brief=True)
         texts.append(
             f'<g class="mark" data-op="{moment.time}-ns">'
             f'<rect x="0" y="{begin - 1}" width="100%" height="{end - begin}"/>'
+            f'<line class="onset" x1="{x}" x2="{x}" y1="{begin - 1}" y2="{injected - 1}"/>'
+            f'<line class="active" x1="{x}" x2="{x}" y1="{injected - 1}" y2="{end - 1}"/>'
             f'<text x="{left}" y="{begin + 12}">{escape(label)}</text>'
-            f'<text x="{left}" y="{begin + 12 + LINE_HEIGHT_PX}">{style.period(mark)}</text></g>'
+            f'<text x="{left}" y="{begin + 12 + LINE_HEIGHT_PX}">{when}</text></g>'
         )
     for o in operations:
         begin, end = top[o.index], y - 6 if o.end is None else ends[o.end]
-        x = column[o.index] * COLUMN_WIDTH_PX
+        x = indent + column[o.index] * COLUMN_WIDTH_PX
         when = style.moment(o.call, o.index)
         note = ", ".join(filter(None, [f"{_client_label(o)} {o.at}".rstrip(), o.ending, when]))
         label_lines = [*_label_lines(o)[: -1 if o.notes else None], (note, ' class="note"')]

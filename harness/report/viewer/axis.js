@@ -325,6 +325,7 @@ class TimeAxis {
     });
     this.picture.setAttribute("height", String(bottom + 4));
     this.picture.replaceChildren(
+      drawnFaults(scale, { top, high: rates.top + ROW_HEIGHT_PX.rates - top }, this.lanes),
       ...drawnTimes(scale, bottom),
       ...drawnLatencies(scale, { top: points.top, high: ROW_HEIGHT_PX.points }, this.points),
       ...drawnRates(scale, { top: rates.top, high: ROW_HEIGHT_PX.rates }, found, shown),

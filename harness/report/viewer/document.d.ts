@@ -86,7 +86,7 @@ declare namespace data {
    *     clients_began: Time zero of the history, in ISO 8601, in the machine's time zone and on the
    *         clock of the logs. A simulated clock starts in 1970.
    *     sooner: Advice on options that would speed up failover.
-   *     extended_to_s: When the clients stopped, if the run continued in overtime.
+   *     extended_to_s: The end of the overtime, if the run needed any.
    *     overtime_faults: The faults that were added to `plan` in overtime.
    *     suggested_options: The `--option` values for each piece of advice and for `volatile`; None
    *         in earlier releases.
@@ -723,12 +723,16 @@ declare namespace data {
    *     time: When the injection began, in ns.
    *     end: When the injection was complete; None for an instantaneous event.
    *     fault: The fault's number; None for an election, and in an imported history.
+   *     until: When the fault ended, if it outlasted its injection.
+   *     is_unhealed: Whether the fault lasted beyond the history.
    */
   interface Mark {
     label: string;
     time: number;
     end: number | null;
     fault: number | null;
+    until: number | null;
+    is_unhealed: boolean;
   }
 
   /**

@@ -188,6 +188,20 @@ function barsOf(scale, periods) {
 }
 
 /**
+ * Shades the periods with a fault. They form one path, so overlapping faults are no darker.
+ * @param {Scale} scale
+ * @param {Band} band
+ * @param {data.Lane[]} lanes
+ */
+function drawnFaults(scale, { top, high }, lanes) {
+  const boxes = lanes
+    .flatMap((lane) => barsOf(scale, lane.periods))
+    .filter(({ kind }) => kind === "fault")
+    .map(({ x, width }) => `M${x} ${top}h${width}v${high}H${x}z`);
+  return svgElement("path", { class: "axis-shade", d: boxes.join("") });
+}
+
+/**
  * Reserves space for a label that starts at `x`. Returns false if it would overlap another label.
  * @param {[number, number][]} taken the left and right edge of each label in the lane, in px
  * @param {number} x
