@@ -139,6 +139,8 @@ class Features:
             "a planned handover" with `hands_over`, and otherwise "forced".
         failover_ms: About how long a primary must be unreachable before it is replaced
             automatically; 0 if it never is, or if the time is unknown.
+        failover_timeout_ms: The configured time after which a failover begins, for comparisons of
+            targets. The default is `takeover_ms`; 0 if the time is unknown.
         lease_ms: The duration of the primary's lease; None without leases.
         takeover_ms: The time from the last lease renewal until another node campaigns.
         relinks_ms: How long servers that the harness did not configure may take to notice a dead
@@ -185,6 +187,7 @@ class Features:
     hands_over: bool = False
     manual_failover: str = ""
     failover_ms: int = 0
+    failover_timeout_ms: int = 0
     lease_ms: int | None = None
     takeover_ms: int = 0
     relinks_ms: int = 0

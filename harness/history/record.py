@@ -152,6 +152,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
             commands; empty if the target's own `Client` did.
         fails_over: Whether the run watches for the automatic failovers that the target promises.
         manual_failover: How the fault `failover` replaces the primary; see `Features`.
+        failover_timeout_ms: When an automatic failover begins; see `Features`.
     """
 
     classes: dict[str, str] = {}
@@ -167,6 +168,7 @@ class ResolvedSpec(msgspec.Struct, frozen=True, kw_only=True):
     unchecked: list[str] = []
     fails_over: bool = False
     manual_failover: str = ""
+    failover_timeout_ms: int = 0
 
 
 class DiscoveredServers(msgspec.Struct, frozen=True, kw_only=True):

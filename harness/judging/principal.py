@@ -50,7 +50,11 @@ def with_principal_results(
     return replace(
         results,
         principal=summarize(labels, checks),
-        measurements=[*summarize(others, checks), *_latencies(recorded, workload.reads)],
+        measurements=[
+            *summarize(others, checks),
+            *_latencies(recorded, workload.reads),
+            *_read_latencies_by_contention(checks),
+        ],
     )
 
 
@@ -175,6 +179,21 @@ def _latencies(recorded: Recorded, reads: Collection[str]) -> Iterator[Principal
     by_is_read = recorded.primary_table.succeeded().groups(lambda p: p.invoke.f in reads)
     for label, is_read in (("Read latency", True), ("Write latency", False)):
         if is_read in by_is_read:
-            found = latency_quantiles(by_is_read[is_read])
-            text = f"p50 {format_ms(found['p50'])}, p99 {format_ms(found['p99'])}"
-            yield PrincipalResult(label=label, text=text)
+            yield _latency_row(label, latency_quantiles(by_is_read[is_read]))
+
+
+def _read_latencies_by_contention(checks: Mapping[str, Verdict]) -> Iterator[PrincipalResult]:
+    evidence = checks["performance"].evidence if "performance" in checks else {}
+    found = evidence.get("primary_read_latency_ms", {})
+    for name, label, state in (
+        ("no_write_in_flight", "Idle-key reads", "no write in flight"),
+        ("write_in_flight", "Busy-key reads", "a write in flight"),
+    ):
+        if name in found:
+            row = _latency_row(label, found[name])
+            yield replace(row, text=f"{row.text}; {evidence['primary_reads'][name]:,} with {state}")
+
+
+def _latency_row(label: str, ms: Mapping[str, float]) -> PrincipalResult:
+    text = f"p50 {format_ms(ms['p50'])}, p99 {format_ms(ms['p99'])}"
+    return PrincipalResult(label=label, text=text)

@@ -108,7 +108,7 @@ def _generic_checkers(
             primary_part=workload.primary_part if has_parts else None,
             attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
         ),
-        "performance": Performance(spec.max_p99_s),
+        "performance": Performance(spec.max_p99_s, workload.reads, workload.keys_of),
         "application": ExitCode(spec.repeat_s),
     }
     present = {name for name, has in features_of_run(workload, recorded, record).items() if has}

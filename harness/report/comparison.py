@@ -80,7 +80,19 @@ def _compare(title: str, by_target: Mapping[str, Sequence[Entry]], folder: Path)
             anchors = {label: at for label, row in rows.items() if (at := _anchor(row, results))}
             records[target] = stored.read_record()
         columns.append(Column(run, verdict, rows, anchors))
-    return Comparison(title, columns, list(dict.fromkeys(fairness_remarks(records))))
+    remarks = [*_failover_timeouts(records), *dict.fromkeys(fairness_remarks(records))]
+    return Comparison(title, columns, remarks)
+
+
+def _failover_timeouts(records: Mapping[str, RunRecord]) -> Iterator[str]:
+    """Yield a remark on the declared failover timeouts, which largely decide the availability."""
+    timeouts = [
+        f"{each.asked.failover_timeout_ms / 1000:g} s on {name}"
+        for name, each in records.items()
+        if each.faults and each.asked and each.asked.failover_timeout_ms
+    ]
+    if timeouts:
+        yield f"The failover timeout is {join_with_and(timeouts)}."
 
 
 def _anchor(row: PrincipalResult, results: Results) -> str | None:

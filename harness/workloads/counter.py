@@ -13,6 +13,7 @@ from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op
+from harness.history.table import depends_only_on_key
 from harness.models.counter import Counter as CounterModel
 from harness.workloads.keyed import Results
 from harness.workloads.promises import RelaxableWorkload
@@ -78,6 +79,7 @@ class Counter(RelaxableWorkload):
             "linearizable": Linearizable(CounterModel()),
         }
 
+    @depends_only_on_key
     def keys_of(self, op: Op) -> list[str]:
         return [f"{self.options.prefix}c{key_of(op)}"]
 

@@ -26,6 +26,7 @@ from harness.checkers.verdict import Checker
 from harness.generators import NANOS, PENDING, Context, Generator, Later, Step, invocation, phases
 from harness.history.keyed_values import elements_of, key_of
 from harness.history.operations import Op
+from harness.history.table import depends_only_on_key
 from harness.models.list_append import ListAppend
 from harness.workloads.base import (
     final_reads,
@@ -35,6 +36,7 @@ from harness.workloads.keyed import ListWorkload
 
 APPENDS_PER_KEY = 200
 READS_PERCENT = 67
+IDLE_READ_EVERY = 4  # one in this many primary reads goes to a list that is complete
 # convergence is checked on this many of the newest lists
 FINAL_KEYS = 30
 # Limits how often all nodes are read. At half a second per round of reads, this exceeds the time
@@ -46,7 +48,8 @@ ROUND_PAUSE_NS = NANOS // 2
 class AppendsAndReads(msgspec.Struct, frozen=True):
     """Generates appends and reads. Half the reads go to the primary, half to a random node.
 
-    Dedicated readers always use the same node, so that they reach it right after a restart.
+    Dedicated readers always use the same node, so that they reach it right after a restart. Some
+    primary reads use the previous list, to measure the latency without a write in flight.
     """
 
     nodes: tuple[str, ...]
@@ -59,10 +62,12 @@ class AppendsAndReads(msgspec.Struct, frozen=True):
         if is_read_only(ctx.worker):
             own = self.nodes[(ctx.worker + ctx.worker // 10) % len(self.nodes)]
             return invocation(ctx, "read", [key, None], node=own), self
-        if ctx.rng.randrange(100) >= self.reads_percent:
+        if (roll := ctx.rng.randrange(100)) >= self.reads_percent:
             after = replace(self, count=self.count + 1)
             return invocation(ctx, "append", [key, self.count]), after
         node = ctx.rng.choice(self.nodes) if ctx.rng.getrandbits(1) else None
+        if node is None and key and (roll + self.count) % IDLE_READ_EVERY == 0:
+            key -= 1
         return invocation(ctx, "read", [key, None], node=node), self
 
     def update(self, ctx: Context, op: Op, /) -> Generator:
@@ -174,6 +179,7 @@ class ReplicaReads(ListWorkload):
             "loss": LossInSeconds(self),
         }
 
+    @depends_only_on_key
     def keys_of(self, op: Op) -> list[str]:
         return [f"{self.options.prefix}{{l{key_of(op)}}}"]
 

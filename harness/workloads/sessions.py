@@ -16,6 +16,7 @@ from harness.checkers.verdict import Checker
 from harness.generators import Context, Generator, Step, invocation
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op
+from harness.history.table import depends_only_on_key
 from harness.models.list_append import ListAppend
 from harness.workloads.keyed import ListWorkload
 
@@ -117,5 +118,6 @@ class Sessions(ListWorkload):
             "loss": LossInSeconds(self),
         }
 
+    @depends_only_on_key
     def keys_of(self, op: Op) -> list[str]:
         return [f"{self.options.prefix}s{key_of(op)}"]

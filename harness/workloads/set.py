@@ -26,6 +26,7 @@ from harness.generators import (
 )
 from harness.history.keyed_values import elements_of, key_of
 from harness.history.operations import Op
+from harness.history.table import depends_only_on_key
 from harness.models.set import GrowSet
 from harness.workloads.keyed import Results, element_of
 from harness.workloads.promises import RelaxableWorkload
@@ -113,6 +114,7 @@ class Set(RelaxableWorkload):
     def state_in(self, read: Op) -> list[int]:
         return sorted(elements_of(read))
 
+    @depends_only_on_key
     def keys_of(self, op: Op) -> list[str]:
         return [f"{self.options.prefix}s{key_of(op)}"]
 

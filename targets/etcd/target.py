@@ -87,6 +87,7 @@ class Etcd(harness.Reconfigurable):
         self.features = replace(
             self.features,
             failover_ms=2 * election_ms,
+            failover_timeout_ms=election_ms,
             min_lease_ms=1000 * math.ceil(1.5 * election_ms / 1000),
         )
         with contextlib.suppress(UsageError):  # `start` reports it; listing targets needs no etcd

@@ -8,6 +8,7 @@ would time out.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any
@@ -38,10 +39,29 @@ class QueryCoalescer:
         return await asyncio.shield(task)  # a cancelled caller must not cancel the others
 
 
+class ServerRotation:
+    """Gives successive clients different servers to query first.
+
+    An isolated server keeps naming the old primary. If all clients preferred it, none would find
+    the new primary, and a run would measure that choice instead of the failover.
+    """
+
+    def __init__(self, client_hosts: Sequence[str]) -> None:
+        # Hosts start at different servers, because each may have only one client.
+        self._next = Counter({host: number for number, host in enumerate(client_hosts)})
+
+    def next_order(self, client_host: str, servers: Sequence[str]) -> list[str]:
+        """Return the order in which a new client queries the servers."""
+        first = self._next[client_host] % max(1, len(servers))
+        self._next[client_host] += 1
+        return [*servers[first:], *servers[:first]]
+
+
 class SentinelDiscovery:
     """Finds the primary by querying the Sentinels in turn.
 
-    As the Redis client guidelines require, it does so at the start and after each failure.
+    As the Redis client guidelines require, it does so at the start and after each failure, and
+    prefers a Sentinel for as long as that Sentinel replies.
     """
 
     def __init__(

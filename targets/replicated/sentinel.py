@@ -50,7 +50,7 @@ from targets.control import PolledValue, parse_info_fields, suppress_unless_refu
 from targets.replicated import search_space
 from targets.replicated.attached import AttachedServers
 from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
-from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery
+from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery, ServerRotation
 from targets.replicated.discovery import (
     discover_sentinel_nodes,
     discover_sentinels,
@@ -143,6 +143,7 @@ class Sentinel(Vanilla):
         self._sentinels_started = False
         # Clients' discovery queries, by host.
         self._query_coalescers: dict[str, QueryCoalescer] = {}
+        self._rotation = ServerRotation(env.client_hosts)
         self._epoch = 0  # the newest configuration epoch that any Sentinel reports
         self._reports: dict[str, dict[str, str]] = {}  # each Sentinel's last SENTINEL MASTER reply
         self._configured: set[str] = set()  # processes whose configuration file exists
@@ -239,6 +240,10 @@ class Sentinel(Vanilla):
     @property
     def manual_failover(self) -> str:
         return "a planned handover" if self._failover_args else "forced"
+
+    @property
+    def failover_timeout_ms(self) -> int:
+        return 0 if self.starter is None else self._sentinel_options["down-after-milliseconds"]
 
     @property
     def failover_ms(self) -> int:
@@ -561,9 +566,8 @@ class Sentinel(Vanilla):
             return self._open_to_sentinel(sentinel, client_host)
 
         queries = self._query_coalescers.setdefault(client_host, QueryCoalescer())
-        return SentinelDiscovery(
-            self._primary_name, self.sentinels, open_to, self._node_at, queries
-        )
+        sentinels = self._rotation.next_order(client_host, self.sentinels)
+        return SentinelDiscovery(self._primary_name, sentinels, open_to, self._node_at, queries)
 
     def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
         # Writers verify the node's role, because a Sentinel may still name a replaced primary.

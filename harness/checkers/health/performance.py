@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, Final
 
+from harness.account.read_contention import ReadContention
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.scope import omitted_operations
 from harness.checkers.verdict import UNKNOWN, Verdict
-from harness.history.operations import Pair
+from harness.history.operations import Op, Pair
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
@@ -25,10 +26,17 @@ class Performance:
     """Measures the latency of successful operations, and the throughput in the planned duration.
 
     If `max_p99_s` is set, the p99 latency of every kind of operation must not exceed it. That
-    figure includes operations that timed out.
+    figure includes operations that timed out. With a workload's `reads` and `keys_of`, the
+    primary's reads are also measured separately for keys with and without a write in flight.
     """
 
-    def __init__(self, max_p99_s: float | None = None) -> None:
+    def __init__(
+        self,
+        max_p99_s: float | None = None,
+        reads: frozenset[str] = frozenset(),
+        keys_of: Callable[[Op], Sequence[str]] = lambda op: (),
+    ) -> None:
+        self._reads, self._keys_of = reads, keys_of
         self._max_p99_s = max_p99_s
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -53,6 +61,13 @@ class Performance:
             "seconds": round(seconds, 3),
             "latency_ms": {f: latency_quantiles(by_f[f]) for f in sorted(by_f)},
         }
+        contention = ReadContention.of(recorded, self._reads, self._keys_of)
+        if contention is not None and any(contention):
+            groups = {name: reads for name, reads in contention._asdict().items() if reads}
+            evidence["primary_reads"] = {name: len(reads) for name, reads in groups.items()}
+            evidence["primary_read_latency_ms"] = {
+                name: latency_quantiles(reads) for name, reads in groups.items()
+            }
         why = f"{rate:,.0f} operations per second over {seconds:.0f} s"
         if self._max_p99_s is None:
             return Verdict(valid=True, judged=False, evidence=evidence, why=why)

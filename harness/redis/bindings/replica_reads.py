@@ -14,6 +14,7 @@ from harness.checkers.verdict import Checker
 from harness.history.exchanges import Exchange, argument_and_result
 from harness.history.keyed_values import elements_of
 from harness.history.operations import Op, Pair
+from harness.history.table import depends_only_on_key
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
     Form,
@@ -40,6 +41,7 @@ class RedisReplicaReads(ReplicaReads, UsesCommands):
     def claims(self) -> dict[str, Checker]:
         return {**super().claims(), **log_claims(self, self.options)}
 
+    @depends_only_on_key
     def keys_of(self, op: Op) -> list[str]:
         """Return the key of the list, and the key that stores a copy of the list's last element."""
         (name,) = super().keys_of(op)

@@ -22,6 +22,7 @@ from harness.generators import NANOS, AnyOf, Context, Generator, On, Step, invoc
 from harness.history.exchanges import Exchange
 from harness.history.keyed_values import key_of, optional_number_of
 from harness.history.operations import Op, Pair
+from harness.history.table import depends_only_on_key
 from harness.models.register import Register as RegisterModel
 from harness.points import sometimes
 from harness.redis.bindings import log_claims, write_variants
@@ -173,6 +174,7 @@ class Wait(KeyedWorkload, UsesCommands):
         key, value = op.value
         return [("SET", f"{self.options.prefix}w{key}", str(value))]
 
+    @depends_only_on_key
     def keys_of(self, op: Op) -> list[str]:
         return [f"{self.options.prefix}w{key_of(op)}"]
 

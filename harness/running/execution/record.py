@@ -69,7 +69,8 @@ def _resolved_spec(run: RunContext) -> ResolvedSpec:
     # A run that replays a fixed list of operations need not reach the workload's minimum number of
     # successful operations.
     generated = run.parts.plan.operations is None
-    usual_failover = "a planned handover" if run.target.features.hands_over else "forced"
+    features = run.target.features
+    usual_failover = "a planned handover" if features.hands_over else "forced"
     return ResolvedSpec(
         classes={name: _class_name(each) for name, each in parts.items()},
         promises=sorted(run.target.features.promises),
@@ -82,6 +83,7 @@ def _resolved_spec(run: RunContext) -> ResolvedSpec:
         unchecked=run.probes.unchecked(),
         fails_over=watches_failovers(run),
         manual_failover=run.target.features.manual_failover or usual_failover,
+        failover_timeout_ms=features.failover_timeout_ms or features.takeover_ms,
     )
 
 

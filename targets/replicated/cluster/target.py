@@ -45,7 +45,7 @@ from harness.redis.client import Credentials, RedisConnection
 from harness.topology import Shard, Topology, split_slots
 from targets.control import parse_info_fields, suppress_unless_refused
 from targets.replicated import search_space
-from targets.replicated.client_discovery import ClusterDiscovery, QueryCoalescer
+from targets.replicated.client_discovery import ClusterDiscovery, QueryCoalescer, ServerRotation
 from targets.replicated.cluster.membership import READY_TIMEOUT_S, ClusterMembership
 from targets.replicated.cluster.repair import SlotRepairer
 from targets.replicated.cluster.slot_migration import MIGRATION_METHODS, SlotMigrator
@@ -117,6 +117,8 @@ class Cluster(Vanilla):
         super().__init__(env, replace(options, options=directives))
         # Clients' discovery queries, by host.
         self._query_coalescers: dict[str, QueryCoalescer] = {}
+        self._rotation = ServerRotation(env.client_hosts)
+        self._vote_requests = VoteRequests()
         self._view = ClusterView(env, self.options.credentials, self._known)
         self._membership = ClusterMembership(
             env, self.control, self._known, self._view, self._gossip_address
@@ -168,6 +170,10 @@ class Cluster(Vanilla):
     @property
     def manual_failover(self) -> str:
         return "a planned handover (forced if the primary is down)"
+
+    @property
+    def failover_timeout_ms(self) -> int:
+        return 0 if self.starter is None else self._node_timeout_ms
 
     @property
     def failover_ms(self) -> int:
@@ -372,7 +378,8 @@ class Cluster(Vanilla):
             return self.open_to(node, client_host)
 
         queries = self._query_coalescers.setdefault(client_host, QueryCoalescer())
-        return ClusterDiscovery(self.env.nodes, open_to, self._view.ids, self._node_at, queries)
+        seeds = self._rotation.next_order(client_host, self.env.nodes)
+        return ClusterDiscovery(seeds, open_to, self._view.ids, self._node_at, queries)
 
     def _connection_options(self, *, readonly: bool) -> dict[str, bool]:
         return {"readonly": readonly}
@@ -397,21 +404,34 @@ class Cluster(Vanilla):
         if not shard.slots:
             return None
         timeout_ms = self._found_timeout_ms if self.starter is None else self._node_timeout_ms
+        timing = _failover_timing(timeout_ms)
         return FailoverPolicy(
-            timing=_failover_timing(timeout_ms),
+            timing=timing,
             monitors=tuple(s.primary for s in self._known.current.shards if s.primary and s.slots),
             candidates=self._failover_candidates(shard),
+            standing=self._vote_requests.standing(shard.replicas, timing.retry_ms, self.env.now()),
         )
 
     async def failover_status(self, shard: Shard, monitors: Collection[str]) -> FailoverStatus:
-        is_due, reports = False, self._view.reports
-        for replica in self._failover_candidates(shard) if self._is_silent(shard.primary) else ():
+        is_due, reason, reports = False, "", self._view.reports
+        is_silent, policy = self._is_silent(shard.primary), self.failover_policy(shard)
+        eligible = (*self._failover_candidates(shard), *(policy.standing if policy else ()))
+        replicas = [node for node in shard.replicas if not self._is_silent(node)]
+        for replica in replicas if is_silent or shard.primary not in monitors else ():
+            with contextlib.suppress(EnvironmentFailed):
+                info = await self.control.ask(replica, "CLUSTER", "INFO", timeout_s=0.5)
+                self._vote_requests.observe(replica, parse_info_fields(info), self.env.now())
             owners = [each for each in await self._view.members_seen_by(replica) if each.slots]
-            failed = [self._view.ids.get(each.id) for each in owners if "fail" in each.flags]
-            reached = sum(each.is_reachable_primary for each in owners)
-            is_due |= shard.primary in failed and 2 * reached > len(owners)
-        if not all(n in reports and "nofailover" in reports[n].flags for n in shard.replicas):
-            return FailoverStatus(is_due=is_due)
+            flags = next((e.flags for e in owners if self._view.ids.get(e.id) == shard.primary), ())
+            has_majority = 2 * sum(each.is_reachable_primary for each in owners) > len(owners)
+            is_due |= is_silent and replica in eligible and "fail" in flags and has_majority
+            if "fail" in flags:  # a voter's denial explains more than the replica's wait for votes
+                reason = await self._failover_logs.quote(*sorted(monitors), replica) or reason
+            if not reason and ("fail" in flags or "fail?" in flags):
+                reason = f'{replica} reports the flags "{",".join(sorted(flags))}" for the primary'
+        refusing = [n in reports and "nofailover" in reports[n].flags for n in shard.replicas]
+        if not (refusing and all(refusing)):
+            return FailoverStatus(is_due=is_due, reason=reason)
         reason = 'every replica reports the flag "nofailover" (cluster-replica-no-failover)'
         return FailoverStatus(is_due=is_due, reason=reason, is_permanent=True)
 
