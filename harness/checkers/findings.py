@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 
 from harness.account.faults import Faults
-from harness.checkers.durability.promotions import Promotions
+from harness.account.promotions import Promotions
 from harness.checkers.verdict import Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Pair
@@ -299,7 +299,7 @@ class TableBuilder:
 
     def __init__(self, recorded: Recorded) -> None:
         self._recorded = recorded
-        self._promotions = Promotions(recorded)
+        self._promotions = Promotions.of(recorded)
 
     def rows(self, pairs: Sequence[tuple[Pair, str]]) -> list[Row]:
         """Return the rows of the described operations and of the faults during them, by time."""

@@ -139,8 +139,9 @@ SECRET_VARIABLES = (
     "--max-loss",
     "max_loss_s",
     type=Time(),
-    help="Tolerate data loss in a failover if the lost writes were acknowledged at most this long "
-    "before the new primary's first write, such as 2s.",
+    help="Tolerate data loss within a window of this length, such as 2s: from the first lost "
+    "write until the old primary provably stopped accepting writes or its successor first wrote, "
+    "and at least until the last lost write.",
 )
 @MAY_LOSE_OPTION
 @MUST_KEEP_OPTION

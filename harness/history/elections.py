@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Literal
 
 import msgspec
+
+# Why no failover was required. With `unconfirmed`, not even the primary's failure was certain.
+Excuse = Literal["no-replica", "no-candidate", "no-majority", "unconfirmed"]
 
 
 class FailoverTiming(msgspec.Struct, frozen=True, kw_only=True):
@@ -28,11 +31,13 @@ class FailoverPolicy(msgspec.Struct, frozen=True, kw_only=True):
         monitors: The processes of which a majority must agree.
         candidates: The replicas that are in sync, if a replica can get data only from the primary.
             None if any running replica can take over.
+        standing: The replicas that request votes. They count as candidates, even if not in sync.
     """
 
     timing: FailoverTiming
     monitors: tuple[str, ...]
     candidates: tuple[str, ...] | None = None
+    standing: tuple[str, ...] = ()
 
 
 class FailoverStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -50,11 +55,12 @@ class FailoverStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class FailoverAwaited(msgspec.Struct, frozen=True, kw_only=True):
-    """A primary was down and not replaced, while a majority of monitors reached a replica.
+    """A primary was down and not replaced.
 
     Attributes:
         since, until: The interval, in ns.
         status: The monitors' last report in the interval.
+        excused: Why no failover was required; None if a majority of monitors reached a replica.
     """
 
     NAME: ClassVar[str] = "failover-awaited"
@@ -63,3 +69,4 @@ class FailoverAwaited(msgspec.Struct, frozen=True, kw_only=True):
     until: int
     timing: FailoverTiming
     status: FailoverStatus = FailoverStatus()
+    excused: Excuse | None = None

@@ -24,6 +24,7 @@ from harness.redis.version import version_in_info
 from harness.topology import Shard, Topology
 from targets.control import MAX_POLL_S, POLL_BACKOFF, POLL_S, ControlPath, parse_info_fields
 from targets.replicated.attached import AttachedServers
+from targets.replicated.failover_logs import FailoverLogs
 from targets.replicated.recovery import RecoveryCheck
 from targets.replicated.replication_state import KnownTopology, lag_bytes, query_replication_info
 
@@ -70,6 +71,7 @@ class ReplicatedDatabase(RedisDatabase):
             )
         self._replication: Mapping[str, Mapping[str, str]] = {}  # each node's last INFO REPLICATION
         self._unobserved_at_start = 0  # Sentinels, which a fault may disconnect from the nodes
+        self._failover_logs = FailoverLogs(env)
         self._in_sync: dict[str, bool] = {}  # by replica, when its primary last replied
         self._empty_since: dict[str, int] = {}  # when a primary first listed replicas at offset 0
 

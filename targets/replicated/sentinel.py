@@ -589,9 +589,15 @@ class Sentinel(Vanilla):
 
     async def failover_status(self, shard: Shard, monitors: Collection[str]) -> FailoverStatus:
         is_suspect = self._is_silent(shard.primary) or any(map(is_down, self._reports.values()))
-        if not (is_suspect and self._failover_candidates(shard)):
+        if not is_suspect:
             return FailoverStatus()
-        return await query_failover_status(self._send_to_sentinel, self._primary_name, monitors)
+        status = await query_failover_status(self._send_to_sentinel, self._primary_name, monitors)
+        logged = "" if status.is_permanent else await self._failover_logs.quote(*sorted(monitors))
+        return FailoverStatus(
+            is_due=status.is_due and bool(self._failover_candidates(shard)),
+            reason=", and ".join(filter(None, [status.reason, logged])),
+            is_permanent=status.is_permanent,
+        )
 
     async def _permits_failover(self) -> bool:
         try:  # Sentinels have no MULTI, and these Sentinels monitor no second primary

@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
-from typing import Final, Protocol
+from typing import Final
 
 import msgspec
 
-from harness.account.lost_writes import Insertions
-from harness.checkers.durability.ledger import Effect, Ledger, TraceableWorkload, Write
+from harness.account.faults import Faults
+from harness.account.loss_windows import LossWindows, Window
+from harness.account.lost_writes import GrowOnlyWorkload, Insertions
+from harness.account.primaries import Primaries
+from harness.checkers.durability.ledger import Ledger, Write
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
-from harness.history.events import Primaries
-from harness.history.faults import has_tag
-from harness.history.operations import Op, Pair
+from harness.history.operations import Pair
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -38,25 +39,16 @@ class Loss(msgspec.Struct, kw_only=True):
         node: The node that acknowledged the lost writes.
         successor: The next node that acknowledged a write. A node that restarts and retains its
             later writes is its own successor.
-        seconds: The time from the first lost write until the successor's first write, or until the
-            last lost write if that is later. If a node is its own successor, its downtime does not
-            count. Without a successor, this is a lower bound.
+        seconds: The loss window, as `harness.account.loss_windows` defines it. It is a lower bound
+            if the node has no successor and is not known to have stopped.
+        at_least_s: The time from the first to the last lost write.
     """
 
     writes: int
     node: str | None
     successor: str | None
     seconds: float
-
-
-class GrowOnlyWorkload(TraceableWorkload, Protocol):
-    """A workload that never removes elements.
-
-    The first (action, key, value) change that `effects` returns for an insertion appears in every
-    later read of its key.
-    """
-
-    def keys_of(self, op: Op, /) -> Sequence[str]: ...
+    at_least_s: float
 
 
 class LossInSeconds:
@@ -75,50 +67,41 @@ class LossInSeconds:
 
     def check(self, recorded: Recorded, /) -> Verdict:
         judged = self._max_loss_s is not None
-        retained, keys = self._final_reads(recorded)
-        if not keys:
+        found = Insertions.of(recorded, self._workload)
+        if found is None:
             return Verdict(
                 valid=UNKNOWN,
                 judged=judged,
                 why="the run has no final reads, so data loss could not be measured",
                 reasons=(Reason.NO_FINAL_READS,),
             )
-        ledger = Ledger.by_effects(recorded.primary_pairs, self._workload)
-        ledger = ledger.where(lambda write: write.effects[0][1] in keys)
-        writes = ledger.acknowledged
-        lost = [write for write in writes if write.effects[0] not in retained]
+        lost, total = found.lost, len(found.lost) + len(found.retained)
         if not lost:
-            why = f"none of {format_count(len(writes), 'acknowledged write')} is lost"
-            counts = {"lost": 0, "acknowledged": len(writes)}
-            return Verdict(valid=bool(writes) or UNKNOWN, judged=judged, why=why, evidence=counts)
+            why = f"none of {format_count(total, 'acknowledged write')} is lost"
+            counts = {"lost": 0, "acknowledged": total}
+            return Verdict(valid=bool(total) or UNKNOWN, judged=judged, why=why, evidence=counts)
         findings = Findings(recorded)
-        terms = _PrimaryTerms(
-            recorded, ledger, ledger.where(lambda write: write.effects[0] in retained)
-        )
-        losses = [
-            _report_term_loss(
-                in_term, successor, findings, resumed=terms.restarted_without_failover(in_term[-1])
+        terms = _PrimaryTerms(recorded, found)
+        losses, is_complete = [], True
+        for in_term, successor in terms.group_lost_writes():
+            resumed = terms.restarted_without_failover(in_term[-1])
+            window = LossWindows.of(recorded).measure(
+                [write.pair for write in in_term],
+                None if successor is None else (successor.time, successor.node),
             )
-            for in_term, successor in terms.group_lost_writes(lost)
-        ]
+            is_complete &= window.is_complete or resumed
+            losses.append(_report_term_loss(in_term, successor, window, findings, resumed=resumed))
         worst = max(losses, key=lambda loss: loss.seconds)
-        span = (
-            f"up to {worst.seconds:.3f} s" if worst.successor else f"{worst.seconds:.3f} s or more"
-        )
-        count = f"{len(lost):,} of {len(writes):,} acknowledged writes are lost"
-        why = (
-            f"{count}, in a window of {span} between the first lost write and the next primary's "
-            "first write"
-        )
+        span = f"up to {worst.seconds:.3f} s" if is_complete else f"{worst.seconds:.3f} s or more"
+        why = f"{len(lost):,} of {total:,} acknowledged writes are lost, in a window of {span}"
         if worst.successor == worst.node:
-            cause = f"{worst.node} lost them when it restarted"
             # The restart may be unknown, for example if a user-defined fault caused it.
-            if not terms.was_restarted(worst.node):
-                cause = f"{worst.node} lost them without a known restart"
-            why = (
-                f"{count}, in a window of {span} between the first and the last lost write; {cause}"
+            cause = (
+                "when it restarted"
+                if terms.was_restarted(worst.node)
+                else "without a known restart"
             )
-        is_complete = all(loss.successor for loss in losses)
+            why += f"; {worst.node} lost them {cause}"
         valid = is_within_max_loss(worst.seconds, self._max_loss_s, is_complete=is_complete)
         if self._max_loss_s is not None:
             if valid is False:
@@ -132,52 +115,34 @@ class LossInSeconds:
                 )
         evidence = {
             "lost": len(lost),
-            "acknowledged": len(writes),
+            "acknowledged": total,
             "losses": msgspec.to_builtins(losses),
             **findings.evidence(),
         }
         return Verdict(valid=valid, judged=judged, why=why, evidence=evidence)
 
-    def _final_reads(self, recorded: Recorded) -> tuple[set[Effect], set[str]]:
-        """Return the changes that the final reads at the primary show, and the keys they read."""
-        start = recorded.final_index
-        retained: set[Effect] = set()
-        keys: set[str] = set()
-        for p in recorded.primary_pairs if start is not None else ():
-            if p.invoke.index >= (start or 0) and p.invoke.f == "read" and p.type == "ok":
-                assert p.done is not None
-                retained.update(self._workload.shown(p.done))
-                keys.update(self._workload.keys_of(p.done))
-        return retained, keys
-
 
 class _PrimaryTerms:
-    """Attributes lost writes to the terms of primaries.
+    """Attributes lost writes to the terms of primaries."""
 
-    `ledger` has all writes, and `retained` has those that the final reads contain.
-    """
-
-    def __init__(self, recorded: Recorded, ledger: Ledger, retained: Ledger) -> None:
-        self._ledger = ledger
-        self._retained = retained
+    def __init__(self, recorded: Recorded, found: Insertions) -> None:
+        self._lost = Ledger.by_kind(found.lost, reads=())
+        self._retained = Ledger.by_kind(found.retained, reads=())
+        self._ledger = Ledger([*self._retained.writes, *self._lost.writes])
         # By node: the times at which faults stopped it.
         self._restarts: dict[str | None, list[int]] = {}
-        for began, _ in recorded.events.faults():
-            if began.ended is not None and has_tag(began.what.kind, "restarts"):
-                for node in began.what.did.get("nodes") or [began.what.did.get("node")]:
-                    self._restarts.setdefault(node, []).append(began.ended)
+        for fault in Faults.of(recorded).tagged("restarts"):
+            for node in () if fault.interrupted else fault.victims:
+                self._restarts.setdefault(node, []).append(fault.injected)
         self._terms: dict[str, list[tuple[int, str]]] = {}  # by shard: (start time, primary)
-        for event in recorded.events.of(Primaries):
-            for since, shard, node in event.what.changes:
-                if node is not None:
-                    self._terms.setdefault(shard, []).append((since, node))
+        for route in Primaries.of(recorded).routes:
+            if route.node is not None:
+                self._terms.setdefault(route.shard, []).append((route.since, route.node))
 
-    def group_lost_writes(
-        self, lost: Sequence[Write]
-    ) -> Iterator[tuple[list[Write], Write | None]]:
+    def group_lost_writes(self) -> Iterator[tuple[list[Write], Write | None]]:
         """Yield the lost writes of each term, by time, with the first write of the successor."""
         groups: dict[tuple[object, ...], tuple[list[Write], Write | None]] = {}
-        for write in lost:
+        for write in self._lost.writes:
             shard, term = self._term_of_write(write)
             successor = self._find_successor_write(write, shard, term)
             first = None if successor is None else successor.op.index
@@ -226,7 +191,12 @@ class _PrimaryTerms:
 
 
 def _report_term_loss(
-    lost: Sequence[Write], successor: Write | None, findings: Findings, *, resumed: bool
+    lost: Sequence[Write],
+    successor: Write | None,
+    window: Window,
+    findings: Findings,
+    *,
+    resumed: bool,
 ) -> Loss:
     """Report the lost writes of one term, and return their summary.
 
@@ -237,9 +207,7 @@ def _report_term_loss(
     oldest, newest = lost[0], lost[-1]
     involved = {newest.op.index: (newest.pair, "the last lost write")}
     involved[oldest.op.index] = oldest.pair, "the first lost write"
-    until = newest.time
     if successor is not None:
-        until = until if successor.node == oldest.node else max(until, successor.time)
         involved[successor.op.index] = successor.pair, "the next primary's first write"
     findings.report(
         TYPES["loss-window"], involved.values(), lost=[write.pair for write in lost],
@@ -250,5 +218,6 @@ def _report_term_loss(
         writes=len(lost),
         node=oldest.node,
         successor=successor.node if successor else oldest.node if resumed else None,
-        seconds=(until - oldest.time) / 1e9,
+        seconds=window.seconds,
+        at_least_s=window.at_least_s,
     )

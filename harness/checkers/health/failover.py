@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import pairwise
-from typing import Final, NamedTuple
+from typing import Final
 
 from msgspec.structs import replace
 
-from harness.account.primaries import Primaries
+from harness.account.faults import Faults
+from harness.account.primaries import Failover, Primaries
+from harness.account.primary_outages import PrimaryOutage, primary_outages
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.health.stalls import Stalls
@@ -18,6 +20,7 @@ from harness.history.faults import definition, has_tag
 from harness.history.observations import ACCESS, BlindSpot
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
+from harness.history.sentences import format_count
 
 OVERDUE_FACTOR: Final = 3  # times the expected failover time
 RETRIES: Final = 2
@@ -25,11 +28,14 @@ RETRIES: Final = 2
 MIN_LIMIT_MS: Final = 10_000
 _MANUAL_FAILOVERS: Final = frozenset({"failover", "server-failover", "takeover"})
 _OTHER_SAMPLED_FAULTS: Final = frozenset({"disconnect", "cut-and-kill", "pause-and-kill"})
-
-
-class _Failover(NamedTuple):
-    old: str | None
-    time: int
+MIN_REPORT_NS: Final = 500_000_000
+MAX_DESCRIBED: Final = 3  # outages in a message; the evidence has all
+_EXCUSES: Final = {
+    "no-replica": "no replica was running",
+    "no-candidate": "no running replica was in sync or stood for election",
+    "no-majority": "no connected majority of the monitors reached a replica",
+    "unconfirmed": "the monitors did not report that a failover was due",
+}
 
 
 class FailsOver:
@@ -46,36 +52,120 @@ class FailsOver:
                 why="the run ended before its failovers were recorded",
                 reasons=(Reason.INCOMPLETE_RUN,),
             )
-        waits = [_undisturbed_part(e.what, recorded) for e in recorded.events.of(FailoverAwaited)]
-        waits.sort(key=lambda each: each.since - each.until)
+        waits = _required_waits([e.what for e in recorded.events.of(FailoverAwaited)], recorded)
         failovers = list(_automatic_failovers(recorded))
         problems = [v for each in waits if (v := _problem(each, failovers, recorded))]
-        why = "no primary was down for long enough to require a failover"
-        if failovers:
-            why = "the database replaced a primary automatically"
-        elif waits and (down_s := (waits[0].until - waits[0].since) / 1e9):
-            why = (
-                f"failover was not tested: {waits[0].primary} was down for {down_s:.1f} s and was "
-                "not replaced, but a failover is overdue only after "
-                f"{OVERDUE_FACTOR * waits[0].timing.expected_ms / 1000:g} s"
+        outages = [(each, _excuse(each, failovers, recorded)) for each in primary_outages(recorded)]
+        passed = Verdict(valid=True, why=_summary(outages, failovers))
+        verdict = min(problems, key=lambda each: each.valid is not False, default=passed)
+        excused = [(outage, excuse) for outage, excuse in outages if excuse]
+        excused.sort(key=lambda each: each[0].since - each[0].until)
+        clauses = [
+            f"{_describe(outage)}, which is excused because {excuse}"
+            + (f" ({reason})" if (reason := _server_reason(outage)) else "")
+            for outage, excuse in excused[:MAX_DESCRIBED]
+        ]
+        if more := len(excused[MAX_DESCRIBED:]):
+            clauses.append(
+                f"{format_count(more, 'shorter outage is', 'shorter outages are')} excused"
             )
-        passed = Verdict(valid=True, why=why)
-        return min(problems, key=lambda each: each.valid is not False, default=passed)
+        rows = [
+            {
+                "node": each.node, "shard": each.shard, "from": each.since, "to": each.until,
+                "replaced_by": each.replaced_by, "excused": excuse,
+                "server_reason": _server_reason(each),
+            }
+            for each, excuse in outages
+        ]  # fmt: skip
+        why = "; ".join([verdict.why, *clauses])
+        return replace(verdict, why=why, evidence={**verdict.evidence, "outages": rows})
+
+
+def _summary(
+    outages: Sequence[tuple[PrimaryOutage, str | None]], failovers: Sequence[Failover]
+) -> str:
+    """Begin the message of a check that passes. The excused outages follow."""
+    if not failovers:
+        return "failover was not tested" + ("" if outages else ": no outage of a primary was seen")
+    why = "the database replaced a primary automatically"
+    if replaced := [outage for outage, excuse in outages if not excuse]:
+        longest = max(replaced, key=lambda each: each.until - each.since)
+        among = f"in the longest of {len(replaced)} such outages, " if replaced[1:] else ""
+        why += f": {among}{_describe(longest)}"
+    return why
+
+
+def _describe(outage: PrimaryOutage) -> str:
+    outcome = f"replaced by {outage.replaced_by}" if outage.replaced_by else "not replaced"
+    return (
+        f"the primary {outage.node} was down from {outage.since / 1e9:.1f} s to "
+        f"{outage.until / 1e9:.1f} s and was {outcome}"
+    )
+
+
+def _server_reason(outage: PrimaryOutage) -> str | None:
+    """Return the servers' last reason. A brief report may already show the healing."""
+    reports = [each for each in outage.waits if each.status.reason]
+    reports.sort(key=lambda each: (each.until - each.since >= MIN_REPORT_NS, each.until))
+    return reports[-1].status.reason if reports else None
+
+
+def _excuse(outage: PrimaryOutage, failovers: Sequence[Failover], recorded: Recorded) -> str | None:
+    """Return why an outage passes without an automatic failover; None if it had one or fails."""
+    waits = _required_waits(outage.waits, recorded)
+    if any(_problem(each, failovers, recorded) for each in waits):
+        return None
+    latest = outage.until + PROMOTION_DETECTION_DELAY_NS
+    if outage.replaced_by and any(
+        f.old == outage.node and outage.since <= f.time <= latest for f in failovers
+    ):
+        return None
+    durations = Counter[str]()
+    for each in outage.waits:
+        duration = min(each.until, outage.until) - max(each.since, outage.since)
+        if each.excused:
+            durations[_EXCUSES[each.excused]] += duration
+        else:
+            durations["a fault may have delayed the failover"] += duration - sum(
+                part.until - part.since for part in _required_waits([each], recorded)
+            )
+    if waits:
+        waited, overdue_ms = (
+            waits[0].until - waits[0].since,
+            OVERDUE_FACTOR * waits[0].timing.expected_ms,
+        )
+        possible = f"a failover was possible for {waited / 1e9:.1f} s"
+        if waited >= overdue_ms * 10**6:
+            return f"{possible}, retries remained, and the database failed over at another time"
+        durations[f"{possible}, and is overdue only after {overdue_ms / 1000:g} s"] = waited + 1
+    default = "the run recorded no time at which a majority could have promoted a replica"
+    return max(durations, key=durations.__getitem__, default=default)
+
+
+def _required_waits(waits: Sequence[FailoverAwaited], recorded: Recorded) -> list[FailoverAwaited]:
+    """Return the intervals in which nothing excused a missing failover, longest first."""
+    parts = [_undisturbed_part(each, recorded) for each in waits if not each.excused]
+    return sorted(parts, key=lambda each: each.since - each.until)
 
 
 def _problem(
-    wait: FailoverAwaited, failovers: Sequence[_Failover], recorded: Recorded
+    wait: FailoverAwaited, failovers: Sequence[Failover], recorded: Recorded
 ) -> Verdict | None:
     timing, status, waited_ms = wait.timing, wait.status, (wait.until - wait.since) / 1e6
     overdue_ms = OVERDUE_FACTOR * timing.expected_ms
     retries_ms = max(MIN_LIMIT_MS, overdue_ms + RETRIES * timing.retry_ms)
     deadline = Deadline.at_least(retries_ms / 1000, max_recovery_of(recorded))
     limit_ms = round(deadline.seconds * 1000)
+    own = (each for each in primary_outages(recorded) if each.node == wait.primary)
+    outage = next(
+        (each for each in own if each.since <= wait.until and wait.since <= each.until),
+        PrimaryOutage(wait.primary, "", wait.since, wait.until, None, [wait]),
+    )
     why = (
-        f"the primary {wait.primary} was down from {wait.since / 1e9:.1f} s to "
-        f"{wait.until / 1e9:.1f} s and was not replaced{status.reason and ': '}{status.reason}; "
+        f"{_describe(outage)}{' late' if outage.replaced_by else ''}"
+        f"{status.reason and ': '}{status.reason}; "
         f"a failover should take about {timing.expected_ms / 1000:g} s, and a voting majority and "
-        "a replica were connected"
+        f"a replica were connected for {waited_ms / 1000:.1f} s"
     )
     evidence = {"node": wait.primary, "from": wait.since, "to": wait.until, "limit_ms": limit_ms}
     verdict = Verdict(valid=False, why=why, evidence=evidence)
@@ -112,24 +202,24 @@ def _disturbances(wait: FailoverAwaited, recorded: Recorded) -> Iterator[tuple[i
     for spot in (event.what for event in recorded.events.of(BlindSpot)):
         if spot.observation == ACCESS and spot.until is not None:
             yield spot.since or 0, spot.until
-    for began, healed in recorded.events.faults():
-        fault, did = began.what.kind, began.what.did
-        if began.what.skipped or (wait.status.is_due and definition(fault) is None):
+    for each in Faults.of(recorded):
+        fault, did = each.kind, each.details
+        if wait.status.is_due and definition(fault) is None:
             continue
-        end = (healed.ended or healed.time) if healed else recorded.ended_at
-        injected = end if began.ended is None else began.ended
+        end = recorded.ended_at if each.healed is None else each.healed
+        injected = end if each.interrupted else each.injected
         is_on_primary = wait.primary in (did.get("nodes") or [did.get("node")])
-        if began.error is not None:  # a failed injection is rolled back
-            yield began.time, injected
+        if each.error is not None:  # a failed injection is rolled back
+            yield each.began, injected
         elif has_tag(fault, "clock"):
-            yield began.time, end + wait.timing.cooldown_ms * 10**6
+            yield each.began, end + wait.timing.cooldown_ms * 10**6
         elif has_tag(fault, "replaced"):  # the wait itself ends when the replacement runs
-            yield began.time, injected
-        elif not _is_sampled(fault) or (healed and not healed.what.effective):
-            yield began.time, end
+            yield each.began, injected
+        elif not _is_sampled(fault) or (each.healed is not None and not each.confirmed):
+            yield each.began, end
         elif is_on_primary:  # it may be running while it is being stopped or restarted
-            yield began.time, injected
-            yield healed.time if healed else end, end
+            yield each.began, injected
+            yield end if each.healing is None else each.healing, end
 
 
 def _is_sampled(fault: str) -> bool:
@@ -138,20 +228,21 @@ def _is_sampled(fault: str) -> bool:
     return stops or fault.startswith("partition") or fault in _OTHER_SAMPLED_FAULTS
 
 
-def _automatic_failovers(recorded: Recorded) -> Iterator[_Failover]:
+def _automatic_failovers(recorded: Recorded) -> Iterator[Failover]:
     """Yield the replacements of a primary during a fault, without a request from the harness.
 
     An election after healing proves nothing, because it may have needed the old primary. Healing
     only waits for a pod, so an election counts for as long as the pod is seen to be down.
     """
-    faults = [(began, end) for began, end in recorded.events.faults() if began.happened]
-    replacements = [each for each in recorded.faults if has_tag(each.kind, "replaced")]
-    waits = [event.what for event in recorded.events.of(FailoverAwaited)]
-    for terms in Primaries.of(recorded).terms.values():
-        for (_, old), (time, _) in pairwise(terms):
-            active = {b.what.fault for b, e in faults if b.time <= time <= (e.time if e else time)}
-            earliest = time - PROMOTION_DETECTION_DELAY_NS
-            if any(w.primary == old and w.since <= time and earliest <= w.until for w in waits):
-                active |= {each.fault for each in replacements if each.overlaps(time, time)}
-            if (active or not faults) and not active & _MANUAL_FAILOVERS:
-                yield _Failover(old, time)
+    faults = Faults.of(recorded).injected()
+    waits = [event.what for event in recorded.events.of(FailoverAwaited) if not event.what.excused]
+    for failover in Primaries.of(recorded).failovers:
+        old, time = failover.old, failover.time
+        active = {
+            f.fault for f in faults if f.began <= time and (f.healing is None or time <= f.healing)
+        }
+        earliest = time - PROMOTION_DETECTION_DELAY_NS
+        if any(w.primary == old and w.since <= time and earliest <= w.until for w in waits):
+            active |= faults.tagged("replaced").possibly_active(time).names()
+        if (active or not faults) and not active & _MANUAL_FAILOVERS:
+            yield failover

@@ -17,8 +17,8 @@ from collections import Counter
 from typing import Any, Final, NamedTuple
 
 from harness.account.faults import Faults
+from harness.account.promotions import terms_of_primaries
 from harness.checkers.datatypes.expiry import ClockErrors
-from harness.checkers.durability.promotions import terms_of_primaries
 from harness.checkers.findings import Findings, Row
 from harness.checkers.verdict import UNKNOWN as UNDECIDED
 from harness.checkers.verdict import Verdict

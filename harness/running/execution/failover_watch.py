@@ -1,4 +1,4 @@
-"""Records the intervals in which a database could have replaced a primary that was down."""
+"""Records the intervals in which a primary was down, and whether it could have been replaced."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from harness.checkers.scope import BUS_LINK_SUFFIX
 from harness.db import Database, describe_error
 from harness.environments.pods import ManagesPods
 from harness.errors import EnvironmentFailed
-from harness.history.elections import FailoverAwaited, FailoverPolicy, FailoverStatus
+from harness.history.elections import Excuse, FailoverAwaited, FailoverPolicy, FailoverStatus
 from harness.history.observations import MONITORS, BlindSpot
 from harness.nemesis.grudges import blocked_links
 from harness.nemesis.system import System
@@ -62,12 +62,29 @@ class _Term:
         in_sync: The replicas that were connected to the primary when a monitor last reached it.
         wait: The index of the current wait in `FailoverWatch.waits`.
         voters: The monitors that have been connected throughout that wait.
+        excused: The index of the current interval in `FailoverWatch.excused`.
     """
 
     primary: str
     in_sync: Collection[str] = ()
     wait: int | None = None
     voters: Set[str] = frozenset()
+    excused: int | None = None
+
+
+def _candidates(shard: Shard, term: _Term, policy: FailoverPolicy) -> list[str]:
+    """Return the replicas that the database may promote."""
+    if policy.candidates is None:
+        return [node for node in shard.nodes if node != term.primary]
+    return [*(node for node in policy.candidates if node in term.in_sync), *policy.standing]
+
+
+def _excuse(shard: Shard, term: _Term, policy: FailoverPolicy, state: Connectivity) -> Excuse:
+    """Return why no monitors have to replace a primary that is down."""
+    running = set(shard.nodes) - {term.primary} - state.out
+    if not running:
+        return "no-replica"
+    return "no-candidate" if running.isdisjoint(_candidates(shard, term, policy)) else "no-majority"
 
 
 class FailoverWatch:
@@ -76,13 +93,14 @@ class FailoverWatch:
     def __init__(self, system: System[Any, Database], now: Callable[[], int]) -> None:
         self._system, self._target, self._now = system, system.target, now
         self.waits: list[FailoverAwaited] = []
+        self.excused: list[FailoverAwaited] = []
         self._terms: dict[str, _Term] = {}  # by shard
         self._paused_at: dict[str, int] = {}
         self._has_pods = isinstance(system.env, ManagesPods)
         self._failure: BlindSpot | None = None
 
     def events(self) -> list[FailoverAwaited | BlindSpot]:
-        return [*self.waits, *filter(None, [self._failure])]
+        return [*self.waits, *self.excused, *filter(None, [self._failure])]
 
     async def run(self) -> None:
         while self._failure is None:
@@ -104,16 +122,27 @@ class FailoverWatch:
         if term is None:
             return
         wait, term.wait = term.wait, None
+        excused, term.excused = term.excused, None
         if policy is None or shard.rival:
             return
         now, age_ns = self._now(), self._target.topology_age_ns()
         state = self._connectivity(policy)
         voters = await self._voters(shard, term, policy, state)
-        if not voters and (state.out or state.blocked):
-            return
-        # Only the monitors can report the effect of a user's fault.
-        status = await self._target.failover_status(shard, voters or policy.monitors)
-        if not status.is_due and (not voters or await self._may_have_returned(term.primary)):
+        is_down = await self._is_down(term.primary, policy, state)
+        running = set(policy.monitors) - self._system.down - self._system.paused
+        asked = voters or (running - {term.primary} if is_down else running)
+        status = await self._target.failover_status(shard, asked) if asked else FailoverStatus()
+        if voters:
+            is_required = status.is_due or not await self._may_have_returned(term.primary)
+        else:  # only the monitors can report the effect of a user's fault
+            is_required = status.is_due and not (state.out or state.blocked)
+        if not is_required:
+            if is_down or status.reason:
+                sample = FailoverAwaited(
+                    primary=term.primary, since=now, until=now, timing=policy.timing, status=status,
+                    excused=_excuse(shard, term, policy, state) if is_down else "unconfirmed",
+                )  # fmt: skip
+                term.excused = self._add_excused(excused, sample)
             return
         voters = voters or set(policy.monitors)
         term.voters &= voters
@@ -124,6 +153,24 @@ class FailoverWatch:
             )
         term.wait = wait
         self._extend(wait, now - age_ns, status)
+
+    async def _is_down(self, primary: str, policy: FailoverPolicy, state: Connectivity) -> bool:
+        """Return whether a fault has stopped a primary, or separates it from most monitors."""
+        if primary in self._system.down | self._system.paused:
+            return not await self._may_have_returned(primary)
+        cut = sum(bool({(primary, m), (m, primary)} & state.blocked) for m in policy.monitors)
+        return 2 * cut > len(policy.monitors)
+
+    def _add_excused(self, index: int | None, sample: FailoverAwaited) -> int:
+        """Extend the interval at `index` or, for a new excuse or reason, add an interval."""
+        if index is not None:
+            last = self.excused[index]
+            if last.excused == sample.excused:
+                self.excused[index] = replace(last, until=sample.until)
+                if sample.status.reason in ("", last.status.reason):
+                    return index
+        self.excused.append(sample)
+        return len(self.excused) - 1
 
     async def _may_have_returned(self, primary: str) -> bool:
         """Return whether a removed pod's replacement runs, although the fault is still active."""
@@ -157,10 +204,9 @@ class FailoverWatch:
             reached = sum(not state.separates(primary, each) for each in policy.monitors)
             if 2 * reached > len(policy.monitors):
                 term.in_sync = [node for node in replicas if state.connects((primary, node))]
-            replicas = [node for node in policy.candidates if node in term.in_sync]
         # A failover may need any other auxiliary process, such as a coordinator.
         helpers = set(self._system.helpers) - set(policy.monitors)
-        for replica in replicas:
+        for replica in _candidates(shard, term, policy):
             voters = state.voters(primary, replica, policy.monitors)
             needed = {replica, *voters, *helpers}
             if voters and state.connects(needed) and await self._are_running(needed):

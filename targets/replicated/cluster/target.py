@@ -46,6 +46,7 @@ from harness.topology import Shard, Topology, split_slots
 from targets.control import parse_info_fields, suppress_unless_refused
 from targets.replicated import search_space
 from targets.replicated.client_discovery import ClusterDiscovery, QueryCoalescer, ServerRotation
+from targets.replicated.cluster.elections import VoteRequests
 from targets.replicated.cluster.membership import READY_TIMEOUT_S, ClusterMembership
 from targets.replicated.cluster.repair import SlotRepairer
 from targets.replicated.cluster.slot_migration import MIGRATION_METHODS, SlotMigrator

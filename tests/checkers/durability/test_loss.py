@@ -57,7 +57,9 @@ def test_all_lost_writes_are_in_the_evidence() -> None:
 
 
 def losses(verdict: Verdict) -> list[tuple]:
-    return [tuple(loss.values()) for loss in verdict.evidence["losses"]]
+    return [
+        (e["writes"], e["node"], e["successor"], e["seconds"]) for e in verdict.evidence["losses"]
+    ]
 
 
 def test_a_loss_lasts_until_the_next_primary_writes_and_the_old_one_stops() -> None:

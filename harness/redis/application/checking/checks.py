@@ -282,6 +282,16 @@ class AcknowledgedWritesChecker:
             )
         return Verdict(valid=True, why=why + tolerated, evidence=evidence)
 
+    def lost_writes(self, recorded: Recorded, /) -> list[Pair] | None:
+        """Return the lost writes, including tolerated losses; None if some may be undetected."""
+        analysis = self._analyzer.of(recorded)
+        if _why_unknown(analysis) is not None:
+            return None
+        losses, outcomes = analysis.losses, analysis.outcomes
+        tolerated = [*losses.unconfirmed, *losses.may_lose, *losses.within_limit]
+        shown = [each.write for each in (*losses.violations, *losses.unmeasured, *tolerated)]
+        return list({op.call: op.pair for op in (*shown, *outcomes.superseded)}.values())
+
     def _loss_verdict(
         self, recorded: Recorded, lost: list[LostWrite], evidence: dict[str, Any]
     ) -> Verdict:

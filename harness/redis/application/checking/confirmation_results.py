@@ -7,13 +7,16 @@ real violation from a defect in the model.
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from typing import Final
 
 from msgspec.structs import replace
 
+from harness.account.lost_writes import FindsLostWrites
 from harness.checkers.verdict import UNKNOWN, Checker, Verdict
 from harness.history.application_events import Replayed
 from harness.history.observations import BlindSpot
+from harness.history.operations import Pair
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -64,6 +67,10 @@ class WithConfirmation:
 
     def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
         return not hasattr(self._checker, "could_hide") or self._checker.could_hide(spot, recorded)
+
+    def lost_writes(self, recorded: Recorded, /) -> Sequence[Pair] | None:
+        checker = self._checker
+        return checker.lost_writes(recorded) if isinstance(checker, FindsLostWrites) else None
 
     def check(self, recorded: Recorded, /) -> Verdict:
         verdict = self._checker.check(recorded)

@@ -1,20 +1,20 @@
 """Measures the loss windows of an application's lost writes, for `--max-loss`.
 
-A window runs from the acknowledgement of the oldest lost write until the next primary took over, or
-until the newest lost write if that is later. If the same node returns as primary, the window ends
-at the newest lost write. `checkers.durability.loss` measures the same window for `--workload set`.
-
-An application may be idle, so the takeover is the earlier of the next primary's first acknowledged
-write and the time at which the harness observed its promotion.
+`harness.account.loss_windows` defines the window. An application may exit before it writes to the
+next primary. The promotion then stands for that primary's first write.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from harness.account.loss_windows import LossWindows
 from harness.account.primaries import Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS, Promotions
+from harness.history.client_activity import ClientActivity
+from harness.history.operations import Pair
 from harness.history.recorded import Recorded
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.operations import AppOperation
@@ -38,14 +38,7 @@ def loss_windows(takeovers: Takeovers, lost: Iterable[LostWrite]) -> list[LossWi
     groups: dict[tuple[str, tuple[int, str] | None], list[LostWrite]] = {}
     for each in lost:
         groups.setdefault((each.write.node, takeovers.after(each.write)), []).append(each)
-    windows = []
-    for (node, takeover), writes in groups.items():
-        begin = min(each.write.completion_time for each in writes)
-        end = max(each.write.completion_time for each in writes)
-        if takeover is not None and takeover[1] != node:
-            end = max(end, takeovers.serving_since(*takeover))
-        windows.append(LossWindow(writes, (end - begin) / 1e9, takeover is not None))
-    return windows
+    return [takeovers.window(writes, takeover) for (_, takeover), writes in groups.items()]
 
 
 class Takeovers:
@@ -55,7 +48,8 @@ class Takeovers:
         self._recorded = recorded
         self._shards = Primaries.of(recorded).terms
         self._promotions = Promotions.of(recorded)
-        self._serving_since: dict[tuple[int, str], int] = {}
+        self._first_writes: dict[tuple[int, str], int] = {}
+        self._accepted: dict[str, list[int]] = {}
 
     def after(self, write: AppOperation) -> tuple[int, str] | None:
         """Return (time seen, next primary) for the end of the term that acknowledged a write.
@@ -78,14 +72,46 @@ class Takeovers:
         restarts = [each for each in promotions if each[1] == node][1:]
         return next((each for each in restarts if time < each[0] < end), failover)
 
-    def serving_since(self, promoted_at: int, node: str) -> int:
-        """Return when a promoted node first acknowledged a write, but at most `promoted_at`."""
-        if (promoted_at, node) in self._serving_since:
-            return self._serving_since[promoted_at, node]
-        writes = (
-            p.done.time
-            for p in self._recorded.primary_pairs
-            if p.done is not None and p.done.node == node and p.type == "ok"
-            if p.invoke.f != "read" and p.done.time > promoted_at - PROMOTION_DETECTION_DELAY_NS
-        )
-        return self._serving_since.setdefault((promoted_at, node), min([promoted_at, *writes]))
+    def window(self, writes: list[LostWrite], takeover: tuple[int, str] | None) -> LossWindow:
+        """Measure the writes that one takeover lost."""
+        windows, lost = LossWindows.of(self._recorded), [each.write.pair for each in writes]
+        node = writes[0].write.node
+        if takeover is None:
+            return LossWindow(writes, windows.measure(lost, None).at_least_s, is_complete=False)
+        if takeover[1] == node:
+            window = windows.measure(lost, takeover)
+        else:
+            successor = self._first_write(*takeover), takeover[1]
+            window = windows.measure(lost, successor, self._last_accepted(node, takeover[0]))
+        return LossWindow(writes, window.seconds, window.is_complete)
+
+    def _first_write(self, promoted_at: int, node: str) -> int:
+        """Return when a promoted node first acknowledged a write, or else `promoted_at`."""
+        if (promoted_at, node) not in self._first_writes:
+            recorded, earliest = self._recorded, promoted_at - PROMOTION_DETECTION_DELAY_NS
+            own = recorded.primary_table.succeeded().where(
+                lambda p: p.outcome.node == node and p.invoke.f != "read"
+            )
+            times = list(own.between("ended", earliest + 1).column("ended"))
+            # The history of a large recording has only a sample of the verified writes.
+            for event in recorded.events.of(ClientActivity):
+                times += [since for since, _ in event.what.writes.get(node, ()) if since > earliest]
+            self._first_writes[promoted_at, node] = min(times, default=promoted_at)
+        return self._first_writes[promoted_at, node]
+
+    def _last_accepted(self, node: str, before: int) -> int:
+        """Return when the last write before a time was sent that a node accepted, or 0.
+
+        Such a write refutes an earlier refusal, even if its own loss is tolerated or went unseen.
+        """
+        if node not in self._accepted:
+            own = self._recorded.primary_table.succeeded().where(lambda p: p.outcome.node == node)
+            self._accepted[node] = sorted(p.invoke.time for p in own if _has_written(p))
+        count = bisect_left(self._accepted[node], before)
+        return self._accepted[node][count - 1] if count else 0
+
+
+def _has_written(pair: Pair) -> bool:
+    """Return False for a script or transaction that may only have read."""
+    position = pair.outcome.position
+    return pair.invoke.f == "write" or (position is not None and position.before != position.after)

@@ -1,0 +1,135 @@
+"""The loss window: for how long a primary accepted writes that were then lost.
+
+A window begins at the first lost write. It ends when the old primary provably stopped accepting
+writes, or at its successor's first write if that is earlier, but never before the last lost write.
+A timeout or an idle client proves nothing, so that time counts. Times are in ns.
+"""
+
+from __future__ import annotations
+
+import re
+from bisect import bisect_left
+from collections.abc import Iterator, Sequence
+from itertools import accumulate
+from typing import Final, NamedTuple
+
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
+from harness.account.stops import stops_of
+from harness.history.client_activity import REFUSED, ClientActivity
+from harness.history.columns import OPEN
+from harness.history.operations import Pair
+from harness.history.recorded import Recorded
+from harness.history.table import OperationTable
+
+# Errors of servers that refuse every write. A conflict or a redirection concerns only some keys.
+_REFUSAL: Final = re.compile(
+    r"\b(BUSY|CLUSTERDOWN(?! Hash slot)|LOADING|MASTERDOWN|MISCONF|NOREPLICAS|OOM|READONLY)\b"
+    r"|(?i:\bnot?[ _-]?(the |a )?(leader|primary)\b|read-only (transaction|mode|replica))"
+)
+_NOT_LISTENING: Final = re.compile(r"connection ?refused|ECONNREFUSED|Err(or|no) 111\b", re.I)
+
+
+class Window(NamedTuple):
+    """The length of a loss window.
+
+    Attributes:
+        at_least_s: The time from the first to the last lost write.
+        is_complete: Whether the end is known. Otherwise `seconds` equals `at_least_s`.
+    """
+
+    seconds: float
+    at_least_s: float
+    is_complete: bool
+
+
+class LossWindows:
+    """Measures the loss windows of a run, for workloads and applications alike."""
+
+    def __init__(self, recorded: Recorded) -> None:
+        self._recorded = recorded
+        self._by_node: dict[str | None, _Evidence] = {}
+
+    @classmethod
+    def of(cls, recorded: Recorded) -> LossWindows:
+        return recorded.derived(cls)
+
+    def measure(
+        self, lost: Sequence[Pair], successor: tuple[int, str | None] | None, accepted_at: int = 0
+    ) -> Window:
+        """Return the window of the writes that one node lost in one failover or restart.
+
+        Args:
+            successor: The time and the node of the next primary's first write, if it is known.
+            accepted_at: When a later write was sent that the old primary still accepted, if any.
+        """
+        completions = [pair.done or pair.invoke for pair in lost]
+        first, last = min(op.time for op in completions), max(op.time for op in completions)
+        node = completions[0].node
+        if node not in self._by_node:
+            self._by_node[node] = _Evidence(self._recorded, node)
+        sent = max(accepted_at, *(pair.invoke.time for pair in lost))
+        end = self._by_node[node].stopped_after(sent, max(sent, last))
+        if successor is not None and successor[0] < end:
+            # A node that succeeds itself was down for an unknown part of the time in between.
+            end = last if successor[1] == node else successor[0]
+        until = last if end == OPEN else max(last, end)
+        return Window((until - first) / 1e9, (last - first) / 1e9, end != OPEN)
+
+
+class _Evidence:
+    """The proofs that one node accepted no writes."""
+
+    def __init__(self, recorded: Recorded, node: str | None) -> None:
+        stops = list(stops_of(recorded, node))
+        self._pauses = [each for each in stops if each.is_pause]
+        times = [each.since for each in stops if not each.is_pause]
+        times += [since for since, _ in Primaries.of(recorded).reported(node, "replica")]
+        proofs = sorted([*((time, time) for time in times), *_refusals(recorded, node)])
+        self._began = [began for began, _ in proofs]
+        self._earliest_end = [*accumulate((end for _, end in proofs[::-1]), min, initial=OPEN)][
+            ::-1
+        ]
+
+    def stopped_after(self, sent: int, acknowledged: int) -> int:
+        """Return the time of the first proof that follows a write, or OPEN.
+
+        A reply may arrive after the kill, so a proof only has to follow the request. A paused node
+        may instead have executed the request after it was resumed.
+        """
+        pauses = (p.since for p in self._pauses if sent <= p.since and acknowledged < p.until)
+        return min([self._earliest_end[bisect_left(self._began, sent)], *pauses])
+
+
+def _times(table: OperationTable) -> list[tuple[int, int]]:
+    return list(zip(table.column("began"), table.column("ended"), strict=True))
+
+
+def _refusals(recorded: Recorded, node: str | None) -> Iterator[tuple[int, int]]:
+    """Yield (sent, received) for the replies that show that a node accepted no writes."""
+    if node is None:
+        return
+    own, faults = (
+        recorded.table.where(lambda p: p.done and p.done.node == node),
+        Faults.of(recorded),
+    )
+    errors = _times(own.with_error(_REFUSAL.search))
+    closed = _times(own.with_error(_NOT_LISTENING.search))
+    # A failure to connect names no node, so it counts only while this node ignored role queries.
+    unsent = recorded.primary_table.with_error(_NOT_LISTENING.search)
+    unsent = unsent.where(lambda p: p.done and p.done.node is None)
+    for since, until in Primaries.of(recorded).reported(node, None):
+        closed += _times(unsent.between("ended", since, until))
+    # An application's operations lack its attempts to connect, and errors inside transactions.
+    for activity in (event.what for event in recorded.events.of(ClientActivity)):
+        migrations = faults.tagged("hands-over")  # their errors concern single slots
+        times = (time for span in activity.unavailable.get(node, ()) for time in span)
+        errors += [(time, time) for time in times if not migrations.possibly_active(time)]
+        for streak in activity.streaks:
+            if streak.node == node and streak.code in (REFUSED, "READONLY"):
+                (closed if streak.code == REFUSED else errors).extend((t, t) for t in streak.times)
+    yield from _times(own.where(lambda p: p.outcome.role == "replica"))
+    # These faults may refuse one client on behalf of a node that still serves the others.
+    forged, blocked = faults.named("command"), faults.named("partition-client")
+    yield from (each for each in errors if not forged.possibly_active(*each))
+    yield from (each for each in closed if not blocked.possibly_active(*each))

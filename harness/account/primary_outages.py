@@ -1,0 +1,88 @@
+"""When a primary was down, and which node replaced it. Times are in ns."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+from harness.account.faults import Faults
+from harness.account.primaries import Primaries
+from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
+from harness.account.stops import stops_of
+from harness.history.elections import FailoverAwaited
+from harness.history.recorded import Recorded
+
+MAX_GAP_NS: Final = 300_000_000  # polls may date the same outage this far apart
+
+
+class PrimaryOutage(NamedTuple):
+    """An interval in which a shard's primary was stopped, silent or isolated.
+
+    It ends when the primary returns or is replaced, or with the run.
+
+    Attributes:
+        waits: What the run observed about a possible failover meanwhile.
+    """
+
+    node: str
+    shard: str
+    since: int
+    until: int
+    replaced_by: str | None
+    waits: list[FailoverAwaited]
+
+
+def primary_outages(recorded: Recorded) -> list[PrimaryOutage]:
+    """Return the outages of all primaries, in time order."""
+    return recorded.derived(_derive)
+
+
+def _derive(recorded: Recorded) -> list[PrimaryOutage]:
+    primaries, found = Primaries.of(recorded), []
+    all_waits = [event.what for event in recorded.events.of(FailoverAwaited)]
+    for shard, terms in primaries.terms.items():
+        vacant = [(r.since, r.until) for r in primaries.routes_to(None) if r.shard == shard]
+        bounds: list[tuple[int, str | None]] = [*terms, (recorded.ended_at, None)]
+        for (begin, node), (end, successor) in pairwise(bounds):
+            assert node is not None
+            waits = [each for each in all_waits if each.primary == node]
+            down = [
+                *vacant,
+                *primaries.reported(node, None),
+                *((each.since, each.until) for each in stops_of(recorded, node)),
+                *((each.since, each.until) for each in waits if each.excused != "unconfirmed"),
+                *_isolations(recorded, node),
+            ]
+            spans = _joined(
+                [(max(a, begin), min(b, end)) for a, b in down if a < end and b > begin]
+            )
+            for since, until in spans:
+                is_last = until == spans[-1][1] and end - until <= PROMOTION_DETECTION_DELAY_NS
+                during = [each for each in waits if each.since <= until and since <= each.until]
+                new = successor if is_last else None
+                found.append(PrimaryOutage(node, shard, since, until, new, during))
+    return sorted(found, key=lambda each: each.since)
+
+
+def _isolations(recorded: Recorded, node: str) -> Iterator[tuple[int, int]]:
+    """Yield the partitions that left a node without a majority of the nodes."""
+    found = recorded.record.found if recorded.record else None
+    nodes = {each for shard in (found.shards if found else ()) for each in shard.nodes}
+    for fault in Faults.of(recorded).effective():
+        grudge = fault.details.get("grudge", {})
+        cut = {
+            each for each in nodes if each in grudge.get(node, ()) or node in grudge.get(each, ())
+        }
+        if cut and 2 * len(cut) >= len(nodes):
+            yield fault.injected, fault.healed or recorded.ended_at
+
+
+def _joined(spans: list[tuple[int, int]]) -> list[tuple[int, int]]:
+    joined: list[tuple[int, int]] = []
+    for since, until in sorted(spans):
+        if joined and since <= joined[-1][1] + MAX_GAP_NS:
+            joined[-1] = joined[-1][0], max(until, joined[-1][1])
+        else:
+            joined.append((since, until))
+    return joined

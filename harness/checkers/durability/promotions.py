@@ -1,3 +1,0 @@
-"""Moved."""
-
-from harness.account.promotions import *  # noqa: F403
