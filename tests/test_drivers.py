@@ -63,7 +63,8 @@ def test_correct_driver_is_valid(workload: str, nothing_left: Path) -> None:
     assert results.valid is True, results.why
     assert results.claims["driver"].evidence["calls"] > 300
     assert results.claims["callers"].evidence == {
-        "longest_s": 0, "never": [], "errors": {}, "client": "Redis(host, port)"
+        "longest_s": 0, "never": [], "errors": {}, "client": "Redis(host, port)",
+        "longest_outage_at_least_s": 0, "longest_outage_at_most_s": 0,
     }  # fmt: skip
 
 

@@ -55,6 +55,7 @@ class CallerOutage(msgspec.Struct, frozen=True, kw_only=True):
         recovered: When the next command succeeded; None if none did.
         idle: The longest pause between two failed attempts.
         cause: The most frequent failure: an error code, `REFUSED`, `CONNECTING` or `NO_REPLY`.
+        last_attempt: When the last failed attempt began; None in earlier releases.
     """
 
     shard: str
@@ -63,6 +64,7 @@ class CallerOutage(msgspec.Struct, frozen=True, kw_only=True):
     recovered: int | None = None
     idle: int = 0
     cause: str = NO_REPLY
+    last_attempt: int | None = None
 
 
 class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):

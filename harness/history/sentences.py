@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
@@ -141,6 +142,11 @@ def format_ms(ms: float, rounding: Callable[[float], int] = round) -> str:
     )
     ms = rounding(round(ms / step, 6)) * step
     return f"{ms / 1000:.1f} s" if ms >= 1000 else f"{ms:g} ms"
+
+
+def format_share(share: float) -> str:
+    """Format a share of time, rounded down so that a short outage never appears as 100%."""
+    return f"{math.floor(round(1000 * share, 3)) / 10:g}%"
 
 
 def format_count(count: int, noun: str, plural: str = "") -> str:

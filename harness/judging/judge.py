@@ -13,7 +13,7 @@ from harness.account.faults import Faults
 from harness.checkers.durability.interference import excuse_interference
 from harness.checkers.empty_shards import EmptyShardFaults
 from harness.checkers.guarantees import apply_guarantees
-from harness.checkers.health.availability import low_availability_warning
+from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.health.driver_errors import count_driver_errors
 from harness.checkers.health.performance import rate_warning
 from harness.checkers.health.recovery import examined_writes

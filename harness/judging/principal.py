@@ -15,6 +15,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.checkers.consistency.checker import implied_models
+from harness.checkers.health.available_time import describe_shares
 from harness.checkers.health.performance import latency_quantiles
 from harness.checkers.replication.replica_reads import backwards_clause
 from harness.checkers.replication.sessions import AGGREGATE_SOURCES, LINEARIZABLE
@@ -139,8 +140,7 @@ def _lost_updates(check: Verdict) -> str:
 
 
 def _availability(check: Verdict) -> str:
-    # Rounding down keeps a short outage from appearing as 100%.
-    share = f"{math.floor(round(1000 * check.evidence['available'], 3)) / 10:g}% of the time"
+    share = describe_shares(check.evidence)
     return share if check.valid else f"{share}, with an outage above the limit"
 
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from harness.account.attempts import ReportsAttempts
+from harness.account.lost_writes import known_lost_writes
 from harness.checkers.coverage import Coverage
 from harness.checkers.datatypes.expiry import WithoutClockTolerance, has_clock_faults
 from harness.checkers.durability.interference import UnrecordedTraffic
@@ -25,7 +27,6 @@ from harness.checkers.scope import (
     untested,
 )
 from harness.checkers.verdict import Checker
-from harness.history.attempts import ReportsAttempts
 from harness.history.events import ReplicasCompared
 from harness.history.record import ResolvedSpec, RunRecord, Scope
 from harness.history.recorded import Recorded
@@ -107,6 +108,7 @@ def _generic_checkers(
             steady=not spec.is_recorded,
             primary_part=workload.primary_part if has_parts else None,
             attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
+            lost_writes=lambda run: known_lost_writes(run, workload),
         ),
         "performance": Performance(spec.max_p99_s, workload.reads, workload.keys_of),
         "application": ExitCode(spec.repeat_s),

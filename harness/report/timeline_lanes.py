@@ -14,9 +14,9 @@ from typing import Any, Final
 import msgspec
 
 from harness.account.faults import Faults
+from harness.account.intervals import long_gaps
+from harness.account.outages import MIN_OUTAGE_NS
 from harness.account.primaries import Primaries
-from harness.checkers.health.availability import MIN_OUTAGE_NS
-from harness.checkers.health.outages import long_gaps
 from harness.history import sentences
 from harness.history.events import LagSeen
 from harness.history.record import Results

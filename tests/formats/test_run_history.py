@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness import Run, Spec, pipeline
-from harness.checkers.health.outages import long_gaps
+from harness.account.intervals import long_gaps
 from harness.cli.commands import run_command
 from harness.errors import HistoryError
 from harness.formats import run_history

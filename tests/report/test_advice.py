@@ -14,7 +14,7 @@ import pytest
 
 from harness.checkers.coverage import Coverage
 from harness.checkers.durability.interference import excuse_interference
-from harness.checkers.health.availability import low_availability_warning
+from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.scope import scope_of
 from harness.cli import run as run_module
 from harness.cli.commands import cli

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from harness.checkers.health.outages import fault_free_periods
+from harness.account.faults import Faults
 from harness.history.operations import DRIVER_FAILED, DRIVER_TIMED_OUT
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
@@ -53,7 +53,7 @@ def count_driver_errors(recorded: Recorded) -> DriverErrors:
             failed += error.startswith(DRIVER_FAILED)
             if error.startswith(DRIVER_TIMED_OUT):
                 unanswered.append((pair.invoke.time, pair.done.time))
-    periods = list(fault_free_periods(recorded))
+    periods = Faults.of(recorded).fault_free_periods()
     outside_faults = sum(
         any(start <= sent and timed_out <= end for start, end in periods)
         for sent, timed_out in unanswered

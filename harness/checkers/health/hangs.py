@@ -9,9 +9,9 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
+from harness.account.intervals import long_gaps
 from harness.account.primaries import Primaries
 from harness.checkers.deadlines import Deadline, max_recovery_of
-from harness.checkers.health.outages import long_gaps
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.history.columns import OPEN

@@ -5,15 +5,39 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
 
-from harness.checkers.health.outages import Outages, Window
-from harness.history.attempts import Attempt
-from harness.history.client_activity import ClientActivity, unobserved_attempts
-from harness.history.observations import BlindSpot
+from harness.account.attempts import PROMPT_NS, Attempts
+from harness.account.faults import Faults
+from harness.account.intervals import Window
+from harness.account.outages import Outage
+from harness.account.shards import Shards
+from harness.account.write_outages import WriteOutages
+from harness.history.application_events import DriverCalled
+from harness.history.client_activity import HALF_OPEN, ClientActivity, unobserved_attempts
+from harness.history.observations import OPERATIONS, TIMING, BlindSpot
 from harness.history.recorded import Recorded
 
 
-def longest_possible_outage_ns(
-    blind: Window, attempts: Sequence[Attempt], observed: Outages, retry_ns: int
+def could_hide_outage(
+    spot: BlindSpot, recorded: Recorded, writes: WriteOutages, limit_ns: float
+) -> bool:
+    """Return whether an outage above the limit fits into a blind spot."""
+    # A driver's calls show every attempt, whatever the recording of its traffic lacks.
+    if spot.observation != TIMING and recorded.events.of(DriverCalled):
+        return False
+    since, until = spot.since or 0, min(spot.until or writes.until, writes.until)
+    if since >= until or spot.observation == OPERATIONS:
+        return since < until
+    shard = Shards.of(recorded).of_node(spot.where.removesuffix(HALF_OPEN))
+    retry_ns = 0 if spot.observation == TIMING else PROMPT_NS
+    return any(
+        _longest_possible_ns((since, until), attempts, writes.by_shard[name], retry_ns) > limit_ns
+        for name, attempts in writes.attempts.items()
+        if name == shard or shard not in writes.attempts
+    )
+
+
+def _longest_possible_ns(
+    blind: Window, attempts: Attempts, observed: Sequence[Outage], retry_ns: int
 ) -> int:
     """Return the longest outage that results if clients kept trying throughout an interval.
 
@@ -22,30 +46,26 @@ def longest_possible_outage_ns(
         retry_ns: The longest pause between two attempts that belong to one outage.
     """
     since, until = blind
-    for began, ended in observed.windows:
-        if began <= blind[1] + retry_ns and ended >= blind[0] - retry_ns:
-            since, until = min(since, began), max(until, ended)
-    successes = sorted(e.ended for e in attempts if e.ok and since < e.ended <= until + retry_ns)
+    for each in observed:
+        ended = each.since + min(each.observed, each.possible or each.observed)
+        if each.since <= blind[1] + retry_ns and ended >= blind[0] - retry_ns:
+            since, until = min(since, each.since), max(until, ended)
+    successes = [ended for _, ended in attempts.succeeded_between(since + 1, until + retry_ns)]
     return max(b - a for a, b in pairwise([since, *successes, until]) if a < until)
-
-
-def shard_of_node(recorded: Recorded, node: str) -> str | None:
-    found = recorded.record.found if recorded.record is not None else None
-    shards = found.shards if found is not None else ()
-    return next((shard.name for shard in shards if node in shard.nodes), None)
 
 
 def blind_spots_of_earlier_releases(recorded: Recorded) -> Iterator[BlindSpot]:
     """Yield the unobserved refusals of a stored run that recorded only when they began."""
+    shards = Shards.of(recorded)
     for event in recorded.events.of(ClientActivity):
         for node, since in event.what.unobserved.items():
             ends = [
                 start
                 for other, spans in event.what.writes.items()
-                if shard_of_node(recorded, other) == shard_of_node(recorded, node)
+                if shards.of_node(other) == shards.of_node(node)
                 for start, _ in spans
             ]
-            healed = [e.time for began, e in recorded.events.faults() if e and began.time <= since]
+            healed = [each.healing or 0 for each in Faults.of(recorded) if each.began <= since]
             ends.append(max(healed, default=0))
             until = min((end for end in ends if end > since), default=None)
             yield unobserved_attempts(node, since, until)

@@ -10,12 +10,12 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from pathlib import Path
 
+from harness.account.attempts import Attempt
 from harness.checkers.verdict import Checker
 from harness.errors import UsageError
 from harness.generators import Generator
 from harness.history import recorded_commands
 from harness.history.application_events import Replayed
-from harness.history.attempts import Attempt
 from harness.history.operations import Op
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
@@ -139,7 +139,7 @@ class Application(UsesCommands):
             **self.claims_of_database(),
             "error-replies": self._error_replies,
             "replica-values": ReplicaValuesChecker(self._model),
-            "interrupted": InterruptionChecker(),
+            "interrupted": InterruptionChecker(self.write_attempts),
             "sent-again": RetriedWritesChecker(),
             "stalled": StalledConsumer(),
             "resubscribed": Resubscribed(),
@@ -148,7 +148,7 @@ class Application(UsesCommands):
             **self.claims_of_connections(),
             "session-state": SessionState(),
             "connection-leak": ConnectionLeak(),
-            "time-to-recover": TimeToRecover(),
+            "time-to-recover": TimeToRecover(self.write_attempts),
         }
 
     def claims_of_connections(self) -> dict[str, Checker]:

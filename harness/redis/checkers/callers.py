@@ -6,17 +6,21 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.account.attempts import Attempt, Attempts
+from harness.account.outages import MIN_OUTAGE_NS, OutageFinder
+from harness.account.write_outages import WriteOutages
 from harness.checkers.deadlines import Deadline, max_recovery_of
 from harness.checkers.findings import seconds
+from harness.checkers.health.outage_figures import describe_longest, longest_bounds
 from harness.checkers.health.stalls import Stalls
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.application_events import DriverCall, DriverCalled
-from harness.history.attempts import Attempt
+from harness.history.columns import OPEN
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.redis.checkers.driver import calls_of
 
-SLOW_CALL_NS: Final = 500_000_000  # a call that takes this long counts as an interruption
+SLOW_CALL_NS: Final = MIN_OUTAGE_NS  # a call that takes this long counts as an interruption
 # A caller is stuck if it still fails this long after the database recovered. A few failures prove
 # nothing, because a pool may discard its broken connections one call at a time.
 STUCK_NS: Final = 10 * 10**9
@@ -81,17 +85,18 @@ def outages(calls: Sequence[DriverCall]) -> Iterator[Outage]:
     Calls before the first successful reply are ignored, because the driver was still starting.
     """
     started = _started_at(calls)
-    since: dict[int, int] = {}
+    attempts: dict[int, list[Attempt]] = {}
     for call in calls:
-        if call.called < started and call.returned is not None:
-            continue
-        answered = _succeeded(call)
-        if not answered or (call.returned or 0) - call.called >= SLOW_CALL_NS:
-            since.setdefault(call.caller, call.called)
-        if answered and call.caller in since:
-            yield Outage(call.caller, since.pop(call.caller), call.returned)
-    for caller, began in since.items():
-        yield Outage(caller, began, None)
+        if call.called >= started or call.returned is None:
+            ended = OPEN if call.returned is None else call.returned
+            attempt = Attempt(call.called, ended, _succeeded(call))
+            attempts.setdefault(call.caller, []).append(attempt)
+    found = [
+        Outage(caller, each.since, each.recovered)
+        for caller, own in attempts.items()
+        for each in OutageFinder(clients="steady", end=OPEN).find(Attempts.of(own))
+    ]
+    yield from sorted(found, key=lambda each: each.until or OPEN)
 
 
 class CallerOutages:
@@ -103,7 +108,7 @@ class CallerOutages:
     def check(self, recorded: Recorded, /) -> Verdict:
         calls, summary = calls_of(recorded), _summary_of(recorded)
         found = list(outages(calls))
-        verdict = self._measure(calls, found)
+        verdict = self._measure(calls, found, WriteOutages.of(recorded, driver_attempts))
         if summary.until is None:  # earlier releases did not record when the database recovered
             return verdict
         verdict.of_application = True
@@ -124,20 +129,22 @@ class CallerOutages:
             excused.headline = None  # it would blame the callers without naming the overload
         return excused
 
-    def _measure(self, calls: Sequence[DriverCall], found: Sequence[Outage]) -> Verdict:
+    def _measure(
+        self, calls: Sequence[DriverCall], found: Sequence[Outage], writes: WriteOutages
+    ) -> Verdict:
         recovered = [(each.until - each.since, each) for each in found if each.until is not None]
         never_recovered = sorted(each.caller for each in found if each.until is None)
         errors = Counter(call.error for call in calls if call.error is not None)
         callers = len({call.caller for call in calls})
         longest_ns, longest = max(recovered, default=(0, None))
-        parts = []
+        parts = [of_writes] if (of_writes := describe_longest(writes)) else []
         if longest is not None:
+            length = "" if of_writes else f"{seconds(longest_ns)}, "
             parts.append(
                 f"{len({each.caller for _, each in recovered})} of "
                 f"{format_count(callers, 'caller')} "
-                f"had calls that failed or took {SLOW_CALL_NS / 1e9:g} s or longer; the longest "
-                f"interruption lasted {seconds(longest_ns)} (caller {longest.caller}, starting at "
-                f"{seconds(longest.since)})"
+                f"had calls that failed or took {SLOW_CALL_NS / 1e9:g} s or longer (longest: "
+                f"{length}caller {longest.caller}, starting at {seconds(longest.since)})"
             )
         if never_recovered:
             parts.append(_never_again(len(never_recovered)))
@@ -156,6 +163,7 @@ class CallerOutages:
             "longest_s": longest_ns / 1e9,
             "never": never_recovered,
             "errors": dict(errors.most_common(5)),
+            **longest_bounds(writes),
         }
         return Verdict(valid=bool(calls) or UNKNOWN, judged=False, why=why, evidence=evidence)
 

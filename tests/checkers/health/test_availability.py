@@ -6,7 +6,8 @@ import random
 
 import pytest
 
-from harness.checkers.health.availability import Availability, low_availability_warning
+from harness.checkers.health.availability import Availability
+from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.verdict import UNKNOWN, Valid
 from harness.history.events import Ended, FaultBegan, SlotsSeen, operations
 from harness.history.operations import History

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
-from harness.checkers.health.outages import OUTAGE_ENDING_IDLE_NS, fault_free_periods
-from harness.history.attempts import Attempt
+from harness.account.attempts import PROMPT_NS, Attempt
+from harness.account.outages import MIN_OUTAGE_NS
+from harness.account.service import ServiceState
 from harness.history.client_activity import ClientActivity
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
@@ -20,18 +22,39 @@ _WAITING_FOR_DATA: Final = {name for name in COMMANDS.named("blocking") if COMMA
 _ROUTINE_ERRORS: Final = ("MOVED", "ASK", "NOSCRIPT")
 # A period of failures becomes attempts of this length, so that a success inside it ends only the
 # outage before that success.
-_STEP_NS: Final = OUTAGE_ENDING_IDLE_NS // 4
+_STEP_NS: Final = PROMPT_NS // 4
 
 
 def application_attempts(
-    recorded: Recorded, keys_of: Callable[[Op], Sequence[str]]
+    recorded: Recorded, keys_of: Callable[[Op], Sequence[str]] = lambda op: ()
 ) -> list[Attempt]:
-    """Return the application's writes, and the failed attempts that reached no server.
+    """Return the application's writes, and the failed attempts that reached no server."""
+    writes = list(sent_writes(recorded, keys_of))
+    last_success = max((each.began for _, each in writes if each.ok), default=0)
+    state, has_summary = ServiceState.of(recorded), bool(recorded.events.of(ClientActivity))
+
+    def is_abandoned(pair: Pair, write: Attempt) -> bool:
+        # A program may exit without awaiting or repeating a write. The summary has real failures.
+        return (
+            has_summary
+            and not write.ok
+            and not _shows_state_of_connection(pair)
+            and write.began >= last_success
+            and write.ended - write.began < MIN_OUTAGE_NS
+            and state.working_throughout(write.began, write.ended) is not None
+        )
+
+    return [*_failure_periods(recorded), *(w for pair, w in writes if not is_abandoned(pair, w))]
+
+
+def sent_writes(
+    recorded: Recorded, keys_of: Callable[[Op], Sequence[str]] = lambda op: ()
+) -> Iterator[tuple[Pair, Attempt]]:
+    """Yield each write to a primary with its attempt.
 
     The time for which a command may block is not part of an attempt. This also applies to the
     commands that are pipelined behind it.
     """
-    attempts = list(_failure_periods(recorded))
     blocked_until: dict[int, int] = {}  # by connection
     for pair in recorded.pairs:
         connection = connection_of(pair)
@@ -45,8 +68,7 @@ def application_attempts(
         if pair.type in ("ok", "fail") or due < ended or due == pair.invoke.time:
             key = next(iter(keys_of(pair.invoke)), None)
             counted = connection if _shows_state_of_connection(pair) else None
-            attempts.append(Attempt(min(due, ended), ended, ok, key, connection=counted))
-    return attempts
+            yield pair, Attempt(min(due, ended), ended, ok, key, connection=counted)
 
 
 def _shows_state_of_connection(pair: Pair) -> bool:
@@ -76,17 +98,22 @@ def _failure_periods(recorded: Recorded) -> Iterator[Attempt]:
 
     A period may span two faults with a pause between them. That pause is idle time.
     """
-    periods = list(fault_free_periods(recorded))
     for event in recorded.events.of(ClientActivity):
         for outage in event.what.outages:
+            attempt = partial(Attempt, shard=outage.shard, may_be_read=True, backoff=outage.idle)
+            last = outage.until if outage.last_attempt is None else outage.last_attempt
+            # The summary has the length of the longest pause, but not its position.
             pauses = [
                 (start, end)
-                for start, end in periods
-                if outage.since < start
-                and end <= outage.until
-                and outage.idle > max(OUTAGE_ENDING_IDLE_NS, (end - start) / 2)
+                for start, end in ServiceState.of(recorded, outage.shard).working
+                if outage.since < start < last
+                and outage.idle >= min(end, last) - start
+                and (end <= last or last - start > PROMPT_NS)
             ]
-            for began in range(outage.since, outage.until + 1, _STEP_NS):
-                ended = min(began + _STEP_NS, outage.until)
+            for began in range(outage.since, last, _STEP_NS):
+                ended = min(began + _STEP_NS, last)
                 if not any(start < ended and began < end for start, end in pauses):
-                    yield Attempt(began, ended, False, shard=outage.shard)
+                    yield attempt(began, ended, False)
+            yield attempt(last, outage.until, False)
+            if outage.recovered is not None:
+                yield attempt(outage.recovered, outage.recovered, True)

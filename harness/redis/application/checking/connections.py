@@ -9,12 +9,16 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from typing import Any, Final
 
 import msgspec
 
+from harness.account.attempts import Attempt, Attempts
+from harness.account.outages import MIN_OUTAGE_NS, OutageFinder
+from harness.account.write_outages import AttemptsOf, WriteOutages
 from harness.checkers.findings import Findings
+from harness.checkers.health.outage_figures import describe_longest, longest_bounds
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history.columns import freeze
 from harness.history.operations import Pair
@@ -22,6 +26,7 @@ from harness.history.recorded import Recorded
 from harness.history.recorded_commands import command_of, database_of, group_of
 from harness.history.script_events import strip_call_numbers
 from harness.history.sentences import format_count
+from harness.redis.application.checking.attempts import application_attempts, sent_writes
 from harness.redis.application.checking.formatting import (
     connection_label,
     connection_of,
@@ -32,7 +37,7 @@ from harness.redis.command_table import BLOCKING_POPS, FLUSHES
 from harness.violations import TYPES
 
 # A write that takes at least this long counts as an interruption.
-SLOW_WRITE_NS: Final = 500_000_000
+SLOW_WRITE_NS: Final = MIN_OUTAGE_NS
 WRITE_RESENT: Final = TYPES["write-perhaps-resent"]
 # Writes that are harmless to repeat, and blocking pops, which consumers send in a loop anyway.
 _IDEMPOTENT_COMMANDS: Final = frozenset(
@@ -60,40 +65,18 @@ class Interruption(msgspec.Struct, kw_only=True):
     waited_s: float
 
 
-def interruptions(writes: Sequence[Pair]) -> list[Interruption]:
-    """Return the interruptions of one connection, given its writes in order of invocation."""
-    found = []
-    began: Pair | None = None
-    last = 0
-    for p in writes:
-        done = p.done.time if p.done is not None else p.invoke.time
-        last = max(last, done)
-        if began is None and (p.type != "ok" or done - p.invoke.time >= SLOW_WRITE_NS):
-            began = p
-        if began is not None and p.type == "ok":
-            found.append(_make_interruption(began, done, done))
-            began = None
-    if began is not None:
-        found.append(_make_interruption(began, last, None))
-    return found
-
-
-def _make_interruption(
-    first_write: Pair, last_completion_ns: int, recovered_ns: int | None
-) -> Interruption:
-    begin = first_write.invoke.time
-    return Interruption(
-        connection=connection_of(first_write),
-        from_s=begin / 1e9,
-        until_s=None if recovered_ns is None else recovered_ns / 1e9,
-        waited_s=(last_completion_ns - begin) / 1e9,
-    )
-
-
-def _success_times(writes: Mapping[int, Sequence[Pair]]) -> Iterator[float]:
-    """Yield the invocation time of each successful write, in seconds."""
-    for pairs in writes.values():
-        yield from (p.invoke.time / 1e9 for p in pairs if p.type == "ok")
+def interruptions(connection: int, writes: Sequence[Attempt]) -> list[Interruption]:
+    """Return the interruptions of one connection."""
+    finder = OutageFinder(clients="steady", end=max(each.ended for each in writes))
+    return [
+        Interruption(
+            connection=connection,
+            from_s=each.since / 1e9,
+            until_s=None if each.recovered is None else each.recovered / 1e9,
+            waited_s=each.observed / 1e9,
+        )
+        for each in finder.find(Attempts.of(writes))
+    ]
 
 
 def _is_hung(unrecovered: Interruption, success_times: Sequence[float]) -> bool:
@@ -111,26 +94,26 @@ class InterruptionChecker:
     A client library should replace a connection that hangs, instead of waiting on it.
     """
 
+    def __init__(self, attempts: AttemptsOf = application_attempts) -> None:
+        self._attempts = attempts
+
     def check(self, recorded: Recorded, /) -> Verdict:
-        writes: dict[int, list[Pair]] = {}
-        for p in recorded.pairs:
-            if p.invoke.f != "read":
-                writes.setdefault(connection_of(p), []).append(p)
-        found = [each for pairs in writes.values() for each in interruptions(pairs)]
+        writes: dict[int, list[Attempt]] = {}
+        for pair, attempt in sent_writes(recorded):
+            writes.setdefault(connection_of(pair), []).append(attempt)
+        found = [each for number, own in writes.items() for each in interruptions(number, own)]
         found.sort(key=lambda each: -each.waited_s)
         recovered = [each for each in found if each.until_s is not None]
         unrecovered = [each for each in found if each.until_s is None]
-        parts = []
+        outages = WriteOutages.of(recorded, self._attempts)
+        parts = [longest] if (longest := describe_longest(outages)) else []
         if recovered:
-            longest = recovered[0]
             parts.append(
                 f"{len({each.connection for each in recovered})} of {len(writes)} connections had "
-                "writes that failed, got no reply or took 0.5 s or longer; the longest "
-                "interruption lasted "
-                f"{longest.waited_s:.3f} s (connection {longest.connection}, starting at "
-                f"{longest.from_s:.3f} s)"
+                "writes that failed, got no reply or took 0.5 s or longer (longest on connection "
+                f"{recovered[0].connection}, starting at {recovered[0].from_s:.3f} s)"
             )
-        success_times = sorted(_success_times(writes))
+        success_times = sorted(w.began / 1e9 for own in writes.values() for w in own if w.ok)
         hung = [each for each in unrecovered if _is_hung(each, success_times)]
         if hung:
             parts.append(
@@ -153,7 +136,7 @@ class InterruptionChecker:
             "; ".join(parts)
             or f"every write on {format_count(len(writes), 'connection')} succeeded within 0.5 s"
         )
-        evidence = {"interruptions": msgspec.to_builtins(found[:100])}
+        evidence = {"interruptions": msgspec.to_builtins(found[:100]), **longest_bounds(outages)}
         return Verdict(valid=bool(writes) or UNKNOWN, judged=False, why=why, evidence=evidence)
 
 

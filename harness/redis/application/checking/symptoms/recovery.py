@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from harness.account.faults import Faults
 from harness.account.primaries import Primaries
+from harness.account.service import POLL_DELAY_NS, disrupted_until, is_momentary, without_primary
 from harness.checkers.deadlines import max_recovery_of
 from harness.history import client_activity
 from harness.history.application_events import ApplicationEnded
@@ -27,12 +28,6 @@ CATCH_UP_NS: Final = 2 * MAX_GRACE_NS
 SURVIVED_NS: Final = SECOND_NS // 2
 # How long after the end of a fault a connection may still break because of that fault.
 AFTERMATH_NS: Final = SECOND_NS
-# The harness polls the primaries and roles, so it may see a change this much later than a client.
-POLL_DELAY_NS: Final = SECOND_NS // 2
-# Faults after whose injection new connections work at once, even if they are healed much later.
-_MOMENTARY: Final = frozenset(
-    {"endpoint-move", "failover", "half-open", "reset", "restart", "server-failover", "takeover"}
-)
 # What a client does this shortly before the application ends may be part of its shutdown.
 SHUTDOWN_NS: Final = 2 * SECOND_NS
 Interval = tuple[float, float]
@@ -69,7 +64,7 @@ class Recovery:
         self.promotions = self.primaries.failovers
         self.faults = list(self._faults(recorded))
         down: list[Interval] = [(fault.since, fault.down_until) for fault in self.faults]
-        down += self._without_primary(activity)
+        down += without_primary(self.primaries, activity.unavailable)
         self.dns_ttl_s = ttl_s = recorded.record.spec.dns_ttl_s if recorded.record else None
         self.cached = [(p.time, p.time + ttl_s * SECOND_NS) for p in self.promotions if ttl_s]
         down += self.cached
@@ -78,36 +73,9 @@ class Recovery:
 
     def _faults(self, recorded: Recorded) -> Iterator[Fault]:
         for fault in Faults.of(recorded):
-            name, injected = fault.fault, fault.injected
-            healed = math.inf if fault.healed is None else fault.healed
-            if name in _MOMENTARY or fault.error is not None:
-                yield Fault(name, fault.began, injected, injected, fault.kind)
-                continue
-            endings = self.promotions if _is_ended_by_promotion(name) else []
-            if hanging := fault.details.get("hanging"):  # the processes that clients cannot reach
-                endings = [p for p in self.promotions if p.old in hanging and p.new not in hanging]
-            times = [each.time for each in endings if fault.began <= each.time < healed]
-            if endings and self._was_replaced(fault.details.get("node"), fault.began):
-                times.append(injected)
-            down_until = max(injected, *times) if times else healed
-            yield Fault(name, fault.began, down_until, healed, fault.kind)
-
-    def _was_replaced(self, node: str | None, time: int) -> bool:
-        """Return whether a node is a former primary, without which clients must be able to work."""
-        changes = [p for p in self.promotions if p.time < time and node in (p.old, p.new)]
-        return bool(changes) and changes[-1].old == node
-
-    def _without_primary(self, activity: ClientActivity) -> Iterator[Interval]:
-        """Yield the intervals in which a shard's primary was missing, silent or refusing work."""
-        reported = self.primaries.reported
-        for _, node, since, until in self.primaries.routes:
-            if node is None:
-                yield since, until
-                continue
-            spans = [*reported(node, None), *reported(node, "replica")]
-            for start, end in (*spans, *activity.unavailable.get(node, ())):
-                if start < until and end >= since:
-                    yield max(start, since), min(end, until)
+            healed = fault.injected if is_momentary(fault) else fault.possibly_until
+            down_until = disrupted_until(fault, self.primaries)
+            yield Fault(fault.fault, fault.began, down_until, healed, fault.kind)
 
     def was_primary(self, node: str, time: int) -> bool:
         """Return whether clients were routed to a node at `time`, or shortly before."""
@@ -173,12 +141,6 @@ class Recovery:
         """
         has_slept = until - interrupted >= max(MAX_GRACE_NS, 1.5 * comeback)
         return has_slept and self.working_ns(interrupted, until) >= self.grace_ns(interrupted)
-
-
-def _is_ended_by_promotion(fault: str) -> bool:
-    """Return whether a fault only disables nodes, so that a new primary can serve all clients."""
-    is_partition = fault.startswith("partition") and fault != "partition-client"
-    return is_partition or has_tag(fault, "down") or has_tag(fault, "paused")
 
 
 def _overlap_ns(intervals: Sequence[Interval], since: float, until: float) -> int:

@@ -2,21 +2,25 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
+from harness.account.outages import RESOLUTION_NS, Outage
+from harness.account.write_outages import AttemptsOf, WriteOutages
+from harness.checkers.health.outage_figures import bounds_s, describe_longest, longest_bounds
+from harness.checkers.verdict import Verdict
 from harness.history.client_activity import (
     CONNECTING,
     NO_REPLY,
     REFUSED,
-    CallerOutage,
     ClientActivity,
 )
-from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom
-from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SECOND_NS, Recovery
+from harness.history.recorded import Recorded
+from harness.redis.application.checking.attempts import application_attempts
+from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, activity_of
+from harness.redis.application.checking.symptoms.recovery import Recovery
 
-MIN_OUTAGE_NS: Final = SECOND_NS // 10  # such as a redirection that the client followed at once
 MAX_STORED_OUTAGES: Final = 20
 _CAUSES: Final = {
     REFUSED: "refused connections",
@@ -30,7 +34,8 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         lasted_s: The time from the first failure to the next success. If the callers were idle or
-            gone before that, the time to the last failure.
+            gone before that, the time to the last sign of the outage.
+        at_least_s, at_most_s: The bounds that `availability` reports.
         after_database_s: The part of that time during which the database was working.
         recovered: Whether a command succeeded afterwards.
     """
@@ -38,6 +43,8 @@ class Measured(msgspec.Struct, frozen=True, kw_only=True):
     shard: str
     since_s: float
     lasted_s: float
+    at_least_s: float
+    at_most_s: float | None
     after_database_s: float
     recovered: bool
     cause: str
@@ -48,57 +55,65 @@ class TimeToRecover(ClientCheck):
 
     section = "time-to-recover"
 
+    def __init__(self, attempts: AttemptsOf = application_attempts) -> None:
+        self._attempts = attempts
+
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> list[Symptom]:
         return []
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
-        outages = _outages(activity, recovery)
-        if not outages:
-            return "the traffic shows no outage after a fault"
-        worst = outages[0]
-        outcome = "recovered after" if worst.recovered else "had not recovered after"
-        why = (
-            f"callers {outcome} {worst.lasted_s:.1f} s, of which {worst.after_database_s:.1f} s "
-            f"came after the database was back ({_CAUSES.get(worst.cause, worst.cause)} from "
-            f"{worst.since_s:.1f} s)"
-        )
-        if recovery.cached:
-            why += "; the time that --dns-ttl allows counts as the database's downtime"
-        if outages[1:]:
-            why += f"; the longest of {len(outages):,} outages"
-        return why
+        return "the traffic shows no outage after a fault"
 
-    def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
-        outages = _outages(activity, recovery)
-        return {
+    def check(self, recorded: Recorded, /) -> Verdict:
+        verdict, activity = super().check(recorded), activity_of(recorded)
+        if activity is None or verdict.valid is not True:
+            return verdict
+        writes, recovery = WriteOutages.of(recorded, self._attempts), Recovery(recorded, activity)
+        outages = [
+            _measure(shard, each, activity, recovery)
+            for shard, found in writes.by_shard.items()
+            for each in found
+            # A shorter outage is, for example, a redirection that the client followed at once.
+            if each.observed >= RESOLUTION_NS and recovery.fault_between(0, each.until)
+        ]
+        outages.sort(key=lambda each: -each.lasted_s)
+        verdict.evidence |= {
             "longest_s": outages[0].lasted_s if outages else 0.0,
             "after_database_s": outages[0].after_database_s if outages else 0.0,
             "outages": msgspec.to_builtins(outages[:MAX_STORED_OUTAGES]),
+            **longest_bounds(writes),
         }
+        if not outages:
+            return verdict
+        worst = outages[0]
+        outcome = "recovered" if worst.recovered else "had not recovered"
+        verdict.why = (
+            f"{describe_longest(writes)}; callers {outcome}, and waited "
+            f"{worst.after_database_s:.1f} s after the database was back "
+            f"({_CAUSES.get(worst.cause, worst.cause)} from {worst.since_s:.1f} s)"
+        )
+        if recovery.cached:
+            verdict.why += "; the time that --dns-ttl allows counts as the database's downtime"
+        if outages[1:]:
+            verdict.why += f"; {len(outages):,} outages in total"
+        return verdict
 
 
-def _outages(activity: ClientActivity, recovery: Recovery) -> list[Measured]:
-    """Return the outages that followed a fault, longest first."""
-    measured = [
-        _measure(outage, recovery)
-        for outage in activity.outages
-        if recovery.fault_between(0, outage.until)
+def _measure(shard: str, outage: Outage, activity: ClientActivity, recovery: Recovery) -> Measured:
+    summarized = [
+        each
+        for each in activity.outages
+        if shard in ("", each.shard) and each.since <= outage.until and outage.since <= each.until
     ]
-    long_enough = (each for each in measured if each.lasted_s >= MIN_OUTAGE_NS / 1e9)
-    return sorted(long_enough, key=lambda each: -each.lasted_s)
-
-
-def _measure(outage: CallerOutage, recovery: Recovery) -> Measured:
-    until = outage.until
-    # A caller that backs off may pause twice as long as it has failed. A longer pause is idle.
-    backoff = min(MAX_GRACE_NS, max(SECOND_NS, 2 * (until - outage.since)))
-    if outage.recovered is not None and outage.recovered - until <= backoff:
-        until = outage.recovered
+    longest = max(summarized, key=lambda each: each.until - each.since, default=None)
+    at_least_s, at_most_s = bounds_s([outage])
     return Measured(
-        shard=outage.shard,
+        shard=longest.shard if longest else shard,
         since_s=outage.since / 1e9,
-        lasted_s=(until - outage.since) / 1e9,
-        after_database_s=recovery.working_ns(outage.since, until) / 1e9,
+        lasted_s=outage.observed / 1e9,
+        at_least_s=at_least_s,
+        at_most_s=at_most_s,
+        after_database_s=recovery.working_ns(*outage.window) / 1e9,
         recovered=outage.recovered is not None,
-        cause=outage.cause,
+        cause=longest.cause if longest else "failed writes",
     )

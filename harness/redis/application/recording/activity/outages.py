@@ -16,7 +16,7 @@ from harness.redis.application.recording.activity.spans import Clock, Spans
 RESOLUTION_NS: Final = 50_000_000
 MAX_SPANS: Final = 10_000  # of successes, and of each kind of failure, in one shard
 MAX_OUTAGES: Final = 500  # the longest are stored
-# Callers that make no attempt for longer than this are idle, and not waiting to retry.
+# A longer pause ends a stored interval. The checks decide whether it ended the outage.
 MAX_RETRY_PAUSE_NS: Final = 5_000_000_000
 
 
@@ -128,4 +128,5 @@ def _outage(shard: str, failures: Sequence[_Failure], clock: Clock) -> CallerOut
         recovered=None if recovered == math.inf else clock(int(recovered)),
         idle=idle,
         cause=weights.most_common(1)[0][0],
+        last_attempt=clock(max(f.since if f.cause == NO_REPLY else f.until for f in failures)),
     )

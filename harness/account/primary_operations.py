@@ -1,0 +1,92 @@
+"""The operations that built-in clients sent to the primary, and the outages that they show."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Sequence
+from dataclasses import replace
+
+from harness.account.attempts import Attempt, Attempts
+from harness.account.intervals import Window, uncovered_share
+from harness.account.outages import OutageFinder
+from harness.account.service import ServiceState
+from harness.account.shards import Shards
+from harness.account.write_outages import WriteOutages, program_finder
+from harness.history.events import Settled
+from harness.history.operations import Op, Pair
+from harness.history.recorded import Recorded
+from harness.history.table import OperationTable, aspect_of
+
+
+class PrimaryOperations:
+    """The operations meant for the primary.
+
+    Attributes:
+        with_final: All such operations. The other tables exclude the final operations.
+        writes: Excludes comparisons that found another value, which neither wrote nor were refused.
+    """
+
+    def __init__(
+        self,
+        recorded: Recorded,
+        reads: Collection[str],
+        keys_of: Callable[[Op], Sequence[str]],
+        primary_part: Callable[[Pair], Pair | None] | None,
+    ) -> None:
+        self._recorded, self._keys_of = recorded, keys_of
+        table = recorded.table.where(lambda p: p.invoke.node is None)
+        if primary_part is not None:
+            parts = (primary_part(p) if recorded.on_primary(p) else p for p in table)
+            table = OperationTable.of([part for part in parts if part is not None])
+        self.with_final, final = table, recorded.final_index
+        self.all = table if final is None else table.between("call", high=final)
+        by_is_read = self.all.groups(lambda p: p.invoke.f in reads)
+        self.reads = by_is_read.get(True, table[:0])
+        self.writes = by_is_read.get(False, table[:0]).where(
+            lambda p: p.done is None or p.done.error != "differed"
+        )
+        settled = (e.ended for e in recorded.events.of(Settled) if e.error is None)
+        self._finder = OutageFinder(
+            clients="steady",
+            begin=recorded.began_at,
+            end=min(self.all.latest("ended", recorded.began_at), program_finder(recorded).end),
+            state=ServiceState.of(recorded),
+            settled=next(settled, None),
+        )
+
+    def attempts(self, table: OperationTable) -> Attempts:
+        return Attempts.of_table(table, self._recorded)
+
+    def by_shard(self, table: OperationTable) -> dict[str, Attempts]:
+        """Group operations by shard, if there are shards. An unknown shard has the name ""."""
+        shards, keys_of = Shards.of(self._recorded), self._keys_of
+        if not shards.ranges:
+            return {}
+        groups = table.groups(
+            lambda p: next(map(shards.of_key, keys_of(p.invoke)), ""), aspect_of(keys_of)
+        )
+        return {shard: self.attempts(groups[shard]) for shard in sorted(groups)}
+
+    def write_outages(self, slow_ns: int, *, steady: bool) -> WriteOutages:
+        finder = self._finder if steady else program_finder(self._recorded)
+        everything, by_shard = self.attempts(self.writes), self.by_shard(self.writes)
+        return WriteOutages(self._recorded, replace(finder, slow_ns=slow_ns), everything, by_shard)
+
+    def retained_writes(self, lost: Sequence[Pair]) -> Attempts:
+        """Return the attempts to write, with the `lost` writes counted as failures."""
+        doomed, on_primary = {pair.invoke.index for pair in lost}, self._recorded.on_primary
+        by_success = self.writes.groups(lambda p: p.type == "ok" and on_primary(p))
+        return Attempts.of(
+            Attempt(began, ended, ok and call not in doomed)
+            for ok, rows in by_success.items()
+            for call, began, ended in zip(
+                rows.column("call"), rows.column("began"), rows.column("ended"), strict=True
+            )
+        )
+
+    def windows(self, attempts: Attempts) -> list[Window]:
+        """Return the outages that reduce the share of available time."""
+        return self._finder.windows(attempts)
+
+    def share_outside(self, windows: Sequence[Window]) -> float:
+        """Return the share of the planned duration that no window covers."""
+        return uncovered_share(windows, self._recorded.began_at, self._recorded.planned_end)

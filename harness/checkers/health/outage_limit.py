@@ -1,0 +1,86 @@
+"""Decides whether the write outages of a run are within --max-unavailable."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from harness.account.attempts import PROMPT_NS
+from harness.account.outages import MIN_OUTAGE_NS
+from harness.account.shards import Shards
+from harness.account.write_outages import WriteOutages
+from harness.checkers.health.outage_figures import describe_longest, longest_observed_s
+from harness.checkers.health.stalls import Stalls
+from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.reasons import Reason
+from harness.history.recorded import Recorded
+
+NO_OUTAGE = "no write outage was observed"
+
+
+def check_limit(
+    writes: WriteOutages, limit_s: float, recorded: Recorded, *, steady: bool
+) -> Verdict:
+    """Return invalid if an outage provably exceeded the limit, and valid if none can have."""
+    limit_ns = round(limit_s * 1e9)
+    allowed = f"the {limit_s:g} s that --max-unavailable allows"
+    why, evidence = describe_longest(writes, limit_ns) or NO_OUTAGE, _observed_lengths(writes)
+    outages = [each for _, each in writes.of_database()]
+    of_clients = [each for _, each in writes.of_clients()]
+
+    def unknown(clause: str, reason: Reason = Reason.INSUFFICIENT_EVIDENCE) -> Verdict:
+        return Verdict(valid=UNKNOWN, why=f"{why}; {clause}", evidence=evidence, reasons=(reason,))
+
+    if too_long := [each for each in (*outages, *of_clients) if each.proven > limit_ns]:
+        longest = max(too_long, key=lambda each: each.observed)
+        if longest in writes.overall:
+            evidence["longest_outage_at_s"] = round(longest.since / 1e9, 3)
+        evidence["longest_outage"] = why
+        failed = Verdict(valid=False, why=f"{why}, more than {allowed}", evidence=evidence)
+        stalls = Stalls(recorded)
+        excused = (stalls.excuse(failed, *e.window, e.proven - limit_ns) for e in too_long)
+        # One outage that the stalls cannot explain is proof.
+        return min(excused, key=lambda each: each.valid is not False)
+    if not writes.attempts:
+        return unknown("no write was attempted, so --max-unavailable was not tested")
+    # Other clients' successes bound a client's outage, unless that client was failing to the end.
+    outages += [
+        each
+        for each in of_clients
+        if each.possible is None
+        and each.proven >= MIN_OUTAGE_NS
+        and writes.until - each.until <= PROMPT_NS
+    ]
+    if still_open := [each.since for each in outages if each.possible is None]:
+        advice = "increase --max-recovery" if steady else "keep writing until a write succeeds"
+        return unknown(
+            f"the outage from {min(still_open) / 1e9:.3f} s had not ended when the clients "
+            f"stopped, so it may exceed {allowed}: {advice}",
+            Reason.NOT_RECOVERED,
+        )
+    possible_ns = max((each.possible or 0 for each in outages), default=0)
+    if possible_ns > limit_ns:
+        advice = "increase --rate or decrease --timeout" if steady else "write or retry more often"
+        return unknown(f"nothing shows whether it exceeded {allowed}: {advice}")
+    if "" in writes.attempts and Shards.of(recorded).is_truncated:
+        return unknown(  # a healthy shard may hide a failed one
+            "the verdict on --max-unavailable is unknown, because the cluster's slots are "
+            "split into too many ranges to measure the outages of each shard separately"
+        )
+    if any((each.at_most or 0) > limit_ns for each in outages):
+        why += (
+            f", and at most {possible_ns / 1e9:.3f} s without the time in which the database "
+            "worked or the clients were idle"
+        )
+    return Verdict(valid=True, why=why, evidence=evidence)
+
+
+def _observed_lengths(writes: WriteOutages) -> dict[str, Any]:
+    """Return the longest time from a first failed attempt to the next success, in each scope."""
+    evidence: dict[str, Any] = {"longest_outage_s": longest_observed_s(writes.overall)}
+    if named := {name: longest_observed_s(each) for name, each in writes.by_shard.items() if name}:
+        evidence["longest_outage_s_by_shard"] = named
+    if clients := {name: longest_observed_s(each) for name, each in writes.by_client.items()}:
+        client = max(clients, key=clients.__getitem__)
+        evidence["longest_client_outage_s"] = clients[client]
+        evidence["client_with_longest_outage"] = client
+    return evidence
