@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING
 
+from harness.account.intervals import Window, complement, merged
 from harness.history.fault_timeline import FaultSpan, planned_faults
 from harness.history.faults import Tag, has_tag
 
@@ -93,16 +94,15 @@ class Faults:
         for each in self:
             yield each, self._ended_at if each.ended is None else min(each.ended, self._ended_at)
 
-    def possible_periods(self) -> list[tuple[int, int]]:
+    def possible_periods(self) -> list[Window]:
         """Return the disjoint periods in which any of the faults may have been active."""
-        return _union((f.began, int(min(f.possibly_until, self._ended_at))) for f in self)
+        return merged((f.began, int(min(f.possibly_until, self._ended_at))) for f in self)
 
-    def fault_free_periods(self) -> list[tuple[int, int]]:
+    def fault_free_periods(self) -> list[Window]:
         """Return the periods of the run in which certainly none of the faults was active."""
-        edges = [0, *(time for both in self.possible_periods() for time in both), self._ended_at]
-        return [(a, b) for a, b in zip(edges[::2], edges[1::2], strict=True) if a < b]
+        return complement(self.possible_periods(), 0, self._ended_at)
 
-    def certainly_stopped(self, node: str | None, *tags: Tag) -> list[tuple[int, int]]:
+    def certainly_stopped(self, node: str | None, *tags: Tag) -> list[Window]:
         """Return the disjoint periods in which a process was provably down or paused.
 
         Pass the tag `down` or `paused` to select only that state.
@@ -116,7 +116,7 @@ class Faults:
                 until = min(each.healing for each in others if each.healing is not None)
                 if since < until:
                     periods.append((since, until))
-        return _union(periods)
+        return merged(periods)
 
 
 def _planned(recorded: Recorded) -> Faults:
@@ -125,13 +125,3 @@ def _planned(recorded: Recorded) -> Faults:
 
 def _attempted(recorded: Recorded) -> Faults:
     return recorded.derived(_planned).where(lambda each: each.skipped is None)
-
-
-def _union(periods: Iterable[tuple[int, int]]) -> list[tuple[int, int]]:
-    result: list[tuple[int, int]] = []
-    for since, until in sorted(periods):
-        if result and since <= result[-1][1]:
-            result[-1] = result[-1][0], max(result[-1][1], until)
-        else:
-            result.append((since, until))
-    return result

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from harness.account.faults import Faults
+from harness.account.intervals import complement
 from harness.history.recorded import Recorded
 
 
@@ -18,14 +19,5 @@ def down_intervals(recorded: Recorded) -> dict[str, list[tuple[int, int]]]:
 def subtract_intervals(
     others: Iterable[tuple[int, int]], since: int, until: int
 ) -> Iterator[tuple[int, int]]:
-    """Yield the parts of the interval [since, until] that no interval in `others` covers.
-
-    `others` must be sorted by time.
-    """
-    for begin, end in others:
-        if begin < until and end > since:
-            if begin > since:
-                yield since, begin
-            since = end
-    if since < until:
-        yield since, until
+    """Yield the parts of the interval [since, until] that no interval in `others` covers."""
+    yield from complement(others, since, until)
