@@ -17,6 +17,7 @@ from harness.account.faults import Faults
 from harness.account.intervals import long_gaps
 from harness.account.outages import MIN_OUTAGE_NS
 from harness.account.primaries import Primaries
+from harness.checkers.health.outage_figures import format_bounds
 from harness.history import sentences
 from harness.history.events import LagSeen
 from harness.history.record import Results
@@ -136,7 +137,7 @@ def _lost_writes_lane(recorded: Recorded, lost: Iterable[int]) -> Lane:
 
 
 def _outage_lanes(results: Results) -> Iterator[Lane]:
-    """Yield a time-axis row with the outages, if availability was measured."""
+    """Yield time-axis rows with the total outages and the write outages, if any were measured."""
     for claim in results.claims.values():
         if "windows" in claim.evidence:
             sentence = "no operation on the primary succeeded"
@@ -146,6 +147,15 @@ def _outage_lanes(results: Results) -> Iterator[Lane]:
             ]
             nothing = f"none of {MIN_OUTAGE_NS / 1e9:g} s or longer"
             yield Lane(name="outages", periods=periods, nothing=nothing)
+        if outages := claim.evidence.get("write_outages"):
+            yield Lane(name="write outages", periods=list(map(_write_outage, outages)))
+
+
+def _write_outage(outage: Mapping[str, Any]) -> Period:
+    bounds = format_bounds(outage["at_least_s"], outage["at_most_s"])
+    where = f" in {outage['shard']}" if "shard" in outage else ""
+    sentence = f"a write outage{where} lasted {bounds}"
+    return _period_from_nanos(outage["from"], outage["to"], "outage", sentence, bounds)
 
 
 def _replication_lag(recorded: Recorded, lane: Lane) -> Lag | None:

@@ -101,6 +101,7 @@ def test_lanes_show_losses_outages_faults_and_roles() -> None:
     assert periods_by_lane(time_axis) == {
         "lost writes": [(2.001, 2.011, "2 acknowledged writes were lost")],
         "outages": [(3.0, 4.001, "no operation on the primary succeeded")],
+        "write outages": [(3.0, 4.001, "a write outage lasted 0.989 to 1.011 s")],
         "partition": [(2.0, 4.0, "n1 was partitioned from n2")],
         "n1": [(0.0, 4.0, "n1 is the primary")],
         "n2": [(4.0, 6.0, "n2 is the primary")],
@@ -205,6 +206,15 @@ def axis_status_text(page: Page) -> str:
 
 def plot_element(page: Page):
     return page.browser.find_element(By.CLASS_NAME, "axis-plot")
+
+
+def test_the_plots_are_shaded_during_a_fault(report_page: Page) -> None:
+    shade, bar = report_page.run("""
+        return [".axis-shade", ".axis-fault"]
+          .map(name => document.querySelector(`.axis-plot ${name}`).getBBox())
+          .map(({x, width}) => [x, width]);
+    """)
+    assert shade == pytest.approx(bar, abs=0.1)
 
 
 def test_dragging_selects_times(report_page: Page) -> None:

@@ -449,6 +449,7 @@ declare namespace data {
    *         commands; empty if the target's own `Client` did.
    *     fails_over: Whether the run watches for the automatic failovers that the target promises.
    *     manual_failover: How the fault `failover` replaces the primary; see `Features`.
+   *     failover_timeout_ms: When an automatic failover begins; see `Features`.
    */
   interface ResolvedSpec {
     classes: Record<string, string>;
@@ -462,6 +463,7 @@ declare namespace data {
     unchecked: Array<string>;
     fails_over: boolean;
     manual_failover: string;
+    failover_timeout_ms: number;
   }
 
   /**
