@@ -42,7 +42,7 @@ class PrimaryOperations:
         by_is_read = self.all.groups(lambda p: p.invoke.f in reads)
         self.reads = by_is_read.get(True, table[:0])
         self.writes = by_is_read.get(False, table[:0]).where(
-            lambda p: p.done is None or p.done.error != "differed"
+            lambda p: p.type != "fail" or p.outcome.error or not p.invoke.f.startswith("cas")
         )
         settled = (e.ended for e in recorded.events.of(Settled) if e.error is None)
         self._finder = OutageFinder(

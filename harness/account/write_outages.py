@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from harness.account.attempts import Attempt, Attempts
-from harness.account.outages import MIN_OUTAGE_NS, Outage, OutageFinder
+from harness.account.attempts import PROMPT_NS, Attempt, Attempts
+from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage, OutageFinder
 from harness.account.service import ServiceState
 from harness.account.shards import Shards
 from harness.history.application_events import ApplicationEnded
@@ -37,7 +38,7 @@ class WriteOutages:
         by_shard: Mapping[str, Attempts],
     ) -> None:
         self.attempts = dict(by_shard) or ({} if everything.is_empty else {"": everything})
-        self.until = finder.end
+        self.until, self._successes = finder.end, everything.successes.ended
         if len(by_shard) > 1 and finder.clients == "steady":
             in_shard = replace(finder, clients="shard")
         else:
@@ -65,6 +66,19 @@ class WriteOutages:
 
     def of_clients(self) -> Iterator[tuple[str, Outage]]:
         yield from ((client, each) for client, found in self.by_client.items() for each in found)
+
+    def is_left_behind(self, outage: Outage) -> bool:
+        """Return whether a client was still failing at the end, while other clients succeeded.
+
+        Otherwise, their successes show that the client's outage had ended.
+        """
+        times = self._successes
+        return (
+            outage.possible is None
+            and outage.proven >= MIN_OUTAGE_NS
+            and bisect_right(times, outage.since + RESOLUTION_NS) < bisect_left(times, outage.until)
+            and times[-1] - outage.until <= PROMPT_NS
+        )
 
 
 def program_finder(recorded: Recorded, slow_ns: int = MIN_OUTAGE_NS) -> OutageFinder:

@@ -426,7 +426,8 @@ def require_single_value(
     "--max-unavailable",
     "max_unavailable_s",
     type=Time(),
-    help="Fail the run if writes are unavailable for longer than this, such as 10s.",
+    help="Fail the run if a write outage lasts longer than this, such as 10s. The run is unknown "
+    "if an outage may have lasted longer, or had not ended.",
 )
 @click.option(
     "--max-recovery",

@@ -149,7 +149,8 @@ SECRET_VARIABLES = (
     "--max-unavailable",
     "max_unavailable_s",
     type=Time(),
-    help="Fail the run if writes are unavailable for longer than this, such as 10s.",
+    help="Fail the run if a write outage lasts longer than this, such as 10s. The run is unknown "
+    "if an outage may have lasted longer, or had not ended.",
 )
 @click.option(
     "--keep-values",

@@ -144,9 +144,13 @@ def format_ms(ms: float, rounding: Callable[[float], int] = round) -> str:
     return f"{ms / 1000:.1f} s" if ms >= 1000 else f"{ms:g} ms"
 
 
+def rounded_share(share: float) -> float:
+    """Round a share of time down to 0.1%, so that a short outage never appears as 100%."""
+    return math.floor(round(1000 * share, 3)) / 1000
+
+
 def format_share(share: float) -> str:
-    """Format a share of time, rounded down so that a short outage never appears as 100%."""
-    return f"{math.floor(round(1000 * share, 3)) / 10:g}%"
+    return f"{100 * rounded_share(share):g}%"
 
 
 def format_count(count: int, noun: str, plural: str = "") -> str:

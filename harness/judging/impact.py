@@ -98,11 +98,13 @@ def _counts_by_type(claim: Verdict) -> list[tuple[ViolationType, int]]:
 
 def _longest_outage(results: Results) -> Iterator[str]:
     availability = results.claims.get("availability")
-    if availability is not None and availability.evidence.get("windows"):
+    if availability is not None and "longest_outage" in availability.evidence:
+        yield _capitalize(availability.evidence["longest_outage"])
+    elif availability is not None and availability.evidence.get("windows"):
         windows = availability.evidence["windows"]
         longest = max(each["to"] - each["from"] for each in windows) / 1e9
         yield f"The longest outage, in which no operation succeeded, lasted {longest:.1f} s"
-    elif availability is not None and availability.valid is False:
+    elif availability is not None and availability.valid is False:  # an earlier release
         evidence = availability.evidence
         by_shard = evidence.get("longest_outage_s_by_shard", {})
         client = evidence.get("client_with_longest_outage", "one client")

@@ -17,7 +17,8 @@ MAX_COLUMNS: Final = 6  # a wider table with few rows is transposed
 # Fields that have their own section or picture in a report.
 SHOWN_ELSEWHERE: Final = frozenset(
     {"witnesses", "operations", "findings", "anomalies", "cycle", "ladder", "terms",
-     "lost_writes", "others", "windows", "others_by_id", "violations_by_id", "violation"}
+     "lost_writes", "others", "windows", "others_by_id", "violations_by_id", "violation",
+     "write_outages", "longest_outage"}
 )  # fmt: skip
 UNITS: Final = ("s", "ms", "ns")  # field name suffixes that labels show as a unit
 # Labels for evidence fields with unclear names. The names are part of results.json, so they cannot
@@ -34,16 +35,19 @@ LABELS: Final = {
     "holds": "satisfied",
     "index": "history index",
     "indices": "history indices",
+    "kept_write_available": "fraction of time available for retained writes",
     "looks": "polls",
     "lost_unheard": "lost writes whose acknowledgement never arrived",
     "lost_sample": "sample of lost values",
     "ops_per_s": "operations per second",
     "read_after_deadline": "reads after expiry",
+    "read_available": "fraction of time available for reads",
     "read_before_deadline": "reads before expiry",
     "unjudged": "keys with unchecked writes, by reason",
     "what": "description",
     "why": "reason",
-    "window_count": "outages",
+    "window_count": "outages of reads and writes",
+    "write_available": "fraction of time available for writes",
 }
 
 

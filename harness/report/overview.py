@@ -18,7 +18,7 @@ from harness.results.listing import VERDICTS, Entry
 FIGURES = (
     ("ops/s", "ops_per_s", "{:.0f}"),
     ("p99 ms", "p99_ms", "{:.1f}"),
-    ("available", "available", "{:.1%}"),
+    ("available", "shown_available", "{:.1%}"),
     ("lost", "lost", "{}"),
 )
 NO_VERDICT = {"running": "without a verdict", "error": "did not run"}
@@ -65,6 +65,11 @@ class Test(NamedTuple):
     lost: int | None
 
     @property
+    def shown_available(self) -> float | None:
+        """The name under which `FIGURES` reads the availability of a test or of a run."""
+        return self.available
+
+    @property
     def faults(self) -> str:
         """The faults that were actually injected, or else the name of the nemesis."""
         return next((run.faults for run in self.runs if run.faults), self.nemesis)
@@ -90,7 +95,7 @@ def tests(found: Sequence[Entry]) -> list[Test]:
         Test(
             runs[0].test, *key, dict(Counter(run.verdict for run in runs)), runs,
             _median([run.ops_per_s for run in runs]), _median([run.p99_ms for run in runs]),
-            _median([run.available for run in runs]),
+            _median([run.shown_available for run in runs]),
             max((run.lost for run in runs if run.lost is not None), default=None),
         )
         for key, runs in sorted(by_name.items())
@@ -247,7 +252,7 @@ def table(found: Sequence[Entry]) -> list[str]:
                 f"{test.verdicts.get('valid', 0)} of {len(test.runs)}",
                 _format_optional(test.ops_per_s, "{:.0f}"),
                 _format_optional(test.p99_ms, "{:.0f}"),
-                _format_optional(test.available, "{:.0%}"),
+                _format_optional(test.available, "{:.1%}"),
                 _format_optional(test.lost, "{}"),
                 test.application,
             )

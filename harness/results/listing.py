@@ -12,6 +12,7 @@ import msgspec
 
 from harness.errors import HarnessError
 from harness.history.record import FORMAT, ApplicationResult, Results, Scope
+from harness.history.sentences import rounded_share
 from harness.history.wording import label_faults
 from harness.inputs.description import Description
 from harness.inputs.fault_parameters import format_nemesis
@@ -39,6 +40,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         undecided: The unknown checks that count towards the verdict.
         p99_ms: The p99 latency of the slowest kind of operation.
         available: The fraction of time in which some operation succeeded.
+        write_available: The fraction in which writes succeeded that are not known to be lost.
         lost: The number of acknowledged writes that were lost.
         lost_s: The largest loss, in seconds of writes.
         faults: The faults actually injected, if they are fewer than `nemesis` names.
@@ -66,6 +68,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     ops_per_s: float | None = None
     p99_ms: float | None = None
     available: float | None = None
+    write_available: float | None = None
     lost: int | None = None
     lost_s: float | None = None
     faults: str = ""
@@ -76,6 +79,12 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     bug: str = ""
     gate: str = ""
     gate_checks: list[str] = []
+
+    @property
+    def shown_available(self) -> float | None:
+        """The share that the run's headline states for writes, or else for all operations."""
+        share = self.available if self.write_available is None else self.write_available
+        return None if share is None else rounded_share(share)
 
     @property
     def passed(self) -> bool:
@@ -135,6 +144,8 @@ class _EvidenceFields(msgspec.Struct):
     latency_ms: dict[str, _LatencyFields] = {}
     ops_per_s: float | None = None
     available: float | None = None
+    write_available: float | None = None
+    kept_write_available: float | None = None
     losses: list[_LossFields] = []
     terms: list[_TermFields] = []
     code: int | None = None
@@ -282,6 +293,9 @@ def _with_results(summary: Entry, results: _ResultFields) -> Entry:
         ops_per_s=performance.ops_per_s,
         p99_ms=max((each.p99 for each in performance.latency_ms.values()), default=None),
         available=availability.available,
+        write_available=availability.write_available
+        if availability.kept_write_available is None
+        else availability.kept_write_available,
         lost=_count_lost_writes(claims, loss),
         lost_s=max((each.seconds or 0.0 for each in loss.losses), default=None),
     )

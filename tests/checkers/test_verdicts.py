@@ -225,14 +225,15 @@ def test_unclassified_errors_are_counted() -> None:
 def test_availability_measures_windows_and_recoveries() -> None:
     ops = [
         ("invoke", 0, "read"), ("ok", 0, "read"), ("invoke", 0, "read"), ("fail", 0, "read"),
+        ("invoke", NEMESIS, "start-kill"), ("info", NEMESIS, "start-kill"),
         ("invoke", NEMESIS, "stop-kill"), ("info", NEMESIS, "stop-kill"),
         ("invoke", 0, "read"), ("ok", 0, "read"),
         ("invoke", NEMESIS, "heal"), ("info", NEMESIS, "heal"),
     ]  # fmt: skip
     verdict = Availability().check(make_history(*ops))
     # The window starts at the first failed attempt, not at the last success.
-    assert verdict.evidence["windows"][1] == {"from": 2 * SECOND, "to": 7 * SECOND}
-    assert verdict.evidence["recoveries"] == [{"after": "kill", "time": 4 * SECOND, "ms": 3000.0}]
+    assert verdict.evidence["windows"][1] == {"from": 2 * SECOND, "to": 9 * SECOND}
+    assert verdict.evidence["recoveries"] == [{"after": "kill", "time": 6 * SECOND, "ms": 3000.0}]
 
 
 def test_performance_measures_successful_operations() -> None:

@@ -313,7 +313,7 @@ def test_a_write_outage_names_its_fault_although_reads_succeeded() -> None:
     verdict = Availability(0.3, frozenset({"read"})).check(recorded)
     found = check_history(recorded, {"availability": verdict})
     assert "for too long while n1 was partitioned from n2: the longest" in found.headline
-    assert summarize_impact(found) == ["The longest write outage lasted 1.001 s"]
+    assert summarize_impact(found) == ["The longest write outage lasted 0.899 to 1.101 s"]
 
 
 def headline_with_roles(written_at, read_at, routed, roles) -> str:

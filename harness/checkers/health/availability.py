@@ -77,6 +77,8 @@ class Availability:
             **longest_bounds(writes),
             "write_outages": listed_outages(writes),
         }
+        if valid is False or any(e.observed >= MIN_OUTAGE_NS for _, e in writes.of_database()):
+            evidence["longest_outage"] = describe_longest(writes, self._limit_ns)  # for summaries
         if operations is not None:
             lost = self._lost_writes(recorded)
             measured = measure_available_time(recorded, operations, writes, lost)

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from harness.account.attempts import PROMPT_NS
-from harness.account.outages import MIN_OUTAGE_NS
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages
 from harness.checkers.health.outage_figures import describe_longest, longest_observed_s
@@ -34,7 +32,6 @@ def check_limit(
         longest = max(too_long, key=lambda each: each.observed)
         if longest in writes.overall:
             evidence["longest_outage_at_s"] = round(longest.since / 1e9, 3)
-        evidence["longest_outage"] = why
         failed = Verdict(valid=False, why=f"{why}, more than {allowed}", evidence=evidence)
         stalls = Stalls(recorded)
         excused = (stalls.excuse(failed, *e.window, e.proven - limit_ns) for e in too_long)
@@ -42,14 +39,7 @@ def check_limit(
         return min(excused, key=lambda each: each.valid is not False)
     if not writes.attempts:
         return unknown("no write was attempted, so --max-unavailable was not tested")
-    # Other clients' successes bound a client's outage, unless that client was failing to the end.
-    outages += [
-        each
-        for each in of_clients
-        if each.possible is None
-        and each.proven >= MIN_OUTAGE_NS
-        and writes.until - each.until <= PROMPT_NS
-    ]
+    outages += [each for each in of_clients if writes.is_left_behind(each)]
     if still_open := [each.since for each in outages if each.possible is None]:
         advice = "increase --max-recovery" if steady else "keep writing until a write succeeds"
         return unknown(

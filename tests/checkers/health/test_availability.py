@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import random
 
 import pytest
@@ -12,6 +13,7 @@ from harness.checkers.verdict import UNKNOWN, Valid
 from harness.history.events import Ended, FaultBegan, SlotsSeen, operations
 from harness.history.operations import History
 from harness.history.recorded import Recorded
+from harness.judging.principal import summarize
 from harness.topology import slot_of
 from tests.support.exploration import seeds
 from tests.support.history_builders import MS, Row, overlapping
@@ -19,6 +21,10 @@ from tests.support.history_builders import MS, Row, overlapping
 
 def write(call: int, ret: int, type: str = "ok") -> Row:
     return Row("write", type, [0, call], [0, call], call, ret)
+
+
+def failing(*times: int) -> list[Row]:
+    return [write(at, at + 1, "fail") for at in times]
 
 
 def read(call: int) -> Row:
@@ -30,66 +36,65 @@ def read(call: int) -> Row:
     [
         # No write was attempted in between.
         ([write(0, 1), write(500, 501), write(900, 901)], True),
-        ([write(0, 1), write(100, 300, "fail"), write(1300, 1301)], False),
-        ([write(0, 1), write(100, 300, "fail"), write(1000, 1001)], True),
+        ([write(0, 1), *failing(100, 1200), write(1300, 1301)], False),
+        ([write(0, 1), *failing(100, 300), write(1300, 1301)], UNKNOWN),
+        ([write(0, 1), *failing(100, 300), write(999, 1000)], True),
+        # The database may have dropped only one request.
+        ([write(0, 1), write(100, 5100, "info"), write(5100, 5101)], UNKNOWN),
         # Successful reads do not end a write outage.
-        ([write(0, 1), write(100, 300, "info"), read(500), read(900), write(1300, 1301)], False),
+        ([write(0, 1), *failing(100, 1200), read(500), read(900), write(1300, 1301)], False),
         # Writes never succeed again.
-        ([write(0, 1), write(100, 300, "fail"), read(1500)], False),
-        ([write(100, 300, "fail"), read(1500)], False),
+        ([write(0, 1), *failing(100, 300), read(500)], UNKNOWN),
+        ([*failing(100, 1200), read(1500)], False),
+        # A comparison that found another value was served.
+        ([write(0, 1), Row("cas", "fail", [0, [1, 2]], [0, [1, 2]], 2000, 2001)], True),
         ([read(0), read(2000)], UNKNOWN),
     ],
 )
-def test_outage_lasts_from_the_first_failed_attempt_to_the_next_success(
-    rows: list[Row], valid: Valid
-) -> None:
+def test_a_limit_is_decided_only_outside_the_bounds(rows: list[Row], valid: Valid) -> None:
     verdict = Availability(1.0, frozenset({"read"})).check(overlapping(rows))
     assert verdict.valid == valid, verdict.why
     assert verdict.judged
     assert not Availability().check(overlapping(rows)).judged
 
 
-@pytest.mark.parametrize(
-    ("limit_s", "total"),
-    [
-        (1.0, "1 write outage of 0.5 s or longer took 60%"),
-        (0.1, "2 write outages of 0.1 s or longer took 70%"),
-    ],
-)
-def test_failed_limit_reports_write_outages_although_reads_succeeded(
-    limit_s: float, total: str
-) -> None:
+@pytest.mark.parametrize("limit_s", [1.0, 0.1])
+def test_failed_limit_reports_write_outages_although_reads_succeeded(limit_s: float) -> None:
     writes = [write(0, 1), write(100, 1295), write(1500, 1700), write(1999, 2000)]
     run = overlapping([*writes, *map(read, range(10, 1990, 50))])
     verdict = Availability(limit_s, frozenset({"read"})).check(run)
     assert verdict.valid is False
-    assert f"--max-unavailable allows; {total} of the run; the longest began at" in verdict.why
+    assert "allows; available 100% for reads, 40.2% for writes" in verdict.why
     assert verdict.evidence["available"] < 0.5
 
 
 @pytest.mark.parametrize(
     ("ret", "why"),
     [
-        (400, "the database was available 100% of the time, with no outage of 0.5 s or longer"),
-        (1300, "but no write succeeded in 1 period of 0.5 s or longer (at most 1.2 s)"),
+        (400, "available 100% for reads, 100% for writes"),
+        (1300, "available 100% for reads, 51.2% for writes"),
     ],
 )
 def test_successful_reads_do_not_hide_a_write_outage(ret: int, why: str) -> None:
     writes = [write(0, 1), write(100, ret, "info"), write(ret, ret + 1)]
     run = overlapping([*writes, *map(read, range(10, 2500, 50))])
     verdict = Availability(reads=frozenset({"read"})).check(run)
-    assert verdict.why.endswith(why)
+    assert verdict.why.startswith(why)
     assert (verdict.valid, verdict.evidence["available"]) == (True, 1)
 
 
 def test_an_idle_application_has_no_outage() -> None:
-    rows = [write(0, 1), write(100, 300, "fail"), write(5000, 5001)]
-    steady = Availability(1.0).check(overlapping(rows))
-    idle = Availability(1.0, steady=False).check(overlapping(rows))
-    assert (steady.valid, idle.valid) == (False, True)
-    measured = Availability(steady=False).check(overlapping(rows))
-    assert (measured.judged, measured.why) == (False, "the longest write outage lasted 0.200 s")
-    assert low_availability_warning(measured) is None
+    verdict = Availability(1.0, steady=False).check(overlapping([write(0, 1), write(5000, 5001)]))
+    assert (verdict.valid, verdict.evidence["write_outages"]) == (True, [])
+    assert low_availability_warning(verdict) is None
+
+
+def test_time_in_which_only_lost_writes_succeeded_is_not_available() -> None:
+    run = overlapping([write(at, at) for at in range(0, 10_001, 100)])
+    verdict = Availability(lost_writes=lambda run: run.pairs[20:80]).check(run)
+    (headline,) = summarize({"availability": "Availability"}, {"availability": verdict})
+    assert headline.text == "40% for writes (100% with lost writes)"
+    assert "kept_write_available" not in Availability().check(run).evidence
 
 
 def test_gap_between_writes_around_a_fault_is_reported_for_applications() -> None:
@@ -112,7 +117,7 @@ def test_a_shard_that_fails_is_not_hidden_by_another_one() -> None:
                 ("b", "ok", 2),
                 ("a", "fail", 100),
                 ("b", "ok", 700),
-                ("a", "fail", 900),
+                ("a", "fail", 1200),
                 ("b", "ok", 1400),
                 ("a", "ok", 1500),
             ]
@@ -126,7 +131,7 @@ def test_a_shard_that_fails_is_not_hidden_by_another_one() -> None:
     more = operations(owned, None, len(history), history[-1].time + 1)
     verdict = checker.check(Recorded(History([*history, *more])))
     assert verdict.valid is False
-    assert "the longest write outage in s2 lasted 1.401 s" in verdict.why
+    assert "the longest write outage in s2 lasted 1.099 to 1.501 s" in verdict.why
 
 
 @pytest.mark.parametrize("end", ["", "4", "4000-", "4000-4001=s"])
@@ -161,7 +166,7 @@ def test_a_shard_that_receives_no_writes_is_not_unavailable() -> None:
 @pytest.mark.parametrize(
     ("last", "longest_s"),
     [
-        ("fail", 20.001),  # no write succeeded in between, so the outage continued
+        ("fail", 20.0),  # no write succeeded in between, so the outage continued
         ("ok", 8.0),  # the clients may simply have been idle after the last failure
     ],
 )
@@ -180,26 +185,29 @@ def test_failures_without_a_success_between_them_are_one_outage(
     verdict = Availability(10.0, keys_of=lambda op: [op.value[0]]).check(
         Recorded(History([*history, *more]))
     )
-    assert verdict.valid is (longest_s <= 10), verdict.why
-    assert f"in s2 lasted {longest_s:.3f} s" in verdict.why
+    assert verdict.valid == (UNKNOWN if last == "ok" else False), verdict.why
+    assert f"in s2 lasted {longest_s:.3f} to 22.00" in verdict.why
 
 
 @pytest.mark.parametrize(
-    ("rows", "missing"),
+    ("rows", "share"),
     [
         ([write(at, at + 1) for at in range(0, 10_000, 2000)], None),  # a low rate is no outage
-        ([write(0, 1), write(1000, 3000, "info"), write(9000, 9001), write(10_000, 10_001)], "80%"),
+        (
+            [write(0, 1), write(1000, 3000, "info"), write(9000, 9001), write(10_000, 10_001)],
+            "20%",
+        ),
         ([write(0, 1), write(1000, 3000, "info"), write(4000, 4001), write(10_000, 10_001)], None),
         # waiting for a reply also counts as an attempt
-        ([write(0, 9000), write(10_000, 10_001)], "90%"),
-        ([write(0, 1), write(2, 10_000, "info")], "100%"),
+        ([write(0, 9000), write(10_000, 10_001)], "10%"),
+        ([write(0, 1), write(2, 10_000, "info")], "0%"),
     ],
 )
 def test_a_primary_that_is_missing_most_of_the_time_causes_a_warning(
-    rows: list[Row], missing: str | None
+    rows: list[Row], share: str | None
 ) -> None:
     warning = low_availability_warning(Availability().check(overlapping(rows)))
-    assert warning is None if missing is None else f"for {missing} of the time" in str(warning)
+    assert warning is None if share is None else f"for only {share} of the time" in str(warning)
 
 
 def test_missing_primary_of_a_single_shard_causes_a_warning() -> None:
@@ -211,8 +219,8 @@ def test_missing_primary_of_a_single_shard_causes_a_warning() -> None:
     verdict = Availability(keys_of=lambda op: [op.value[0]]).check(
         Recorded(History([*history, *more]))
     )
-    assert "database was available 100% of the time" in verdict.why
-    assert "s2 was unavailable for 90% of the time" in str(low_availability_warning(verdict))
+    assert "100% for writes (10% in s2)" in verdict.why
+    assert "in s2 for only 10% of the time" in str(low_availability_warning(verdict))
 
 
 SHARD_KEYS = {"s1": "b", "s2": "c", "s3": "a"}  # in the order of their slots
@@ -235,38 +243,22 @@ def test_consecutive_failures_in_different_shards_are_one_outage() -> None:
     run = sharded_history([(0, "s1", True), *failing, (21_100, "s3", True)])
     verdict = Availability(10, keys_of=lambda op: [op.value[0]]).check(run)
     assert verdict.valid is False
-    assert verdict.why.startswith("the longest write outage lasted 21.001 s, more than the 10 s")
+    assert verdict.why.startswith("the longest write outage lasted at least 20.799 s")
     assert max(verdict.evidence["longest_outage_s_by_shard"].values()) < 10
     assert {"windows", "window_count", "recoveries", "available", "by_shard"} < {*verdict.evidence}
 
 
-def longest_outage_ms(
-    attempts: list[tuple[int, str, bool]], end: int, *, may_idle: bool, steady: bool
-) -> int:
-    """The oracle: return the longest time from a failed attempt to the next success.
-
-    If `may_idle` is set and the clients pause for more than a second before that success, the
-    outage ends at their last failure. Unless they are `steady`, a pause also ends the outage if a
-    success follows within a second of the next failure, or if it covers most of the run, which has
-    no faults.
-    """
-    longest, first, last = 0, None, 0
-    paused, resumed = 0, None  # the last pause between two failures
-    for at, _, ok in [*attempts, (end, "", None)]:
-        if ok is False:
-            if first is not None and not steady and at - last > end / 2:
-                longest, first, resumed = max(longest, last - first), None, None
-            elif first is not None and at - last > 1000:
-                paused, resumed = last, at
-            first, last = at if first is None else first, at + 1
-            continue
-        done = at + 1 if ok else end
-        if first is not None:
-            if not steady and ok and resumed is not None and done - resumed <= 1000:
-                longest, first = max(longest, paused - first), resumed
-            longest = max(longest, (last if may_idle and at - last > 1000 else done) - first)
-        longest, first, resumed = max(longest, done - at), None, None
-    return longest
+def longest_outage_ms(attempts: list[tuple[int, str, bool]]) -> tuple[int, float]:
+    """The oracle: return the longest series of failures, and the longest gap around a series."""
+    at_least, at_most, served, failures = 0, 0, 0, []
+    for at, _, ok in attempts:
+        if ok:
+            at_most = max(at_most, at + 1 - served if failures else 0)
+            served, failures = at, []
+        else:
+            failures.append(at)
+            at_least = max(at_least, at - failures[0])
+    return at_least, math.inf if failures else at_most
 
 
 @pytest.mark.slow
@@ -275,31 +267,24 @@ def test_outages_match_an_oracle_on_generated_histories(steady: bool) -> None:
     verdicts = set()
     for seed in seeds(300):
         rng = random.Random(seed)
-        attempts, at, shard, down = [], 0, "s1", set()
+        attempts, at, shard, down = [(0, s, True) for s in SHARD_KEYS], 0, "s1", set()
         for _ in range(60):
             at += rng.choice((2, 50, 200, 200, 700, 1500))
             shard = rng.choice([*SHARD_KEYS]) if rng.random() < 0.2 else shard
             down = {*rng.sample([*SHARD_KEYS], rng.randint(0, 3))} if rng.random() < 0.1 else down
             attempts.append((at, shard, shard not in down))
-        used = sorted({shard for _, shard, _ in attempts})
-        overall = longest_outage_ms(attempts, at + 1, may_idle=not steady, steady=steady)
-        by_shard = {
-            s: longest_outage_ms(
-                [a for a in attempts if a[1] == s],
-                at + 1,
-                may_idle=not steady or len(used) > 1,
-                steady=steady,
-            )
-            for s in used
-        }
+        attempts += [(at + 2, s, True) for s in SHARD_KEYS]
+        scopes = [attempts, *([a for a in attempts if a[1] == s] for s in SHARD_KEYS)]
+        at_least, at_most = map(max, zip(*map(longest_outage_ms, scopes), strict=True))
         checker = Availability(8, keys_of=lambda op: [op.value[0]], steady=steady)
         verdict = checker.check(sharded_history(attempts))
-        assert verdict.evidence["longest_outage_s"] == overall / 1000, seed
-        measured = verdict.evidence["longest_outage_s_by_shard"]
-        assert measured == {s: ms / 1000 for s, ms in by_shard.items()}, seed
-        assert verdict.valid is (max(overall, *by_shard.values()) <= 8000), seed
+        at_least = max(0, at_least - 1)  # the first failure may have occurred at its reply
+        assert verdict.evidence["longest_outage_at_least_s"] == at_least / 1000, seed
+        assert verdict.evidence["longest_outage_at_most_s"] == at_most / 1000, seed
+        assert verdict.valid is False or at_least <= 8000, seed
+        assert verdict.valid is True or at_most > 8000, seed
         verdicts.add(verdict.valid)
-    assert verdicts == {True, False}
+    assert verdicts == {True, False, UNKNOWN}
 
 
 def test_reads_that_a_demoted_primary_answers_do_not_hide_an_outage() -> None:

@@ -54,6 +54,7 @@ def test_only_errors_of_the_database_are_attributed_to_it(error: str) -> None:
     text = "\n".join([*results.warnings, results.claims["availability"].why])
     assert "tested little" in text
     assert "--rate 77 was not reached" in text
-    for blame in ("was unavailable", "server logs", "one CPU", "the database was available"):
+    for blame in ("server logs", "one CPU"):
         assert (blame in text) is (error == "no leader")
+    assert ("the driver program may be the cause" in text) is (error != "no leader")
     assert ("1 request unanswered" in text) is (error == DRIVER_TIMED_OUT)

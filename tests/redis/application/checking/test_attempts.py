@@ -136,7 +136,7 @@ def test_healthy_connection_does_not_hide_one_that_is_refused(error: str, valid:
     failing = [Sent(t + 50, t + 51, "fail", connection=2, error=error) for t in times]
     verdict = check([*(Sent(t, t + 1) for t in times), *failing])
     assert verdict.valid is valid
-    assert valid or "outage of connection 2 lasted 7.801 s" in verdict.why
+    assert valid or "outage of connection 2 lasted at least 7.800 s" in verdict.why
 
 
 def test_pause_between_two_faults_is_idle_but_slow_retries_are_not() -> None:
@@ -226,10 +226,12 @@ def test_stalls_can_explain_or_hide_an_outage(slow, stalled_ms, valid, steady):
     assert (verdict.valid, "overloaded" in verdict.why) == (valid, valid == "unknown")
 
 
-def test_an_open_outage_ends_when_the_clients_stop():
-    sent = [Sent(0, 1), Sent(1000, 3000, "info"), Sent(60_000, 60_001)]
-    assert (
-        check(sent, noted=[(9000, events.Healed())], steady=True).evidence["longest_outage_s"] == 2
-    )
-    sent = [Sent(0, 1), Sent(1000, 60_000, "info")]
-    assert check(sent, noted=[(3000, ApplicationEnded())]).evidence["longest_outage_s"] == 2
+@pytest.mark.parametrize(
+    ("steady", "stop"), [(True, events.FinalBegan()), (False, ApplicationEnded())]
+)
+def test_an_outage_that_is_open_when_the_clients_stop_passes_no_limit(steady, stop):
+    sent = [Sent(0, 1), Sent(1000, 60_000, "info"), Sent(60_000, 60_001)]
+    verdict = check(sent, noted=[(3000, stop)], steady=steady)
+    assert (verdict.valid, verdict.reasons) == ("unknown", ("not-recovered",))
+    assert verdict.evidence["longest_outage_s"] == 2
+    assert verdict.evidence["longest_outage_at_most_s"] is None

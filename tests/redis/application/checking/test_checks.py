@@ -179,7 +179,8 @@ def test_interrupted_connections_and_retried_commands_are_reported() -> None:
         name: claim.check(Recorded(history)) for name, claim in application().claims().items()
     }
     interrupted, retried = verdicts["interrupted"], verdicts["sent-again"]
-    assert "lasted 0.800 s (connection 2," in interrupted.why
+    assert "(longest on connection 2," in interrupted.why
+    assert interrupted.evidence["interruptions"][1]["waited_s"] == 0.8
     assert (
         "1 connection ended after a failed or unanswered write, and other connections"
         in interrupted.why
@@ -200,7 +201,7 @@ def test_a_connection_that_hangs_while_others_get_replies_is_reported() -> None:
         op.index = i
     verdict = application().claims()["interrupted"].check(Recorded(History(ops)))
     assert (
-        verdict.why
+        verdict.why.partition("; ")[2]
         == "1 connection hung while others received replies (connection 1 waited 9.000 s)"
     )
 

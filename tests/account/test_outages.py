@@ -1,0 +1,119 @@
+"""The servers' state decides a limit between an outage's bounds, and all checks agree on them."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from harness.checkers.health.availability import Availability
+from harness.history import events
+from harness.history.application_events import ApplicationEnded
+from harness.history.client_activity import REFUSED, ClientActivity
+from harness.history.operations import History, Op
+from harness.history.recorded import Recorded
+from harness.history.results import Results
+from harness.judging.impact import summarize_impact
+from harness.redis.application.checking.attempts import application_attempts
+from harness.redis.application.checking.connections import InterruptionChecker
+from harness.redis.application.checking.symptoms.time_to_recover import TimeToRecover
+from harness.redis.application.recording.activity.outages import OutageTracker
+from tests.support.exploration import seeds
+
+BACKOFF = [1.1, 2.1, 4.1, 8.1]
+
+
+def ns(seconds):
+    return round(seconds * 1e9)
+
+
+def run_of(succeeded, refused, faults, fault="kill", end=60):
+    """Return an application's run on one node. Times are in seconds."""
+    ops, tracker, value = [], OutageTracker(), ["k", [["INCR", "k"], None]]
+    for at in succeeded:
+        ops.append(Op(0, ns(at), "invoke", 1, "write", value))
+        ops.append(Op(0, ns(at), "ok", 1, "write", value, None, "n1"))
+        tracker.succeeded("s1", ns(at), write=True)
+    for at in refused:
+        tracker.failed("s1", ns(at), ns(at), REFUSED, write=False)
+    noted = [
+        (end, ApplicationEnded()),
+        (end, ClientActivity(outages=tracker.summary(lambda time: time))),
+        (end, events.Primaries(changes=[(0, "s1", "n1")])),
+    ]
+    for number, (since, until) in enumerate(faults):
+        noted.append((since, events.FaultBegan(fault=fault, number=number, did={"node": "n1"})))
+        noted.append((until, events.FaultEnded(fault=fault, number=number, effective=True)))
+    ops += [op for at, what in noted for op in events.operations(what, None, 0, ns(at))]
+    ops.sort(key=lambda op: op.time)
+    for index, op in enumerate(ops):
+        op.index = index
+    return Recorded(History(ops))
+
+
+def check(run, limit_s=10):
+    return Availability(limit_s, attempts=application_attempts).check(run)
+
+
+CASES = {
+    "known to be down": (([0.9, 16.1], BACKOFF, [(1, 14)]), False),
+    "known to be back": (([0.9, 16.1], BACKOFF, [(1, 9)]), True),
+    "unknown effect": (([0.9, 16.1], BACKOFF, [(1, 14)], "custom"), "unknown"),
+    "no known cause": (([0.9, 16.1], BACKOFF, []), "unknown"),
+    "another client": (([0.9, 9, 16.1], BACKOFF, []), True),
+    "idle throughout": (([0.9, 30], [], [(1, 14)]), True),
+    "idle around a failure": (([0.9, 50], [21], [(20, 22)]), True),
+    "idle until the end": (([0.9], [21], [(20, 22)]), True),
+    "a broken idle connection": (([0.9, 50], [30], [(1, 14)]), True),
+    "two faults": (([0.9, 15], [2, 6, 9, 13], [(1, 7), (8, 14)]), True),
+    "keeps failing": (([0.9, 30], range(2, 30, 3), [(1, 3)]), False),
+    "keeps failing slowly": (([0.9], range(2, 60, 7), [(1, 3)]), False),
+    "keeps failing across faults": (
+        ([0.9, 30], range(2, 30, 2), [(1, 3), (8, 9), (15, 16)]),
+        False,
+    ),
+    "exits during the fault": (([0.9], [1.1, 2.1], [(1, 3.5)], "kill", 3), "unknown"),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_other_evidence_decides_a_limit_between_the_bounds(case):
+    arguments, valid = CASES[case]
+    verdict = check(run_of(*arguments))
+    assert verdict.valid == valid, verdict.why
+    assert bool(verdict.reasons) == (valid == "unknown")
+
+
+def test_all_checks_and_the_summary_state_the_same_bounds():
+    run = run_of([0.9, 16.1], BACKOFF, [(1, 14)])
+    failed = check(run)
+    results = Results(valid=False, why="", expect="valid", claims={"availability": failed})
+    assert summarize_impact(results) == ["The longest write outage lasted 13.000 to 15.200 s"]
+    others = check(run, None), InterruptionChecker().check(run), TimeToRecover().check(run)
+    for verdict in (failed, *others):
+        assert "the longest write outage lasted 13.000 to 15.200 s" in verdict.why
+        assert verdict.evidence["longest_outage_at_least_s"] == pytest.approx(13, abs=1e-3)
+        assert verdict.evidence["longest_outage_at_most_s"] == 15.2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["kill", "custom"])
+def test_the_true_length_lies_within_the_bounds_and_no_verdict_contradicts_it(fault):
+    for seed in seeds(200):
+        rng = random.Random(seed)
+        faults, at = [], 0
+        for _ in range(rng.randint(1, 3)):
+            since = at + rng.uniform(0.6, 6)
+            faults.append((since, at := since + rng.uniform(0.5, 9)))
+        interval, growth = rng.choice([0.2, 1.3, 4]), rng.choice([1, 2])
+        succeeded, refused, at, pause = [], [], 0.1, interval
+        while at < 59:
+            is_down = any(a <= at < b for a, b in faults)
+            (refused if is_down else succeeded).append(at)
+            pause = min(8, pause * growth) if is_down else interval
+            at += pause
+        true = max((b - a for a, b in faults if any(a <= t < b for t in refused)), default=0)
+        verdict = check(run_of(succeeded, refused, faults, fault), 5)
+        assert verdict.evidence["longest_outage_at_least_s"] <= true + 1e-6, seed
+        assert verdict.evidence["longest_outage_at_most_s"] >= true, seed
+        assert verdict.valid == (true <= 5) or (verdict.valid, fault) == ("unknown", "custom"), seed
