@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 
 from harness.account.attempts import Attempt, Attempts
 from harness.account.intervals import Window, uncovered_share
-from harness.account.outages import OutageFinder
+from harness.account.outages import RESOLUTION_NS, OutageFinder
 from harness.account.service import ServiceState
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages, program_finder
+from harness.history.columns import OPEN
 from harness.history.events import Settled
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
@@ -31,8 +33,9 @@ class PrimaryOperations:
         reads: Collection[str],
         keys_of: Callable[[Op], Sequence[str]],
         primary_part: Callable[[Pair], Pair | None] | None,
+        wrote: Callable[[Op], bool | None] | None,
     ) -> None:
-        self._recorded, self._keys_of = recorded, keys_of
+        self._recorded, self._keys_of, self._wrote = recorded, keys_of, wrote
         table = recorded.table.where(lambda p: p.invoke.node is None)
         if primary_part is not None:
             parts = (primary_part(p) if recorded.on_primary(p) else p for p in table)
@@ -56,7 +59,7 @@ class PrimaryOperations:
     def attempts(self, table: OperationTable) -> Attempts:
         return Attempts.of_table(table, self._recorded)
 
-    def by_shard(self, table: OperationTable) -> dict[str, Attempts]:
+    def by_shard(self, table: OperationTable) -> dict[str, OperationTable]:
         """Group operations by shard, if there are shards. An unknown shard has the name ""."""
         shards, keys_of = Shards.of(self._recorded), self._keys_of
         if not shards.ranges:
@@ -64,17 +67,47 @@ class PrimaryOperations:
         groups = table.groups(
             lambda p: next(map(shards.of_key, keys_of(p.invoke)), ""), aspect_of(keys_of)
         )
-        return {shard: self.attempts(groups[shard]) for shard in sorted(groups)}
+        return {shard: groups[shard] for shard in sorted(groups)}
 
     def write_outages(self, slow_ns: int, *, steady: bool) -> WriteOutages:
         finder = self._finder if steady else program_finder(self._recorded)
-        everything, by_shard = self.attempts(self.writes), self.by_shard(self.writes)
+        everything = self.attempts(self._without_no_ops(self.writes))
+        by_shard = {
+            shard: self.attempts(self._without_no_ops(own))
+            for shard, own in self.by_shard(self.writes).items()
+        }
         return WriteOutages(self._recorded, replace(finder, slow_ns=slow_ns), everything, by_shard)
+
+    def _without_no_ops(self, writes: OperationTable) -> OperationTable:
+        """Omit the successes around a failure that changed nothing, and so end no write outage.
+
+        A server that refuses writes still completes a compare-and-set that finds another value.
+        That shows only in the value, so just the neighbours of a sample of failures are decoded.
+        """
+        wrote, failed = self._wrote, writes.where(lambda p: p.type != "ok").sorted_by("began")
+        if wrote is None or not failed:
+            return writes
+        ok = writes.succeeded().sorted_by("ended")
+        ended, failures = ok.column("ended"), failed.column("began")
+        parts, start, at = [failed.rows], 0, 0
+        while at < len(failures):
+            first = end = bisect_left(ended, failures[at])
+            while first > start and wrote(ok[first - 1].outcome) is False:
+                first -= 1
+            while end < len(ok) and wrote(ok[end].outcome) is False:
+                end += 1
+            parts.append(ok.rows[start:first])
+            start = end
+            at = bisect_left(failures, ended[end] + RESOLUTION_NS if end < len(ok) else OPEN)
+        rows = memoryview(b"".join([*parts, ok.rows[start:]])).cast("q")
+        return OperationTable(writes.source, rows)
 
     def retained_writes(self, lost: Sequence[Pair]) -> Attempts:
         """Return the attempts to write, with the `lost` writes counted as failures."""
         doomed, on_primary = {pair.invoke.index for pair in lost}, self._recorded.on_primary
-        by_success = self.writes.groups(lambda p: p.type == "ok" and on_primary(p))
+        by_success = self._without_no_ops(self.writes).groups(
+            lambda p: p.type == "ok" and on_primary(p)
+        )
         return Attempts.of(
             Attempt(began, ended, ok and call not in doomed)
             for ok, rows in by_success.items()

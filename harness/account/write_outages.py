@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import replace
-from typing import NamedTuple
+from dataclasses import dataclass, replace
 
 from harness.account.attempts import PROMPT_NS, Attempt, Attempts
 from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, Outage, OutageFinder
@@ -89,7 +88,8 @@ def program_finder(recorded: Recorded, slow_ns: int = MIN_OUTAGE_NS) -> OutageFi
     return OutageFinder(clients="program", end=end, state=state, slow_ns=slow_ns)
 
 
-class _OfProgram(NamedTuple):
+@dataclass(frozen=True)
+class _OfProgram:
     """Derives a program's outages, and is the key under which its checks share them."""
 
     attempts: AttemptsOf

@@ -109,6 +109,7 @@ def _generic_checkers(
             primary_part=workload.primary_part if has_parts else None,
             attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
             lost_writes=lambda run: known_lost_writes(run, workload),
+            wrote=getattr(workload, "wrote", None),
         ),
         "performance": Performance(spec.max_p99_s, workload.reads, workload.keys_of),
         "application": ExitCode(spec.repeat_s),

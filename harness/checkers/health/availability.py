@@ -36,6 +36,7 @@ class Availability:
         attempts: Returns the attempts to write, if they differ from the operations. The clients are
             then not steady, and the limit also applies to each caller and connection.
         lost_writes: Returns the acknowledged writes that were lost, or None if they are not known.
+        wrote: Returns whether a successful operation changed anything; None if that is not known.
     """
 
     def __init__(
@@ -48,6 +49,7 @@ class Availability:
         primary_part: Callable[[Pair], Pair | None] | None = None,
         attempts: AttemptsOf | None = None,
         lost_writes: Callable[[Recorded], Sequence[Pair] | None] = lambda recorded: None,
+        wrote: Callable[[Op], bool | None] | None = None,
     ) -> None:
         self._max_outage_s = max_outage_s
         self._reads = reads
@@ -56,6 +58,7 @@ class Availability:
         self._attempts = attempts
         self._primary_part = primary_part
         self._lost_writes = lost_writes
+        self._wrote = wrote
         self._limit_ns = math.inf if max_outage_s is None else max_outage_s * 1e9
 
     def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
@@ -102,7 +105,9 @@ class Availability:
         return replace(verdict, valid=valid, why="; ".join(clauses), evidence=evidence)
 
     def _operations(self, recorded: Recorded) -> PrimaryOperations:
-        return PrimaryOperations(recorded, self._reads, self._keys_of, self._primary_part)
+        return PrimaryOperations(
+            recorded, self._reads, self._keys_of, self._primary_part, self._wrote
+        )
 
     def _writes(
         self, recorded: Recorded, operations: PrimaryOperations | None = None

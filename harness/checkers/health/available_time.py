@@ -74,7 +74,8 @@ def _shares(
         if lost is not None:
             retained = share(operations.retained_writes(lost)) if lost else written
             shares["kept_write_available"] = min(written, retained)
-    if named := {s: share(own) for s, own in operations.by_shard(operations.all).items() if s}:
+    shards = operations.by_shard(operations.all)
+    if named := {name: share(operations.attempts(own)) for name, own in shards.items() if name}:
         shares["by_shard"] = named
     if named := {shard: write_share(found) for shard, found in writes.by_shard.items() if shard}:
         shares["write_available_by_shard"] = named

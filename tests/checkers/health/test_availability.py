@@ -89,6 +89,13 @@ def test_an_idle_application_has_no_outage() -> None:
     assert low_availability_warning(verdict) is None
 
 
+def test_a_success_that_changed_nothing_does_not_end_an_outage() -> None:
+    no_ops = [Row("cas", "ok", [0, 1], [0, 1], at, at + 1) for at in range(50, 3000, 200)]
+    run = overlapping([write(0, 1), *failing(*range(200, 3000, 200)), *no_ops, write(3000, 3001)])
+    verdict = Availability(1.0, wrote=lambda op: op.f == "write").check(run)
+    assert verdict.why.startswith("the longest write outage lasted 2.599 to 3.001 s, more than")
+
+
 def test_time_in_which_only_lost_writes_succeeded_is_not_available() -> None:
     run = overlapping([write(at, at) for at in range(0, 10_001, 100)])
     verdict = Availability(lost_writes=lambda run: run.pairs[20:80]).check(run)
