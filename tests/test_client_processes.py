@@ -21,6 +21,7 @@ from harness.history.record import PlannedFault
 from harness.running.building.assembly import assemble
 from harness.running.execution import client_processes
 from harness.running.execution.client_processes import KEY_OFFSET
+from harness.running.healing import ConcurrentHealing, PlannedDuration
 from harness.spec import Spec
 from tests.environments.conftest import harness
 from tests.support.exploration import soak
@@ -65,6 +66,16 @@ def test_lost_writes_are_found(tmp_path: Path, target: str, faults, seconds: str
     assert result.results["claims"]["set"]["valid"] is False, result.out + result.err
 
 
+@pytest.mark.real
+def test_every_process_continues_until_the_outage_ends(tmp_path: Path) -> None:
+    plan = plan_file(tmp_path, PlannedFault(at_s=1, fault="kill", until_s=3))
+    result = harness(tmp_path, "--target", "redis", "--nodes", "1", "--workload", "set", "--rate",
+                     "200", "--time-limit", "3", "--plan", plan, *THREE_PROCESS_FLAGS)  # fmt: skip
+    added = [op for op in read_client_operations(result.folder) if (op.f, op.type) == ("add", "ok")]
+    late = {op.value[0] // KEY_OFFSET for op in added if op.time > 3e9}
+    assert late == {0, 1, 2}, result.out + result.err
+
+
 @pytest.mark.parametrize("killed", [False, True])
 def test_client_process_may_exit_while_the_topology_changes(tmp_path, monkeypatch, killed) -> None:
     """Exiting with unread topology updates is not a crash, and the final messages are still
@@ -78,12 +89,13 @@ def test_client_process_may_exit_while_the_topology_changes(tmp_path, monkeypatc
             os.kill(os.getpid(), signal.SIGKILL)
 
     async def scenario():
-        async with client_processes.run_client_processes(run):
+        healing = ConcurrentHealing(run, PlannedDuration(0))
+        async with client_processes.run_client_processes(run, healing):
             pass
 
     monkeypatch.setattr(client_processes, "_run_clients", work)
-    run = Mock(keys={}, folder=Mock(path=tmp_path))
-    run.spec.client_processes = 2
+    run = Mock(keys={}, folder=Mock(path=tmp_path), now=lambda: 0, recovery_deadline=None)
+    run.spec.client_processes, run.spec.time_limit_s = 2, 0
     run.target.topology.side_effect = (SimpleNamespace(shards=[n]) for n in itertools.count())
     if killed:
         with pytest.raises(EnvironmentFailed, match="the process was killed"):

@@ -293,7 +293,7 @@ def _print_comparisons(compared: Sequence[Comparison], folder: Path) -> None:
             rows += map(list, zip_longest([label], *clauses, fillvalue=""))
         echo()
         echo(Styled(each.title, bold=True))
-        for line in screen.table_lines(rows):
+        for line in screen.table_lines(rows, piped_width=100):
             echo(line)
         for remark in each.remarks:
             screen.echo_prose(remark)

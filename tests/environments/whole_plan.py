@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from harness.__main__ import main
 from harness.running.execution import driving
 
-interpret = driving._run_generators
+drive = driving._drive_until_recovered
 
 
 class PlanClockFaults:
@@ -24,9 +24,11 @@ class PlanClockFaults:
         self.stopped_ns = 0
         self.stopped_at = None
 
+    def plan_time(self, time):
+        return (time if self.stopped_at is None else self.stopped_at) - self.stopped_ns
+
     def clock(self, ctx):
-        now = ctx.time if self.stopped_at is None else self.stopped_at
-        return replace(ctx, time=now - self.stopped_ns)
+        return replace(ctx, time=self.plan_time(ctx.time))
 
     def next(self, ctx, /):
         if (step := self.inner.next(self.clock(ctx))) is None:
@@ -44,32 +46,13 @@ class PlanClockFaults:
         return self
 
 
-class PlanClockClients:
-    """Wraps the client generator so that its time limit excludes injecting and healing faults."""
-
-    def __init__(self, limited, faults):
-        self.inner, self.limit, self.faults = limited.inner, limited.nanos, faults
-
-    def next(self, ctx, /):
-        if self.faults.clock(ctx).time >= self.limit or (step := self.inner.next(ctx)) is None:
-            return None
-        scheduled, self.inner = step
-        return scheduled, self
-
-    def update(self, ctx, op, /):
-        self.inner = self.inner.update(ctx, op)
-        return self
-
-
-async def interpret_whole_plan(run, generator, streams="", faults=None):
-    # The final reads have no faults, and clients in other processes keep their own time limit.
-    if faults is None or run.spec.client_processes is not None:
-        return await interpret(run, generator, streams, faults)
+async def drive_whole_plan(run, clients, faults, planned):
+    """Exclude the injection and healing of faults from the clients' time limit."""
     faults = PlanClockFaults(faults)
-    await interpret(run, PlanClockClients(generator, faults), streams, faults)
-    return faults.inner
+    longer = replace(planned, is_overtime=lambda time: faults.plan_time(time) < planned.limit)
+    await drive(run, clients, faults, longer)
 
 
 if __name__ == "__main__":
-    driving._run_generators = interpret_whole_plan
+    driving._drive_until_recovered = drive_whole_plan
     main()

@@ -140,6 +140,7 @@ def test_a_comparison_links_failures_and_names_unequal_faults(folder, capsys) ->
         assert "forced on redis-model, but a planned handover on memorydb" in text
     assert set(re.findall(r'href="(\S+)/report.html#', unquote(page))) == {"redis-model"}
     assert "<absent>" not in page
+    assert max(map(len, out[: out.index("The failover timeout is")].splitlines())) <= 100
     assert not comparisons(found[:1], folder)
     record = Run(folder / "memorydb").read_record()
     assert not list(fairness_remarks({"one": record, "other": record}))

@@ -86,7 +86,16 @@ class RedisWorker(Worker):
         else:
             connection = self._new_connection(node, readonly)
         connection.lender = self._pool
+        if self._discovery is not None and self._options.concern is not None:
+            return RedisClient(connection, partial(self._apply_or_rediscover, node))
         return RedisClient(connection, self._apply)
+
+    async def _apply_or_rediscover(self, node: str, connection: RedisConnection, op: Op) -> Op:
+        """Treat an unconfirmed write as a failure: it is the only sign of an isolated primary."""
+        done = await self._apply(connection, op)
+        if done.type == "info":
+            self._forget_route(op, node)
+        return done
 
     def _new_connection(self, node: str, readonly: bool) -> RedisConnection:
         connection: RedisConnection = self._database.open_to(

@@ -60,7 +60,7 @@ class OpenOutages:
                 return
             if part.type == "ok":
                 shard.succeeded, self.has_written = max(shard.succeeded, number), True
-            elif not is_client_error(op.error or ""):  # waiting does not repair a client
+            elif _may_show_outage(op):
                 shard.failed = max(shard.failed, number)
 
     def any_at(self, time: int) -> bool:
@@ -84,6 +84,13 @@ class OpenOutages:
         if name not in self._shards:
             self._shards[name] = _ShardWrites()
         return self._shards[name]
+
+
+def _may_show_outage(failure: Op) -> bool:
+    """Return False for a comparison that found another value, and for a broken client."""
+    if failure.error:
+        return not is_client_error(failure.error)
+    return failure.type != "fail" or not failure.f.startswith("cas")
 
 
 class UntilRecovered:

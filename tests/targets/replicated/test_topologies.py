@@ -25,7 +25,7 @@ from harness.spec import Spec
 from harness.topology import slot_of
 from targets.replicated.sentinel import Sentinel
 from tests.conftest import require_server_binary, skip_unless_available
-from tests.environments.whole_plan import interpret_whole_plan
+from tests.environments.whole_plan import drive_whole_plan
 from tests.support import external_servers
 from tests.support.external_servers import addresses, send_command
 from tests.support.runs.real import DURABLE, run_and_check
@@ -83,7 +83,7 @@ def one_failover(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
         return injected
 
     monkeypatch.setattr(Nemesis, "_inject_after_election", inject_until_failover)
-    monkeypatch.setattr(driving, "_run_generators", interpret_whole_plan)
+    monkeypatch.setattr(driving, "_drive_until_recovered", drive_whole_plan)
     monkeypatch.setattr("targets.replicated.sentinel.QUERY_TIMEOUT_S", 5.0)
     return LONG_TIMEOUT
 
