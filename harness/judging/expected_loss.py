@@ -71,6 +71,6 @@ def _loss_limit_advice(results: Results, record: RunRecord) -> str:
     limit = ""  # only a measured window can justify a number
     if losses:
         if not all(each["successor"] for each in losses):
-            return ""  # a window without an end passes no limit
+            return ""  # the window may have no known end, and then passes no limit
         limit = f" {math.floor(max(each['seconds'] for each in losses)) + 1}s"
     return f"{workload}--max-loss{limit} to tolerate a limited loss, or "

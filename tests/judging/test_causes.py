@@ -50,7 +50,9 @@ def test_lagging_followers_never_lose_a_write() -> None:
 def lost_at_n1(*events) -> Recorded:
     rows = [op("write", 1, 10, 11), op("read", None, 30, 31), op("read", None, 32, 33)]
     history = primary_history(rows, *events, (40, Primaries(changes=[(0, "s1", "n1")]))).history
-    return Recorded(history, replace(make_run_record(), nodes=list(NODES)))
+    recorded = Recorded(history, replace(make_run_record(), nodes=list(NODES)))
+    recorded.final_index = recorded.pairs[-1].invoke.index
+    return recorded
 
 
 @pytest.mark.parametrize(("victim", "named"), [("n1", True), ("n3", False), ("az1", True)])
