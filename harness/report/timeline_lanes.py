@@ -139,27 +139,23 @@ def _lost_writes_lane(recorded: Recorded, lost: Iterable[int]) -> Lane:
 def _outage_lanes(results: Results) -> Iterator[Lane]:
     """Yield time-axis rows with the total outages and the write outages, if any were measured."""
     for claim in results.claims.values():
-        periods = sorted(_outage_periods(claim.evidence), key=lambda each: each[:2])
-        if periods or "windows" in claim.evidence:
-            yield Lane(
-                name="outages",
-                periods=[
-                    _period_from_nanos(a, b, "outage", s, "unavailable") for a, b, s in periods
-                ],
-                nothing=f"none of {MIN_OUTAGE_NS / 1e9:g} s or longer",
-            )
+        if "windows" in claim.evidence:
+            sentence = "no operation on the primary succeeded"
+            periods = [
+                _period_from_nanos(each["from"], each["to"], "outage", sentence, "unavailable")
+                for each in claim.evidence["windows"]
+            ]
+            nothing = f"none of {MIN_OUTAGE_NS / 1e9:g} s or longer"
+            yield Lane(name="outages", periods=periods, nothing=nothing)
+        if outages := claim.evidence.get("write_outages"):
+            yield Lane(name="write outages", periods=list(map(_write_outage, outages)))
 
 
-def _outage_periods(evidence: Mapping[str, Any]) -> Iterator[tuple[int, int, str]]:
-    """Yield (start, end, description) for write outages, and for outages that only reads showed."""
-    writes = [e for e in evidence.get("write_outages", ()) if e["to"] - e["from"] >= MIN_OUTAGE_NS]
-    for each in writes:
-        where = f" in {each['shard']}" if "shard" in each else ""
-        length = format_bounds(each["at_least_s"], each["at_most_s"])
-        yield each["from"], each["to"], f"no write succeeded{where} for {length}"
-    for each in evidence.get("windows", ()):
-        if not any(other["from"] < each["to"] and each["from"] < other["to"] for other in writes):
-            yield each["from"], each["to"], "no operation on the primary succeeded"
+def _write_outage(outage: Mapping[str, Any]) -> Period:
+    bounds = format_bounds(outage["at_least_s"], outage["at_most_s"])
+    where = f" in {outage['shard']}" if "shard" in outage else ""
+    sentence = f"a write outage{where} lasted {bounds}"
+    return _period_from_nanos(outage["from"], outage["to"], "outage", sentence, bounds)
 
 
 def _replication_lag(recorded: Recorded, lane: Lane) -> Lag | None:
