@@ -146,10 +146,14 @@ class OutageFinder:
         if gap.until - gap.since >= self.slow_ns:
             # A server that resumes replies to the waiting requests in any order.
             latest = gap.until + RESOLUTION_NS if gap.is_closed else OPEN
+            # An immediate retry that waits continues the outage, even if it is not slow by itself.
+            retried = max((each.ended + RESOLUTION_NS for each in misses), default=-1)
+            brief_ns = min(self.slow_ns, RESOLUTION_NS)
             misses += [
                 _Miss(max(began, gap.since), gap.until, True)
                 for began, _ in attempts.succeeded_between(gap.until, latest)
-                if gap.until - began >= self.slow_ns and began >= gap.served - RESOLUTION_NS
+                if gap.until - began >= (brief_ns if began <= retried else self.slow_ns)
+                and began >= gap.served - RESOLUTION_NS
             ]
         return sorted(misses)
 
@@ -248,12 +252,18 @@ class OutageFinder:
             return gap.served
         period = self.state.working_throughout(since, misses[0].ended)
         is_prompt = gap.is_closed and gap.until - since <= PROMPT_NS
-        if self.clients != "steady" and is_prompt:  # such as a redirection after idle time
+        # A redirection after idle time is no outage, but a program may also wake up late in one.
+        if self.clients != "steady" and is_prompt and self._may_be_stale_route(misses[0]):
             return since
         if period is None:
             ends = [b for a, b in self.state.working if a < since]
             return max(gap.served, min(since, max(ends, default=0)))
         return since if self._is_clients_own(since, misses[0].ended, period) else gap.served
+
+    def _may_be_stale_route(self, miss: _Miss) -> bool:
+        """Return whether a client may have failed only because it had not used the database."""
+        worked = self.state.working_throughout(miss.began, miss.began) is not None
+        return self.clients == "shard" or (worked and not self._refused(miss.began, miss.ended))
 
     def _is_clients_own(self, since: int, until: int, working: Window) -> bool:
         """Return whether a brief failure casts no doubt on the working period around it.
@@ -274,7 +284,9 @@ class OutageFinder:
         period = self.state.working_throughout(final.began, final.ended)
         if self._trusts_state and (period is None or not is_last):
             resumed = self.state.resumed_after(final.began)[0] + self.state.reconnect_ns
-            if max(resumed, until) < gap.until:
+            # A server that is loading or lacks replicas reports its role, but may go on refusing.
+            may_refuse = is_last and self._refused(final.began, final.ended)
+            if max(resumed, until) < gap.until and not may_refuse:
                 ends.append(max(resumed, until))
         elif period and is_idle and self._is_clients_own(since, until, period):
             ends.append(until)

@@ -10,7 +10,7 @@ from functools import partial
 from itertools import islice
 from typing import Final, NamedTuple
 
-from harness.history.client_activity import NO_REPLY, CallerOutage, Span
+from harness.history.client_activity import CONNECTING, NO_REPLY, REFUSED, CallerOutage, Span
 from harness.redis.application.recording.activity.spans import Clock, Spans
 
 RESOLUTION_NS: Final = 50_000_000
@@ -27,6 +27,7 @@ class _Failure(NamedTuple):
     until: int
     recovered: float
     cause: str
+    is_one_wait: bool = False
 
 
 class OutageTracker:
@@ -37,8 +38,8 @@ class OutageTracker:
         # By (shard, only writes), and by (shard, only writes, cause).
         self._successes: defaultdict[tuple[str, bool], Spans] = defaultdict(spans)
         self._failures: defaultdict[tuple[str, bool, str], Spans] = defaultdict(spans)
-        # The waits for a reply, by (shard, only writes), then by their start at `RESOLUTION_NS`.
-        self._waits: defaultdict[tuple[str, bool], dict[int, Span]] = defaultdict(dict)
+        # The waits for a reply, by the keys of `_failures`, then by their start at `RESOLUTION_NS`.
+        self._waits: defaultdict[tuple[str, bool, str], dict[int, Span]] = defaultdict(dict)
 
     def succeeded(self, shard: str, time: int, *, write: bool) -> None:
         self._successes[shard, False].add(time, time)
@@ -46,8 +47,9 @@ class OutageTracker:
             self._successes[shard, True].add(time, time)
 
     def failed(self, shard: str, since: int, until: int, cause: str, *, write: bool) -> None:
-        waits, bucket = self._waits[shard, write], since // RESOLUTION_NS
-        if cause == NO_REPLY and (bucket in waits or len(waits) < MAX_SPANS):
+        waits, bucket = self._waits[shard, write, cause], since // RESOLUTION_NS
+        is_late_error = cause not in (REFUSED, CONNECTING) and until - since > RESOLUTION_NS
+        if (cause == NO_REPLY or is_late_error) and (bucket in waits or len(waits) < MAX_SPANS):
             other = waits.get(bucket, (since, until))
             waits[bucket] = max(since, other[0]), max(until, other[1])
         else:
@@ -66,11 +68,12 @@ class OutageTracker:
         for (shard, write, cause), failures in self._failures.items():
             successes = self._successes[shard, write].sorted()
             by_shard[shard] += _between_successes(failures.sorted(), successes, cause)
-        for (shard, write), waits in self._waits.items():
+        for (shard, write, cause), waits in self._waits.items():
             successes = self._successes[shard, write].sorted()
             # A command may wait on while others succeed. The pauses between those are no outages.
             for wait in waits.values():
-                by_shard[shard] += islice(_between_successes([wait], successes, NO_REPLY), 1)
+                first = islice(_between_successes([wait], successes, cause), 1)
+                by_shard[shard] += (each._replace(is_one_wait=True) for each in first)
         outages = [
             _outage(shard, group, clock)
             for shard, failures in by_shard.items()
@@ -128,5 +131,5 @@ def _outage(shard: str, failures: Sequence[_Failure], clock: Clock) -> CallerOut
         recovered=None if recovered == math.inf else clock(int(recovered)),
         idle=idle,
         cause=weights.most_common(1)[0][0],
-        last_attempt=clock(max(f.since if f.cause == NO_REPLY else f.until for f in failures)),
+        last_attempt=clock(max(f.since if f.is_one_wait else f.until for f in failures)),
     )
