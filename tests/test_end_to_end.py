@@ -12,6 +12,7 @@ import pytest
 
 from harness.redis.demo.outcome import DEMO_RUNS, execute_demo_run
 from harness.results import Run, plan_run
+from tests.measurements.answers import compare_with_known_answers
 from tests.support.runs.command_line import run_in_subprocess
 from tests.support.runs.demo import simulated_spec
 from tests.support.scripted_runs import AZS, fault, partition, simulate
@@ -49,6 +50,11 @@ def test_primary_reads_are_linearizable_and_replica_reads_converge(tmp_path):
     assert results.tested.failovers
     assert results.claims["linearizable"].valid is results.claims["converged"].valid is True
     assert max(node["ms"]["max"] for node in results.claims["staleness"].evidence.values()) > 1000
+
+
+def test_the_principal_numbers_match_known_answers(tmp_path):
+    # Steady clients in lossy failovers; idle and backing-off clients that miss an outage's end.
+    compare_with_known_answers([6, 21, 379, 416, 472], tmp_path)
 
 
 def test_a_failing_gate_exits_1_and_its_report_shows_the_lost_writes(nothing_left):

@@ -1,0 +1,173 @@
+"""Compares reported outages and availability with the script and the server's log.
+
+Each comparison yields the names of the situations that it has tested.
+"""
+
+import math
+import re
+from itertools import pairwise
+
+import pytest
+
+from tests.measurements.runs import availability_under, text_of
+from tests.measurements.scenarios import Span
+
+ROUNDING_S = 0.001  # evidence is rounded to milliseconds
+MIN_OUTAGE_S = 0.5  # by the manual, shorter outages are neither listed nor part of a percentage
+
+
+def _noticed(cluster):
+    """Return the incidents in whose outage a write failed. An idle client misses the others."""
+    failed = [each for each in cluster.sent("write") if not each.ok]
+    incidents = [each for each in cluster.scenario.incidents if each.outage.length]
+    return [i for i in incidents if any(i.outage.overlaps(each.span) for each in failed)]
+
+
+def _joined(cluster, writes):
+    """Return the true outages, joined where none of `writes` shows the service between them."""
+    found = []
+    for outage in (each.outage for each in cluster.scenario.incidents if each.outage.length):
+        if found and not any(w.ok and found[-1].until <= w.ended <= outage.since for w in writes):
+            found[-1] = Span(found[-1].since, outage.until)
+        else:
+            found.append(outage)
+    return found
+
+
+def _slack_s(scenario):
+    """A request may be in service when an outage begins, and the first success needs time too."""
+    return 2 * scenario.service
+
+
+def _resolution_s(scenario):
+    """A steady client notices each end of an outage within one interval, unless it is waiting."""
+    return 2 * scenario.interval + scenario.timeout
+
+
+def _upper(bound):
+    return math.inf if bound is None else bound + ROUNDING_S
+
+
+def outage_bounds(cluster, run):
+    """True outages lie within the reported bounds, which are tight for steady clients."""
+    check = availability_under(None, run)
+    scenario, evidence = cluster.scenario, check.evidence
+    noticed, joined = _noticed(cluster), _joined(cluster, cluster.sent("write"))
+    longest = max((each.length for each in joined), default=0)
+    assert evidence["longest_outage_at_least_s"] <= longest + _slack_s(scenario)
+    for each in noticed:
+        assert each.outage.length <= _upper(evidence["longest_outage_at_most_s"])
+    for reported in evidence["write_outages"]:
+        span = Span(reported["from"] / 1e9, reported["to"] / 1e9)
+        true_s = max((each.length for each in joined if each.overlaps(span)), default=0)
+        assert reported["at_least_s"] <= true_s + _slack_s(scenario)
+        assert reported["at_least_s"] <= evidence["longest_outage_at_least_s"]
+        for each in (each for each in noticed if each.outage.overlaps(span)):
+            assert each.outage.length <= _upper(reported["at_most_s"])
+            yield from (f"outage: {name}" for name in (each.fault, scenario.pacing, scenario.shape))
+    if evidence["write_outages"]:
+        stated = re.search(r"lasted (?:at least )?([\d.]+)(?: to ([\d.]+))? s", check.why)
+        bounds = [evidence[f"longest_outage_at_{end}_s"] for end in ("least", "most")]
+        assert [each and float(each) for each in stated.groups()] == pytest.approx(
+            bounds, abs=ROUNDING_S
+        )
+    if scenario.pacing == "steady":
+        listed = sorted(evidence["write_outages"], key=lambda each: each["from"])
+        # A single failure between successes is listed too, and proves no downtime.
+        listed = [each for each in listed if each["at_least_s"] > _slack_s(scenario)]
+        assert len(listed) == len(joined)
+        for reported, true in zip(listed, joined, strict=True):
+            assert abs(reported["from"] / 1e9 - true.since) <= scenario.interval + scenario.service
+            if true.until < math.inf:
+                assert _upper(reported["at_most_s"]) - reported["at_least_s"] <= _resolution_s(
+                    scenario
+                )
+                yield "tight bounds"
+
+
+def outage_limits(cluster, run):
+    """No limit below the longest outage is valid, and none above it is invalid."""
+    scenario = cluster.scenario
+    noticed_s = max((each.outage.length for each in _noticed(cluster)), default=0)
+    longest_s = max((each.length for each in _joined(cluster, cluster.sent("write"))), default=0)
+
+    def verdict(limit_s):
+        return availability_under(limit_s, run).valid
+
+    if noticed_s == math.inf:
+        assert verdict(3600) is not True
+        yield "limit on an open outage"
+    elif noticed_s:
+        assert verdict(noticed_s - ROUNDING_S) is not True
+        assert verdict(noticed_s / 2) is not True
+        yield f"limit: {scenario.pacing}"
+    if longest_s == math.inf:
+        return
+    waited_s = 0
+    if run.record.spec.is_recorded and any(i.kind == "hang-failover" for i in scenario.incidents):
+        # A program is under test itself: its outage goes on while it waits for the old primary.
+        waited_s = scenario.timeout
+    assert verdict(longest_s + waited_s + _slack_s(scenario)) is not False
+    if scenario.pacing == "steady":  # always answering "unknown" must not pass
+        # The run ends at the first success, so a program's second caller never sees the end.
+        if not (
+            run.record.spec.is_recorded and scenario.shape == "crossing" and scenario.writers > 1
+        ):
+            assert verdict(longest_s + _resolution_s(scenario)) is True
+        assert not noticed_s or verdict(noticed_s - _resolution_s(scenario)) is False
+    elif all(each.ok and each.span.length <= scenario.service for each in cluster.sent("write")):
+        assert verdict(MIN_OUTAGE_S) is True  # a pause is not an outage
+
+
+def _unavailable_s(scenario, outages, requests, succeeded):
+    """Return the least and the most downtime in the planned duration that `requests` support."""
+    times = sorted(each.ended for each in requests if succeeded(each))
+    missed = [r.span for r in requests if not succeeded(r) or r.span.length > scenario.service]
+    gaps = [Span(a, min(b, scenario.duration)) for a, b in pairwise([0, *times, math.inf])]
+    gaps = [
+        each for each in gaps if each.length >= MIN_OUTAGE_S and any(map(each.overlaps, missed))
+    ]
+    least = 0
+    for outage in (Span(each.since, min(each.until, scenario.duration)) for each in outages):
+        tried = [r.began for r in requests if outage.has(r.began) and not succeeded(r)]
+        failing = Span(min(tried, default=0), max(tried, default=0))
+        if failing.length >= MIN_OUTAGE_S and not any(map(failing.overlaps, scenario.idle)):
+            least += failing.length
+    return least, sum(each.length for each in gaps)
+
+
+def availability(cluster, run):
+    scenario, evidence = cluster.scenario, run.results.claims["availability"].evidence
+    incidents = scenario.incidents
+    outages = {
+        "read_available": [each.outage for each in incidents if each.fault != "partition"],
+        "write_available": [each.outage for each in incidents if each.outage.length],
+        "kept_write_available": [Span(each.doomed, each.resumes) for each in incidents],
+    }
+    for name, spans in outages.items():
+        requests = cluster.sent("read" if name == "read_available" else "write")
+        succeeded = (lambda r: r.is_kept) if name.startswith("kept") else (lambda r: r.ok)
+        least, most = _unavailable_s(scenario, spans, requests, succeeded)
+        reported_s = (1 - evidence[name]) * scenario.duration
+        rounding_s = 1e-4 * scenario.duration
+        assert least - rounding_s <= reported_s <= most + rounding_s, name
+        if scenario.pacing == "steady":
+            true_s = sum(min(each.until, scenario.duration) - each.since for each in spans)
+            assert abs(reported_s - true_s) <= len(spans) * _resolution_s(scenario), name
+        if least:
+            yield name
+    if evidence["kept_write_available"] < evidence["write_available"] < evidence["read_available"]:
+        yield "three different shares"
+
+
+def availability_text(cluster, run):
+    evidence = run.results.claims["availability"].evidence
+    text = text_of(run, "Availability")
+    for name, pattern in (
+        ("read_available", "for reads"),
+        ("kept_write_available", "for writes"),
+    ):
+        shown = re.search(rf"([\d.]+)% {pattern}", text)
+        assert shown, text
+        assert 0 <= round(100 * evidence[name] - float(shown[1]), 6) < 0.1  # rounded down
+    yield "availability in the headline"

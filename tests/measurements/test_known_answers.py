@@ -1,0 +1,38 @@
+"""Every principal number of a run matches an answer that is known by construction.
+
+To examine a mismatch, pass its seed to `scenario_of` or `compare_with_known_answers`.
+"""
+
+import pytest
+
+from tests.measurements.answers import compare_with_known_answers
+from tests.measurements.scenarios import LOSSY, PACINGS, SHAPES
+from tests.support.exploration import EXPLORING, seeds
+
+SCENARIOS = seeds(200)
+BATCH_SIZE = 50
+OUTAGE_SITUATIONS = (
+    *(f"outage: {each}" for each in ("partition", "kill", "pause", *PACINGS, *SHAPES)),
+    *(f"limit: {each}" for each in PACINGS),
+    "limit on an open outage", "tight bounds",
+)  # fmt: skip
+OTHER_SITUATIONS = (
+    "read_available", "write_available", "kept_write_available", "three different shares",
+    "no lost writes", "lost writes: set", "lost writes: replica-reads",
+    *(f"loss window: {each}" for each in LOSSY), "loss window with idle time",
+    "staleness", "convergence",
+    "0 failovers", "1 failovers", "2 failovers", "replaced primary", "unreplaced primary",
+    "latency", "latency: write_in_flight", "latency: no_write_in_flight",
+)  # fmt: skip
+
+
+@pytest.mark.slow
+@pytest.mark.system
+@pytest.mark.parametrize("first", range(0, len(SCENARIOS), BATCH_SIZE))
+def test_principal_numbers_match_the_known_answers(first, tmp_path):
+    tested = compare_with_known_answers(SCENARIOS[first : first + BATCH_SIZE], tmp_path)
+    required = {("built-in", each) for each in OTHER_SITUATIONS}
+    for clients in ("built-in", "application", "driver"):
+        required |= {(clients, each) for each in OUTAGE_SITUATIONS}
+    if not EXPLORING:  # fresh seeds may lack a rare situation
+        assert required - tested.keys() == set()
