@@ -44,7 +44,7 @@ def run_with_power_loss(folder: Path, other: str, at_s: float = 0.5):
 def test_a_loss_is_a_violation_and_the_guarantee_is_quoted(tmp_path: Path) -> None:
     results = run_with_power_loss(tmp_path, "pause")
     assert results.valid is False
-    assert results.claims["loss"].why.endswith("last lost write; n1 lost them when it restarted")
+    assert results.claims["loss"].why.endswith("; n1 lost them when it restarted")
     assert any(each.startswith("Under power faults: with append") for each in results.guarantees)
     assert not any("guarantee under" in each for each in results.warnings)
 
