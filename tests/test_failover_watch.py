@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from harness.db import Database, Features
-from harness.history.elections import FailoverStatus
+from harness.history.elections import FailoverPolicy, FailoverStatus, FailoverTiming
 from harness.nemesis.grudges import blocked_links, one_way, split
 from harness.nemesis.system import System
 from harness.running.execution.failover_watch import Connectivity, FailoverWatch
@@ -60,6 +60,26 @@ def test_wait_lasts_until_another_node_leads():
 
 def test_loss_of_the_majority_restarts_the_wait():
     assert waits(("n1", "n1"), ("", "n1 n2"), ("", "n1"), ("", "n1")) == [(0, 0), (2, 3)]
+
+
+@pytest.mark.parametrize(
+    ("down", "standing", "excuses"),
+    [
+        ("n2", (), []),
+        ("n1", (), ["no-candidate"]),
+        ("n1", ("n2",), [None]),
+        ("n1 n3", ("n2",), ["no-majority"]),
+        ("n1 n2 n3", ("n2",), ["no-replica"]),
+    ],
+)
+def test_a_replica_that_is_not_in_sync_is_excused_unless_it_stands(down, standing, excuses):
+    group, timing = Group(), FailoverTiming(expected_ms=1, retry_ms=1)
+    policy = FailoverPolicy(timing=timing, monitors=NODES, candidates=(), standing=standing)
+    group._leaders, group.failover_policy = ["n1"], lambda shard: policy
+    watch = FailoverWatch(System(group.env, group, down=set(down.split())), lambda: 0)
+    for _ in range(3):
+        asyncio.run(watch.sample())
+    assert [each.excused for each in watch.events()] == excuses
 
 
 def test_a_later_report_does_not_erase_a_permanent_reason():

@@ -120,9 +120,12 @@ def _refusals(recorded: Recorded, node: str | None) -> Iterator[tuple[int, int]]
     unsent = unsent.where(lambda p: p.done and p.done.node is None)
     for since, until in Primaries.of(recorded).reported(node, None):
         closed += _times(unsent.between("ended", since, until))
+    migrations = faults.tagged("hands-over")  # their errors concern single slots
+    if not recorded.is_traffic:  # unlike an application, these workloads queue only valid commands
+        aborted = _times(own.with_error(lambda error: error.startswith("EXECABORT")))
+        errors += [each for each in aborted if not migrations.possibly_active(*each)]
     # An application's operations lack its attempts to connect, and errors inside transactions.
     for activity in (event.what for event in recorded.events.of(ClientActivity)):
-        migrations = faults.tagged("hands-over")  # their errors concern single slots
         times = (time for span in activity.unavailable.get(node, ()) for time in span)
         errors += [(time, time) for time in times if not migrations.possibly_active(time)]
         for streak in activity.streaks:

@@ -7,6 +7,7 @@ from itertools import pairwise
 from typing import Final, NamedTuple
 
 from harness.account.faults import Faults
+from harness.account.intervals import merged
 from harness.account.primaries import Primaries
 from harness.account.promotions import PROMOTION_DETECTION_DELAY_NS
 from harness.account.stops import stops_of
@@ -54,9 +55,8 @@ def _derive(recorded: Recorded) -> list[PrimaryOutage]:
                 *((each.since, each.until) for each in waits if each.excused != "unconfirmed"),
                 *_isolations(recorded, node),
             ]
-            spans = _joined(
-                [(max(a, begin), min(b, end)) for a, b in down if a < end and b > begin]
-            )
+            in_term = ((max(a, begin), min(b, end)) for a, b in down if a < end and b > begin)
+            spans = merged(in_term, MAX_GAP_NS)
             for since, until in spans:
                 is_last = until == spans[-1][1] and end - until <= PROMOTION_DETECTION_DELAY_NS
                 during = [each for each in waits if each.since <= until and since <= each.until]
@@ -76,13 +76,3 @@ def _isolations(recorded: Recorded, node: str) -> Iterator[tuple[int, int]]:
         }
         if cut and 2 * len(cut) >= len(nodes):
             yield fault.injected, fault.healed or recorded.ended_at
-
-
-def _joined(spans: list[tuple[int, int]]) -> list[tuple[int, int]]:
-    joined: list[tuple[int, int]] = []
-    for since, until in sorted(spans):
-        if joined and since <= joined[-1][1] + MAX_GAP_NS:
-            joined[-1] = joined[-1][0], max(until, joined[-1][1])
-        else:
-            joined.append((since, until))
-    return joined

@@ -22,7 +22,7 @@ from harness.history.recorded import Recorded
 from harness.running.execution.failover_watch import FailoverWatch
 from harness.spec import Spec
 from harness.topology import Shard, Topology
-from tests.support.timelines import record_with
+from tests.support.timelines import record_with, timeline
 
 S = 10**9
 # A failover is overdue after 9 s, and the retries end after 29 s.
@@ -104,6 +104,42 @@ def test_time_under_other_faults_does_not_count():
 def test_users_fault_counts_only_if_the_monitors_confirm_it():
     assert check(30, cause="unplug").valid is True
     assert check(30, cause="unplug", status=FailoverStatus(is_due=True)).valid is False
+
+
+@pytest.mark.parametrize("cause", ["kill", "pause", "power", "partition"])
+def test_an_outage_is_reported_even_if_a_stored_run_recorded_no_wait(cause):
+    did = {"nodes": ["n1"], "node": "n1", "kind": "one", "grudge": {"n1": ["n2", "n3"]}}
+    recorded = timeline(
+        (3, FaultBegan(fault=cause, number=1, did=did)),
+        (15, FaultEnded(fault=cause, number=1, effective=True)),
+        *fault("kill", 20, 30, "n2"),
+        (99, Primaries(changes=[(0, "s1", "n1")])),
+    )
+    recorded.record = record_with(Spec())
+    recorded.record.found = Topology([Shard(nodes=("n1", "n2", "n3"), primary="n1")])
+    verdict = FailsOver().check(recorded)
+    (outage,) = verdict.evidence["outages"]
+    assert verdict.valid is True
+    assert "n1 was down from 3.0 s to 15.0 s and was not replaced" in verdict.why
+    assert outage["excused"] in verdict.why
+
+
+def test_an_excused_outage_quotes_the_servers_even_after_another_failover():
+    wait = FailoverAwaited(
+        primary="n2", since=10 * S, until=70 * S, timing=TIMING, status=PERMANENT,
+        excused="no-majority",
+    )  # fmt: skip
+    verdict = check(4, [*fault("kill", 10, 70), (99, wait)], replaced_at_s=4)
+    replaced, excused = verdict.evidence["outages"]
+    assert verdict.valid is True
+    assert (replaced["replaced_by"], replaced["excused"]) == ("n2", None)
+    assert (excused["replaced_by"], excused["server_reason"]) == (None, "NOQUORUM")
+    assert "majority of the monitors reached a replica (NOQUORUM)" in verdict.why
+
+
+def test_only_an_outage_that_passes_is_excused():
+    assert "overdue only after 9 s" in check(8).evidence["outages"][0]["excused"]
+    assert check(30).evidence["outages"][0]["excused"] is None
 
 
 def test_overload_makes_a_missed_deadline_unknown():

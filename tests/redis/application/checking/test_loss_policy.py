@@ -9,6 +9,7 @@ from dataclasses import dataclass
 import pytest
 
 from harness.checkers.verdict import UNKNOWN
+from harness.history.events import NodeRole
 from tests.redis.application.checking.failover_recording import NEW, OLD, OTHER_OLD, Failover
 from tests.redis.application.recording.recording_builder import bulk
 from tests.support.application.probed_tape import WITH_AND_WITHOUT_POSITIONS
@@ -298,11 +299,31 @@ def test_the_loss_window_runs_from_the_oldest_lost_write_to_the_takeover(
     run.send(f"SET {second_key} shipped")
     run.sleep(1)
     run.promote()
-    run.sleep(60)  # idle time is not part of the window
+    run.roles.append(NodeRole(since=run.tape.time, node="n1", role="replica"))
+    run.sleep(60)  # idle time after the demotion is not part of the window
     run.send("SET order:3 paid", NEW)
     verdict = run.check(max_loss_s=limit_s)["kept-writes"]
     assert verdict.valid is valid
     assert verdict.evidence["loss_window_s"] == pytest.approx(3, abs=0.05)
+
+
+@pytest.mark.parametrize(
+    ("error", "resumes", "window_s"),
+    [(b"NOREPLICAS", False, 2), (b"READONLY", False, 2), (b"NOREPLICAS", True, 12),
+     (b"NOPERM", False, 12)],
+)  # fmt: skip
+def test_the_loss_window_ends_at_a_lasting_refusal(run, error, resumes, window_s):
+    run.send("SET order:1 paid")
+    run.sleep(2)
+    run.tape.exchange("SET order:2 paid", b"-%s refused\r\n" % error, OLD)
+    if resumes:
+        run.send("SET cache:1 page")
+    run.sleep(7)
+    run.promote()
+    run.sleep(3)
+    run.send("SET order:3 paid", NEW)
+    verdict = run.check(max_loss_s=5, may_lose=("cache:*",))["kept-writes"]
+    assert verdict.evidence["loss_window_s"] == pytest.approx(window_s, abs=0.1)
 
 
 def test_the_loss_window_includes_the_writes_of_a_stale_primary(run):
