@@ -11,6 +11,7 @@ from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
 
 PROMPT_NS: Final = 10**9  # a client that pauses for longer than this may be idle
+_TOGETHER_NS: Final = 50_000_000
 
 
 class Attempt(NamedTuple):
@@ -100,10 +101,22 @@ class Attempts(NamedTuple):
     def is_empty(self) -> bool:
         return not (self.successes.began or self.failures.began)
 
-    def failed_between(self, since: int, until: int) -> list[Window]:
-        """Return the failures that began between two times, inclusive."""
-        began = self.failures.began
-        return self.failures.rows(bisect_left(began, since), bisect_right(began, until))
+    def failed_between(self, since: int, until: int, *, ended_after: int) -> Iterator[Window]:
+        """Yield the failures that began between two times, inclusive, and ended after a third.
+
+        Clients can fail thousands of times a second. Of failures that began almost together, only
+        those that began or ended first or last affect an outage's bounds, so the rest are omitted.
+        """
+        began, ended = self.failures
+        at, stop = bisect_right(began, ended_after), bisect_right(began, until)
+        in_flight = self.failures.rows(bisect_left(began, since), at)
+        yield from (each for each in in_flight if each[1] > ended_after)
+        while at < stop:
+            end = bisect_right(began, began[at] + _TOGETHER_NS, at, stop)
+            ends = list(ended[at:end])
+            for row in sorted({0, len(ends) - 1, ends.index(min(ends)), ends.index(max(ends))}):
+                yield began[at + row], ends[row]
+            at = end
 
     def succeeded_between(self, since: int, until: int) -> list[Window]:
         """Return the successes that completed between two times, inclusive."""

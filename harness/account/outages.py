@@ -140,8 +140,9 @@ class OutageFinder:
         # A failure says nothing about the gap if a later request had already succeeded.
         misses = [
             _Miss(max(began, gap.since), min(ended, gap.until), False)
-            for began, ended in attempts.failed_between(gap.served, gap.until)
-            if ended > gap.since
+            for began, ended in attempts.failed_between(
+                gap.served, gap.until, ended_after=gap.since
+            )
         ]
         if gap.until - gap.since >= self.slow_ns:
             # A server that resumes replies to the waiting requests in any order.
