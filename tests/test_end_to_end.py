@@ -53,8 +53,8 @@ def test_primary_reads_are_linearizable_and_replica_reads_converge(tmp_path):
 
 
 def test_the_principal_numbers_match_known_answers(tmp_path):
-    # Steady clients in lossy failovers; idle and backing-off clients that miss an outage's end.
-    compare_with_known_answers([6, 21, 379, 416, 472], tmp_path)
+    # Steady clients in lossy failovers, and rare cases in which clients miss an outage's end.
+    compare_with_known_answers([6, 221, 416, 449, 457, 472], tmp_path)
 
 
 def test_a_failing_gate_exits_1_and_its_report_shows_the_lost_writes(nothing_left):

@@ -164,17 +164,17 @@ class OutageFinder:
         first = start = while_working = 0
         for at, (since, until) in enumerate(bursts):
             while_working += self._follows_recovery(since, until)
+            end = bisect_right(misses, until, key=lambda each: each.began)
             if at + 1 < len(bursts):
                 if self.clients == "connection":
                     is_over = bursts[at + 1][0] - until > PROMPT_NS
                 else:  # the database's state does not excuse a client that fails regardless
                     so_far = bursts[first][0], until
                     is_over = while_working < _PERSISTENT_RETRIES and self._served(
-                        so_far, bursts[at + 1 : at + 3], gap
+                        so_far, misses[end - 1].began, bursts[at + 1 : at + 3], gap
                     )
                 if not is_over:
                     continue
-            end = bisect_right(misses, until, key=lambda each: each.began)
             yield misses[start:end]
             first, start, while_working = at + 1, end, 0
 
@@ -183,11 +183,15 @@ class OutageFinder:
         period = self.state.working_throughout(since, until)
         return period is not None and period[0] > 0
 
-    def _served(self, failing: Window, later: Sequence[Window], gap: _Gap) -> bool:
-        """Return whether the database served between some failures and the `later` failures."""
+    def _served(self, failing: Window, sent: int, later: Sequence[Window], gap: _Gap) -> bool:
+        """Return whether the database served between some failures and the `later` failures.
+
+        The last failed request was `sent` at some time, and may have hung beyond the recovery.
+        """
         resumed, disrupted = self.state.resumed_after(failing[1])
         began, ended = later[0]
-        if disrupted <= began:
+        failed = min(ended, began + RESOLUTION_NS)  # a fault may hit a request that is in flight
+        if disrupted <= failed or failing[1] < self.state.resumed_after(sent)[1] <= failed:
             return True
         if self.clients == "steady" or began - resumed <= PROMPT_NS or self._refused(began, ended):
             return False

@@ -54,6 +54,7 @@ class CallerOutage(msgspec.Struct, frozen=True, kw_only=True):
         until: When the last failed attempt ended. The callers may have been idle afterwards.
         recovered: When the next command succeeded; None if none did.
         idle: The longest pause between two failed attempts.
+        around_idle: When those two attempts began; None without a pause, and in earlier releases.
         cause: The most frequent failure: an error code, `REFUSED`, `CONNECTING` or `NO_REPLY`.
         last_attempt: When the last failed attempt began; None in earlier releases.
     """
@@ -65,6 +66,7 @@ class CallerOutage(msgspec.Struct, frozen=True, kw_only=True):
     idle: int = 0
     cause: str = NO_REPLY
     last_attempt: int | None = None
+    around_idle: Span | None = None
 
 
 class ErrorStreak(msgspec.Struct, frozen=True, kw_only=True):

@@ -9,10 +9,11 @@ from itertools import pairwise
 
 import pytest
 
+from tests.measurements.data_answers import FLUSH_S, ROUNDING_S
 from tests.measurements.runs import availability_under, text_of
 from tests.measurements.scenarios import Span
 
-ROUNDING_S = 0.001  # evidence is rounded to milliseconds
+POLL_DELAY_S = 0.5  # how late polls may notice the start or the end of a period of service
 MIN_OUTAGE_S = 0.5  # by the manual, shorter outages are neither listed nor part of a percentage
 
 
@@ -24,14 +25,19 @@ def _noticed(cluster):
 
 
 def _joined(cluster, writes):
-    """Return the true outages, joined where none of `writes` shows the service between them."""
-    found = []
-    for outage in (each.outage for each in cluster.scenario.incidents if each.outage.length):
-        if found and not any(w.ok and found[-1].until <= w.ended <= outage.since for w in writes):
-            found[-1] = Span(found[-1].since, outage.until)
-        else:
-            found.append(outage)
-    return found
+    """Return the true outages, joined where neither polls nor `writes` show service in between."""
+    found, confirmed = [], -math.inf
+    for each in cluster.scenario.incidents:
+        # A split brain ends with a refusal for the client that stayed on the old primary.
+        outage = Span(each.stops, max(each.stops, each.resumes))
+        gap = Span(found[-1].until if found else 0, outage.since)
+        if each.active.since < confirmed and not any(w.ok and gap.has(w.ended) for w in writes):
+            outage = Span(found.pop().since, outage.until)
+        found.append(outage)
+        # Without traffic, a simulated run notices a failover only when it records the healing.
+        noticed = max(outage.until + POLL_DELAY_S, each.active.until + FLUSH_S)
+        confirmed = noticed + POLL_DELAY_S
+    return [each for each in found if each.length]
 
 
 def _slack_s(scenario):
@@ -89,7 +95,13 @@ def outage_limits(cluster, run):
     """No limit below the longest outage is valid, and none above it is invalid."""
     scenario = cluster.scenario
     noticed_s = max((each.outage.length for each in _noticed(cluster)), default=0)
-    longest_s = max((each.length for each in _joined(cluster, cluster.sent("write"))), default=0)
+    writes, spec = cluster.sent("write"), run.record.spec
+    outages = _joined(cluster, writes)
+    if spec.is_recorded:  # the limit also applies to each caller of a program
+        for caller in {w.client % spec.concurrency for w in writes}:
+            own = [w for w in writes if w.client % spec.concurrency == caller]
+            outages += _joined(cluster, own)
+    longest_s = max((each.length for each in outages), default=0)
 
     def verdict(limit_s):
         return availability_under(limit_s, run).valid
@@ -104,15 +116,13 @@ def outage_limits(cluster, run):
     if longest_s == math.inf:
         return
     waited_s = 0
-    if run.record.spec.is_recorded and any(i.kind == "hang-failover" for i in scenario.incidents):
+    if spec.is_recorded and any(i.kind == "hang-failover" for i in scenario.incidents):
         # A program is under test itself: its outage goes on while it waits for the old primary.
         waited_s = scenario.timeout
     assert verdict(longest_s + waited_s + _slack_s(scenario)) is not False
     if scenario.pacing == "steady":  # always answering "unknown" must not pass
         # The run ends at the first success, so a program's second caller never sees the end.
-        if not (
-            run.record.spec.is_recorded and scenario.shape == "crossing" and scenario.writers > 1
-        ):
+        if not (spec.is_recorded and scenario.shape == "crossing" and scenario.writers > 1):
             assert verdict(longest_s + _resolution_s(scenario)) is True
         assert not noticed_s or verdict(noticed_s - _resolution_s(scenario)) is False
     elif all(each.ok and each.span.length <= scenario.service for each in cluster.sent("write")):

@@ -108,7 +108,7 @@ async def send_heartbeats(host):
     peer = host.address(NODES[NODES.index(host.name) - 1])
     link = None
     while True:
-        await asyncio.sleep(0.5)
+        await asyncio.sleep(0.25)  # reconnects between two close faults
         with contextlib.suppress(OSError):
             if link is None or link.is_closing():
                 link, _ = await asyncio.get_running_loop().create_connection(

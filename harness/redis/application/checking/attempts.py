@@ -102,7 +102,7 @@ def _failure_periods(recorded: Recorded) -> Iterator[Attempt]:
         for outage in event.what.outages:
             attempt = partial(Attempt, shard=outage.shard, may_be_read=True, backoff=outage.idle)
             last = outage.until if outage.last_attempt is None else outage.last_attempt
-            # The summary has the length of the longest pause, but not its position.
+            # The summary locates at most the longest pause, so others may be anywhere.
             pauses = [
                 (start, end)
                 for start, end in ServiceState.of(recorded, outage.shard).working
@@ -110,6 +110,9 @@ def _failure_periods(recorded: Recorded) -> Iterator[Attempt]:
                 and outage.idle >= min(end, last) - start
                 and (end <= last or last - start > PROMPT_NS)
             ]
+            if pauses and outage.around_idle is not None:
+                pauses.append(outage.around_idle)
+                yield from (attempt(at, at, False) for at in (outage.since, *outage.around_idle))
             for began in range(outage.since, last, _STEP_NS):
                 ended = min(began + _STEP_NS, last)
                 if not any(start < ended and began < end for start, end in pauses):

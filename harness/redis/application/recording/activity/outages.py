@@ -118,9 +118,12 @@ def _groups(failures: Sequence[_Failure]) -> Iterator[list[_Failure]]:
 
 def _outage(shard: str, failures: Sequence[_Failure], clock: Clock) -> CallerOutage:
     until, idle = failures[0].until, 0
+    last_attempt, around_idle = failures[0].since, None
     weights: Counter[str] = Counter()
     for failure in failures:
-        idle = max(idle, failure.since - until)
+        if failure.since - until > idle:
+            idle, around_idle = failure.since - until, (clock(last_attempt), clock(failure.since))
+        last_attempt = max(last_attempt, failure.since if failure.is_one_wait else failure.until)
         until = max(until, failure.until)
         weights[failure.cause] += failure.until - failure.since + RESOLUTION_NS
     recovered = max(failure.recovered for failure in failures)
@@ -130,6 +133,7 @@ def _outage(shard: str, failures: Sequence[_Failure], clock: Clock) -> CallerOut
         until=clock(until),
         recovered=None if recovered == math.inf else clock(int(recovered)),
         idle=idle,
+        around_idle=around_idle,
         cause=weights.most_common(1)[0][0],
-        last_attempt=clock(max(f.since if f.is_one_wait else f.until for f in failures)),
+        last_attempt=clock(last_attempt),
     )
