@@ -7,6 +7,8 @@ from dataclasses import dataclass
 
 from tests.measurements.scenarios import Incident, Span
 
+ERROR_PAUSE_S = 0.02  # a worker completes an operation this long after its error
+
 
 @dataclass(eq=False)
 class Request:
@@ -37,6 +39,10 @@ class Request:
     @property
     def span(self):
         return Span(self.began, self.ended)
+
+    @property
+    def client_span(self):
+        return Span(self.began, self.ended + (0 if self.ok else ERROR_PAUSE_S))
 
     @property
     def is_kept(self):
@@ -113,7 +119,8 @@ class Cluster:
         for each in self.scenario.incidents:
             if each.node == request.node and each.out_of_service.has(self.now()):
                 if each.fault == "pause":
-                    await asyncio.sleep(each.out_of_service.until - self.now() + 1e-6)
+                    turn = 1e-6 * (1 + request.client)  # keeps the clients' next requests apart
+                    await asyncio.sleep(each.out_of_service.until - self.now() + turn)
                 elif each.fault == "kill":
                     raise ConnectionRefusedError("refused")
                 elif request.kind == "write":

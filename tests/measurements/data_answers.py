@@ -10,11 +10,9 @@ import re
 import pytest
 
 from tests.measurements.runs import text_of
-from tests.measurements.scenarios import Span
 
 ROUNDING_S = 0.001  # evidence is rounded to milliseconds
 FLUSH_S = 0.05  # the history is flushed this long after an event
-ERROR_PAUSE_S = 0.02  # a worker records an error this long after receiving it
 
 
 def _assert_states(text, pattern, *milliseconds):
@@ -63,7 +61,7 @@ def loss_windows(cluster, run):
         proven = incident.stops  # the harness knows when it has killed or paused a node
         if incident.fault == "partition":
             refused = [w for w in writes if w.node == incident.node and not w.ok]
-            times = [w.ended + ERROR_PAUSE_S for w in refused if w.began >= incident.stops]
+            times = [w.client_span.until for w in refused if w.began >= incident.stops]
             proven = min(times, default=math.inf)
         true_end, latest_end = (max(lost[-1], min(t, taken_over)) for t in (incident.stops, proven))
         if latest_end < math.inf:  # otherwise the window is only a lower bound
@@ -173,9 +171,7 @@ def latency_by_contention(cluster, run):
     evidence = run.results.claims["performance"].evidence
     reads = [r for r in cluster.sent("read") if r.ok and r.began <= cluster.scenario.duration]
     in_flight = [  # a refused write was never in flight
-        (w.key, Span(w.began, w.ended + ERROR_PAUSE_S * (not w.ok)))
-        for w in cluster.sent("write")
-        if w.error is None
+        (w.key, w.client_span) for w in cluster.sent("write") if w.error is None
     ]
     busy = {r for r in reads if any(key == r.key and at.has(r.began) for key, at in in_flight)}
     for name, label, is_busy in (

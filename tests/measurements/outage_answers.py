@@ -132,7 +132,9 @@ def outage_limits(cluster, run):
 def _unavailable_s(scenario, outages, requests, succeeded):
     """Return the least and the most downtime in the planned duration that `requests` support."""
     times = sorted(each.ended for each in requests if succeeded(each))
-    missed = [r.span for r in requests if not succeeded(r) or r.span.length > scenario.service]
+    missed = [
+        r.client_span for r in requests if not succeeded(r) or r.span.length > scenario.service
+    ]
     gaps = [Span(a, min(b, scenario.duration)) for a, b in pairwise([0, *times, math.inf])]
     gaps = [
         each for each in gaps if each.length >= MIN_OUTAGE_S and any(map(each.overlaps, missed))
