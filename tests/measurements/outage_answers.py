@@ -160,7 +160,7 @@ def availability(cluster, run):
         requests = cluster.sent("read" if name == "read_available" else "write")
         succeeded = (lambda r: r.is_kept) if name.startswith("kept") else (lambda r: r.ok)
         least, most = _unavailable_s(scenario, spans, requests, succeeded)
-        reported_s = (1 - evidence[name]) * scenario.duration
+        reported_s = (1 - evidence[name]) * (scenario.duration - cluster.requests[0].began)
         rounding_s = 1e-4 * scenario.duration
         assert least - rounding_s <= reported_s <= most + rounding_s, name
         if scenario.pacing == "steady":

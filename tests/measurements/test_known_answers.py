@@ -7,9 +7,8 @@ import pytest
 
 from tests.measurements.answers import compare_with_known_answers
 from tests.measurements.scenarios import LOSSY, PACINGS, SHAPES
-from tests.support.exploration import EXPLORING, seeds
 
-SCENARIOS = seeds(200)
+SCENARIOS = range(200)
 BATCH_SIZE = 50
 OUTAGE_SITUATIONS = (
     *(f"outage: {each}" for each in ("partition", "kill", "pause", *PACINGS, *SHAPES)),
@@ -34,5 +33,4 @@ def test_principal_numbers_match_the_known_answers(first, tmp_path):
     required = {("built-in", each) for each in OTHER_SITUATIONS}
     for clients in ("built-in", "application", "driver"):
         required |= {(clients, each) for each in OUTAGE_SITUATIONS}
-    if not EXPLORING:  # fresh seeds may lack a rare situation
-        assert required - tested.keys() == set()
+    assert required - tested.keys() == set()
