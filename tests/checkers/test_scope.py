@@ -318,7 +318,7 @@ def test_verdict_warns_of_server_features_that_the_model_lacks(
 
 def test_a_rate_that_was_never_reached_is_reported() -> None:
     """There is no warning if the clients reached the rate and stalled only later."""
-    sent = [write("a", at, at + 1) for at in range(0, 3000, 10)]  # 100 a second
+    sent = [write(0, at, at + 1) for at in range(0, 3000, 10)]  # 100 a second
     run = with_events(overlapping(sent), Ended())
     records_by_rate = {
         rate: make_run_record(workload="register", rate=rate) for rate in (90, 5000, 500)
@@ -328,7 +328,7 @@ def test_a_rate_that_was_never_reached_is_reported() -> None:
     assert "--rate 5000 was not reached: the harness sent at most 100 operations per second" in why
     # 500 is the default rate, so the user did not request it.
     assert judge(run, records_by_rate[500]).warnings == []
-    stalled = [write("a", at, at + 1) for at in (*range(0, 1200, 10), *range(2000, 9000, 500))]
+    stalled = [write(0, at, at + 1) for at in (*range(0, 1200, 10), *range(2000, 9000, 500))]
     assert judge(with_events(overlapping(stalled), Ended()), records_by_rate[90]).warnings == []
 
 

@@ -25,7 +25,7 @@ class SingleKeyWorkload:
         return [str(op.value[0])]
 
 
-def write(key: str, call: int, ret: int, type: str = "ok", node: str = "n1") -> Row:
+def write(key: str | int, call: int, ret: int, type: str = "ok", node: str = "n1") -> Row:
     return Row("write", type, [key, call], [key, call], call, ret, node=None, role=None)
 
 
