@@ -2,7 +2,8 @@
 
 A window begins at the first lost write. It ends when the old primary provably stopped accepting
 writes, or at its successor's first write if that is earlier, but never before the last lost write.
-A timeout or an idle client proves nothing, so that time counts. Times are in ns.
+A timeout or an idle client proves nothing, so that time counts. Proven downtime between two lost
+writes does not. Times are in ns.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from itertools import accumulate
 from typing import Final, NamedTuple
 
 from harness.account.faults import Faults
+from harness.account.intervals import clipped
 from harness.account.primaries import Primaries
 from harness.account.stops import stops_of
 from harness.history.client_activity import REFUSED, ClientActivity
@@ -34,7 +36,7 @@ class Window(NamedTuple):
     """The length of a loss window.
 
     Attributes:
-        at_least_s: The time from the first to the last lost write.
+        at_least_s: The time from the first to the last lost write, without downtime.
         is_complete: Whether the end is known. Otherwise `seconds` equals `at_least_s`.
     """
 
@@ -69,27 +71,33 @@ class LossWindows:
         if node not in self._by_node:
             self._by_node[node] = _Evidence(self._recorded, node)
         sent = max(accepted_at, *(pair.invoke.time for pair in lost))
-        end = self._by_node[node].stopped_after(sent, max(sent, last))
+        evidence = self._by_node[node]
+        end = evidence.stopped_after(sent, max(sent, last))
         if successor is not None and successor[0] < end:
-            # A node that succeeds itself was down for an unknown part of the time in between.
-            end = last if successor[1] == node else successor[0]
+            end = successor[0]
+            if successor[1] == node:
+                # The node was down for part of that time, from when its role reports changed.
+                roles = Primaries.of(self._recorded).roles_of(node)
+                later = (r.since for r in roles if sent <= (r.since if r.role else r.until))
+                end = next((time for time in later if time <= end), last)
         until = last if end == OPEN else max(last, end)
-        return Window((until - first) / 1e9, (last - first) / 1e9, end != OPEN)
+        down = sum(b - a for a, b in clipped(evidence.downtime, first, last))
+        return Window((until - first - down) / 1e9, (last - first - down) / 1e9, end != OPEN)
 
 
 class _Evidence:
     """The proofs that one node accepted no writes."""
 
     def __init__(self, recorded: Recorded, node: str | None) -> None:
+        self.downtime = Faults.of(recorded).certainly_stopped(node)
         stops = list(stops_of(recorded, node))
         self._pauses = [each for each in stops if each.is_pause]
         times = [each.since for each in stops if not each.is_pause]
         times += [since for since, _ in Primaries.of(recorded).reported(node, "replica")]
         proofs = sorted([*((time, time) for time in times), *_refusals(recorded, node)])
         self._began = [began for began, _ in proofs]
-        self._earliest_end = [*accumulate((end for _, end in proofs[::-1]), min, initial=OPEN)][
-            ::-1
-        ]
+        ends = (end for _, end in reversed(proofs))
+        self._earliest_end = [*accumulate(ends, min, initial=OPEN)][::-1]
 
     def stopped_after(self, sent: int, acknowledged: int) -> int:
         """Return the time of the first proof that follows a write, or OPEN.

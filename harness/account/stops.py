@@ -1,4 +1,8 @@
-"""When a process was killed or paused, or had crashed. Times are in ns."""
+"""When a process was killed or paused, or had crashed. Times are in ns.
+
+Only the start of a stop is proven, and its end may include the restart. For periods throughout
+which a process was provably stopped, use `Faults.certainly_stopped`.
+"""
 
 from __future__ import annotations
 

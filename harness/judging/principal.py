@@ -109,11 +109,12 @@ def _claimed_model(check: Verdict) -> str:
 
 
 def _staleness(check: Verdict) -> str:
-    nodes = check.evidence.values()
-    stale, reads = (sum(node[count] for node in nodes) for count in ("stale", "reads"))
+    # Earlier releases counted every stale read as lag.
+    nodes = [{"lagging": n["stale"], "lag_ms": n["ms"], **n} for n in check.evidence.values()]
+    stale, reads = (sum(node[count] for node in nodes) for count in ("lagging", "reads"))
     percent = 100 * stale / reads
     share = "under 1" if percent < 1 else "over 99" if 99 < percent < 100 else f"{percent:.0f}"
-    longest = format_ms(max(node["ms"]["max"] for node in nodes), math.floor)
+    longest = format_ms(max(node["lag_ms"]["max"] for node in nodes), math.floor)
     lag = f"{share}% stale, the worst by at least {longest}"
     if backwards := backwards_clause(check.evidence):
         return f"{backwards}; {lag if stale else 'no other read was stale'}"

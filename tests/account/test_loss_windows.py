@@ -70,3 +70,19 @@ def test_a_window_ends_at_a_proof_or_the_successor_but_not_before_the_last_loss(
 def test_a_late_acknowledgement_refutes_a_pause_but_not_a_kill(name, window_s):
     recorded = timeline(*fault(name)(2)[0], requests=[(1, 51, "n1", None)])
     assert LossWindows.of(recorded).measure(recorded.pairs, (seconds(60), "n2")).seconds == window_s
+
+
+@pytest.mark.parametrize(
+    ("evidence", "down_s"),
+    [(fault("kill"), 47), (fault("pause"), 47), (fault("kill", "n3"), 0), (fault("unplug"), 0)],
+)
+def test_downtime_between_lost_writes_does_not_count(evidence, down_s):
+    recorded = timeline(*evidence(3)[0], requests=[(t - 0.1, t, "n1", None) for t in (1, 52)])
+    window = LossWindows.of(recorded).measure(recorded.pairs, (seconds(53), "n2"))
+    assert window == (52 - down_s, 51 - down_s, True)
+
+
+@pytest.mark.parametrize(("silent_at", "window_s"), [(0.5, 0), (9, 8), (70, 0)])
+def test_idle_time_counts_until_an_unannounced_restart(silent_at, window_s):
+    recorded = timeline(*role(None)(silent_at)[0], requests=[(0.9, 1, "n1", None)])
+    assert LossWindows.of(recorded).measure(recorded.pairs, (seconds(60), "n1")).seconds == window_s

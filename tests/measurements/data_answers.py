@@ -55,7 +55,9 @@ def loss_windows(cluster, run):
     assert [each["node"] for each in losses] == [each.node for each in lossy]
     for (incident, lost), reported in zip(lossy.items(), losses, strict=True):
         assert reported["writes"] == len(lost)
-        assert reported["at_least_s"] == pytest.approx(lost[-1] - lost[0], abs=ROUNDING_S)
+        stops = [i.active for i in cluster.scenario.incidents if i.fault != "partition"]
+        down = sum(each.length for each in stops if lost[0] <= each.since < each.until <= lost[-1])
+        assert reported["at_least_s"] == pytest.approx(lost[-1] - lost[0] - down, abs=ROUNDING_S)
         later = [w.ended for w in writes if w.ok and w.lost_in is not incident]
         taken_over = min((t for t in later if t >= incident.resumes), default=math.inf)
         proven = incident.stops  # the harness knows when it has killed or paused a node
@@ -65,7 +67,8 @@ def loss_windows(cluster, run):
             proven = min(times, default=math.inf)
         true_end, latest_end = (max(lost[-1], min(t, taken_over)) for t in (incident.stops, proven))
         if latest_end < math.inf:  # otherwise the window is only a lower bound
-            assert true_end - ROUNDING_S <= lost[0] + reported["seconds"] <= latest_end + ROUNDING_S
+            end = lost[0] + down + reported["seconds"]
+            assert true_end - ROUNDING_S <= end <= latest_end + ROUNDING_S
             yield f"loss window: {incident.kind}"
         if true_end - lost[-1] > 2 * cluster.scenario.interval:
             yield "loss window with idle time"
@@ -84,13 +87,13 @@ def staleness(cluster, run):
     ages_ms = []
     for node, reported in evidence.items():
         own = [each for each in reads if each.node == node]
-        ages = [
-            0 if each.backwards else 1000 * max([0, *(each.began - w.ended for w in each.missed)])
-            for each in own
-        ]
-        assert reported["ms"]["max"] <= 1000 * scenario.lag[node]
+        ages = [1000 * max([0, *(each.began - w.ended for w in each.missed)]) for each in own]
         assert reported["ms"]["max"] == pytest.approx(max(ages), abs=0.002)
         assert (reported["stale"], reported["reads"]) == (sum(map(bool, ages)), len(ages))
+        ages = [0 if each.backwards else age for each, age in zip(own, ages, strict=True)]
+        assert reported["lag_ms"]["max"] <= 1000 * scenario.lag[node]
+        assert reported["lag_ms"]["max"] == pytest.approx(max(ages), abs=0.002)
+        assert reported["lagging"] == sum(map(bool, ages))
         assert reported["backwards"] == sum(each.backwards for each in own)
         ages_ms += ages
     if (percent := 100 * sum(map(bool, ages_ms)) / len(ages_ms)) >= 1:

@@ -41,7 +41,7 @@ class Loss(msgspec.Struct, kw_only=True):
             later writes is its own successor.
         seconds: The loss window, as `harness.account.loss_windows` defines it. It is a lower bound
             if the node has no successor and is not known to have stopped.
-        at_least_s: The time from the first to the last lost write.
+        at_least_s: The time from the first to the last lost write, without downtime.
     """
 
     writes: int

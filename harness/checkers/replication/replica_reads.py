@@ -417,7 +417,7 @@ class ReadStaleness(NamedTuple):
     """How far a replica's read, invoked at `time`, lagged behind; see `Staleness`.
 
     Attributes:
-        backwards: The read went backwards. Its lag is unknown, so `ms` and `versions` are 0.
+        backwards: The read went backwards. `ms` and `versions` then do not measure lag.
         faults: The kinds of fault that overlap the step backwards.
     """
 
@@ -448,13 +448,11 @@ def measure_staleness(recorded: Recorded) -> tuple[list[ReadStaleness], int]:
     for r in recorded.node_reads:
         if r.role == "primary":
             continue
-        if r.call in backwards:
-            reads.append(ReadStaleness(r.node, r.called, 0.0, 0, True, backwards[r.call]))
-            continue
         seen = set(r.value)
         missed = [t for t, v in acknowledged.get(r.key, ()) if t < r.called and v not in seen]
         ms = (r.called - min(missed, default=r.called)) // 1000 / 1000
-        reads.append(ReadStaleness(r.node, r.called, ms, len(missed)))
+        faults = backwards.get(r.call, ())
+        reads.append(ReadStaleness(r.node, r.called, ms, len(missed), r.call in backwards, faults))
     return reads, lost
 
 
@@ -517,7 +515,7 @@ class Staleness:
     The staleness of a read runs from the acknowledgement of the first append that the read misses
     to the read's invocation, which is a lower bound. Appends that are absent at the end are lost
     rather than late, and are ignored. A read that lacks a value that its node had already returned
-    went backwards. Lag cannot explain that, so such reads are counted separately.
+    went backwards. Lag cannot explain that, so messages and the fields on lag omit such reads.
     """
 
     def check(self, recorded: Recorded, /) -> Verdict:
@@ -535,15 +533,17 @@ class Staleness:
             evidence[node] = {
                 "reads": len(own),
                 "stale": sum(read.versions > 0 for read in own),
-                "ms": quantiles([read.ms for read in forwards or own]),
-                "versions": quantiles([read.versions for read in forwards or own]),
+                "ms": quantiles([read.ms for read in own]),
+                "versions": quantiles([read.versions for read in own]),
+                "lagging": sum(read.versions > 0 for read in forwards),
+                "lag_ms": quantiles([read.ms for read in forwards] or [0.0]),
                 "backwards": len(own) - len(forwards),
                 "backwards_faults": sorted({name for read in own for name in read.faults}),
             }
-        stale = sum(node["stale"] for node in evidence.values())
-        why = f"{stale:,} of {len(reads):,} replica reads were stale"
-        if stale:
-            worst = max(reads, key=lambda read: (read.ms, read.versions))
+        lagging = [read for read in reads if read.versions and not read.backwards]
+        why = f"{len(lagging):,} of {len(reads):,} replica reads were stale"
+        if lagging:
+            worst = max(lagging, key=lambda read: (read.ms, read.versions))
             why += f", the worst by at least {format_ms(worst.ms, math.floor)} and "
             why += f"{format_count(worst.versions, 'write')} (on {worst.node})"
         if clause := backwards_clause(evidence):

@@ -264,6 +264,9 @@ def test_reads_that_go_backwards_are_reported_apart_from_lag() -> None:
     verdict = Staleness().check(with_events(history(append(1, 1, 0, MS), *reads), *events))
     backwards = "2 reads went backwards, overlapping move-slots"
     assert verdict.why.endswith(backwards)
+    found = verdict.evidence["n2"]  # the released fields cover all reads
+    assert (found["stale"], found["ms"]["max"]) == (3, 899)
+    assert (found["lagging"], found["lag_ms"]["max"]) == (1, 2)
     (result,) = summarize({"staleness": ""}, {"staleness": verdict})
     assert result.text == f"{backwards}; 25% stale, the worst by at least 2 ms"
 
