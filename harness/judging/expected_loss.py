@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
+from typing import Final
 
 from harness.history.record import Results, RunRecord
 from harness.history.remedies import LOSS_LIMIT, Purpose
+from harness.history.results import ViolationRecord
 from harness.violations import type_of
+
+_STALE_READS: Final = frozenset({"stale-read", "element-stale-read", "counter-stale-read"})
 
 
 def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool) -> Iterator[str]:
@@ -27,18 +31,23 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
         if rank == "lost" and guarantees and all(guarantee.binds for guarantee in guarantees):
             yield "this data loss is not expected: it violates the target's guarantee"
         return
+    # The advice about failovers is wrong for a database that claims a consistency model.
+    claims_model = spec.consistency or record.target.consistency
     # With a write concern (WAIT or WAITAOF after each write) or --max-loss, the user has already
     # specified the acceptable loss.
-    if rank != "lost" or spec.write_concern != "none" or spec.max_loss_s is not None:
+    if spec.write_concern != "none" or spec.max_loss_s is not None:
+        if not claims_model and _is_read_at_old_primary(worst, results):
+            yield _stale_read_warning(worst, record)
+        return
+    if rank != "lost":
         return
     if "waited" in results.claims and results.claims["waited"].valid is False:
         return
-    # The advice about failovers is wrong for a database that claims a consistency model.
     lossy_failover = (
         not results.by_settings
         and results.tested is not None
         and results.tested.failovers
-        and not (spec.consistency or record.target.consistency)
+        and not claims_model
     )
     if lossy_failover and spec.is_recorded:
         confirm = "" if spec.driver else "send WAIT after each write and pass --write-concern, or "
@@ -60,6 +69,27 @@ def expected_loss_warnings(results: Results, record: RunRecord, *, fenced: bool)
         )
 
 
+def _is_read_at_old_primary(violation: ViolationRecord, results: Results) -> bool:
+    """Return whether a replaced primary served a read that lacks a write of its successor."""
+    failovers = results.tested.failovers if results.tested else None
+    return violation.id in _STALE_READS and any(
+        violation.nodes == [each.new, each.old] for each in failovers or ()
+    )
+
+
+def _stale_read_warning(violation: ViolationRecord, record: RunRecord) -> str:
+    new, old = violation.nodes
+    has_limit = record.spec.max_loss_s is not None
+    why = (
+        f"{old} served reads after {new} had replaced it, which is expected if a primary has no "
+        f"lease, as in Redis and Valkey; {'--max-loss' if has_limit else '--write-concern'} "
+        "concerns only writes"
+    )
+    if record.spec.workload != "set" or record.spec.gate:
+        return why
+    return f"{why}: pass {'' if has_limit else '--max-loss 0s '}--gate loss to fail only on loss"
+
+
 def _loss_limit_advice(results: Results, record: RunRecord) -> str:
     """Return the options that make the run tolerate a loss, followed by "or"; "" without any."""
     spec = record.spec
@@ -73,4 +103,7 @@ def _loss_limit_advice(results: Results, record: RunRecord) -> str:
         if not all(each["successor"] for each in losses):
             return ""  # the window may have no known end, and then passes no limit
         limit = f" {math.floor(max(each['seconds'] for each in losses)) + 1}s"
+    found = results.claims["set"].evidence if "set" in results.claims else {}
+    if _STALE_READS.intersection(found.get("violations_by_id", ())):
+        return f"--max-loss{limit} --gate loss to tolerate a limited loss and stale reads, or "
     return f"{workload}--max-loss{limit} to tolerate a limited loss, or "

@@ -52,7 +52,7 @@ from harness.judging.requirements import (
     resolve_requirements,
     unchecked_model_warnings,
 )
-from harness.judging.restarts import restart_explains
+from harness.judging.restarts import restart_explains, settings_allow_loss
 from harness.judging.selection import checkers_of_workload, common_checkers
 from harness.judging.violations import violations
 from harness.spec import Spec
@@ -122,14 +122,15 @@ def judge(
     first = next(iter(decisive), "")
     why = decisive[first] if valid is False else "; ".join(decisive.values())
     # Persistence settings can explain only the failure of a check on the data.
-    by_settings = valid is False and record.volatile is not None and first in {*lossy, "waited"}
+    by_settings = valid is False and settings_allow_loss(record) and first in {*lossy, "waited"}
     if by_settings:
         found = violations(
             Results(valid=valid, why=why, expect=spec.expect, claims=claims), recorded
         )
         by_settings = restart_explains(found[0], recorded)
     if by_settings:
-        why = f"the target's settings allow data loss when a node is killed: {why}"
+        stops = "is killed" if record.volatile else "loses power"
+        why = f"the target's settings allow data loss when a node {stops}: {why}"
     if spec.beyond_tolerance and valid is False:
         why = f"the faults may have exceeded the target's fault tolerance: {why}"
     bug_hits = next((event.what.hits for event in recorded.events.of(BugHit)), None)

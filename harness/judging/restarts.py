@@ -14,6 +14,7 @@ from harness.account.primaries import Primaries
 from harness.account.promotions import Promotions
 from harness.history.faults import definition, has_tag, may_stop_processes
 from harness.history.operations import Pair
+from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
 from harness.judging.causes import may_have_been_primary, shard_peers
 from harness.judging.violation_time import (
@@ -38,6 +39,18 @@ class _Restart(NamedTuple):
     node: str | None
     stopped: int
     returned: int
+
+
+def fsync_remedies(record: RunRecord) -> list[str]:
+    """Return the target's advice on fsync, which matters even if a mere kill loses nothing."""
+    suggested = record.suggested_options or {}
+    return [text for text in record.remedies if "appendfsync" in suggested.get(text, ())]
+
+
+def settings_allow_loss(record: RunRecord) -> bool:
+    """Return whether the persistence settings let the run's faults lose acknowledged writes."""
+    awaits_fsync = record.spec.write_concern.startswith("waitaof=1")
+    return record.volatile is not None or (bool(fsync_remedies(record)) and not awaits_fsync)
 
 
 def restart_explains(violation: Violation, recorded: Recorded) -> bool:

@@ -16,6 +16,7 @@ from harness.history.reasons import Reason
 from harness.history.record import Results, RunRecord
 from harness.history.remedies import Purpose
 from harness.inputs.suggestions import options_of
+from harness.judging.restarts import fsync_remedies
 from harness.spec import ALL, Spec
 from harness.verdicts import PASSED, UNKNOWN
 from harness.violations import type_of
@@ -255,7 +256,8 @@ def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
         return
     persistence = _suggested_options(record, record.volatile or "")
     for text in sorted(record.remedies, key=lambda each: bool(_suggested_options(record, each))):
-        is_about_persistence = persistence.keys() & _suggested_options(record, text)
+        options = _suggested_options(record, text)
+        is_about_persistence = persistence.keys() & options or text in fsync_remedies(record)
         if not _is_applied(record, text) and (results.by_settings or not is_about_persistence):
             yield Advice(text=text, command=_command_with_options(record, text))
 

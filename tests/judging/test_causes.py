@@ -127,3 +127,29 @@ def test_a_run_passes_the_limits_that_it_advises(seed: int, tmp_path) -> None:
     limits = {f"max_{name}_s": float(seconds) for name, seconds in advised}
     assert "max_loss_s" in limits
     assert simulate(tmp_path, *faults, **options, **limits).results.valid is True
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("by_power", [True, False])
+def test_fsync_is_advised_only_if_a_power_failure_lost_the_writes(by_power, tmp_path) -> None:
+    faults = [fault("power", 0.8, 0.9, victim="n1" if by_power else "n3")]
+    faults += [] if by_power else [isolate(2, 3), FAILOVER]
+    options = {"appendonly": "yes", "appendfsync": "everysec"}
+    run = simulate(tmp_path, *faults, **SMALL_RUN, time_limit_s=4, options=options)
+    assert (run.results.valid, run.results.by_settings) == (False, by_power)
+    assert any("appendfsync" in each.text for each in advice(run.record, run.results)) is by_power
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("options", "advised"),
+    [
+        ({}, r"--max-loss \d+s --gate loss"),
+        ({"max_loss_s": 9}, "n1 served reads after .*: pass --gate loss"),
+        ({"write_concern": "wait=1"}, "n1 served reads after .*: pass --max-loss 0s --gate loss"),
+    ],
+)
+def test_advice_on_loss_accounts_for_stale_reads_at_the_old_primary(options, advised, tmp_path):
+    faults = isolate(2, 7), fault("failover", 2.5, 7)
+    run = simulate(tmp_path, *faults, **SMALL_RUN, time_limit_s=8, clients="stubborn", **options)
+    assert re.search(advised, "\n".join(run.results.warnings))

@@ -61,7 +61,9 @@ class FailsOver:
         excused = [(outage, excuse) for outage, excuse in outages if excuse]
         excused.sort(key=lambda each: each[0].since - each[0].until)
         clauses = [
-            f"{_describe(outage)}, which is excused because {excuse}"
+            _describe(outage)
+            + (" only after healing or on request" if outage.replaced_by else "")
+            + f", which is excused because {excuse}"
             + (f" ({reason})" if (reason := _server_reason(outage)) else "")
             for outage, excuse in excused[:MAX_DESCRIBED]
         ]
@@ -96,7 +98,8 @@ def _summary(
 
 
 def _describe(outage: PrimaryOutage) -> str:
-    outcome = f"replaced by {outage.replaced_by}" if outage.replaced_by else "not replaced"
+    new = outage.replaced_by
+    outcome = f"replaced by {new}" if new else "not replaced in that time"
     return (
         f"the primary {outage.node} was down from {outage.since / 1e9:.1f} s to "
         f"{outage.until / 1e9:.1f} s and was {outcome}"

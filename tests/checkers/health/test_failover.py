@@ -48,7 +48,7 @@ def check(
     limit_s=None,
 ):
     wait = FailoverAwaited(primary="n1", since=0, until=down_s * S, timing=TIMING, status=status)
-    changes = [(0, "s1", "n1"), *([(replaced_at_s * S, "s1", "n2")] if replaced_at_s else [])]
+    changes = [(0, "s1", "n1"), *([(int(replaced_at_s * S), "s1", "n2")] if replaced_at_s else [])]
     events = [*fault(cause, 0, down_s, "n1", effective), *others]
     events += [(99, wait), (99, Primaries(changes=changes))]
     events.sort(key=lambda each: each[0])
@@ -91,6 +91,11 @@ def test_only_an_automatic_failover_excuses_an_overdue_failover():
     assert check(12, fault("failover", 50, 60), replaced_at_s=55).valid == UNKNOWN
     assert check(12, replaced_at_s=13).valid == UNKNOWN
     assert check(30, fault("pause", 50, 60), replaced_at_s=55).valid is False
+
+
+def test_a_replacement_that_tests_no_failover_is_explained():
+    assert "was replaced by n2 only after healing" in check(4, replaced_at_s=4.1).why
+    assert "after healing" not in check(4, replaced_at_s=4).why
 
 
 def test_time_under_other_faults_does_not_count():
