@@ -21,7 +21,6 @@ from harness.history.record import PlannedFault
 from harness.running.building.assembly import assemble
 from harness.running.execution import client_processes
 from harness.running.execution.client_processes import KEY_OFFSET
-from harness.running.healing import ConcurrentHealing, PlannedDuration
 from harness.spec import Spec
 from tests.environments.conftest import harness
 from tests.support.exploration import soak
@@ -89,13 +88,13 @@ def test_client_process_may_exit_while_the_topology_changes(tmp_path, monkeypatc
             os.kill(os.getpid(), signal.SIGKILL)
 
     async def scenario():
-        healing = ConcurrentHealing(run, PlannedDuration(0))
-        async with client_processes.run_client_processes(run, healing):
+        async with client_processes.run_client_processes(run):
             pass
 
     monkeypatch.setattr(client_processes, "_run_clients", work)
     run = Mock(keys={}, folder=Mock(path=tmp_path), now=lambda: 0, recovery_deadline=None)
     run.spec.client_processes, run.spec.time_limit_s = 2, 0
+    run.is_healed = run.recovery_failed = True  # the healing has nothing to do
     run.target.topology.side_effect = (SimpleNamespace(shards=[n]) for n in itertools.count())
     if killed:
         with pytest.raises(EnvironmentFailed, match="the process was killed"):

@@ -56,6 +56,21 @@ def test_clients_and_recovers_share_one_deadline(tmp_path):
     assert checked.results.claims["recovers"].valid is False
 
 
+def test_routine_failures_begin_no_outage_and_no_ops_end_none():
+    workload = SimpleNamespace(reads=(), primary_part=lambda p: p, wrote=lambda op: op.value)
+    outages = OpenOutages(workload, lambda: None)
+
+    def is_open_after(type, **fields):
+        outages.update(op := Op(0, 0, "invoke", 0, "push", None))
+        outages.update(op.completed(type, **fields))
+        return outages.any_at(0)
+
+    assert not is_open_after("fail", error="EXECABORT", how="EXECABORT")
+    assert is_open_after("fail", error="EXECABORT", how="EXEC")
+    assert is_open_after("ok", value=False)
+    assert not is_open_after("ok", value=True)
+
+
 def test_only_a_newer_write_to_the_same_shard_ends_an_outage():
     workload = SimpleNamespace(
         reads={"read"}, keys_of=lambda op: op.value, primary_part=lambda p: p

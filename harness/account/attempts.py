@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from harness.account.intervals import Window
+from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable
 
@@ -86,13 +88,19 @@ class Attempts(NamedTuple):
         )
 
     @classmethod
-    def of_table(cls, table: OperationTable, recorded: Recorded) -> Attempts:
-        """Return operations as attempts. An operation that a replica served counts as failed."""
+    def of_table(
+        cls, table: OperationTable, recorded: Recorded, waits_s: Mapping[str, float]
+    ) -> Attempts:
+        """Return operations as attempts. An operation that a replica served counts as failed.
+
+        `waits_s` is the longest intended wait by variant or kind, before which no result is due.
+        """
         by_success = table.groups(lambda p: p.type == "ok" and recorded.on_primary(p))
         ok = by_success.get(True, table[:0]).sorted_by("ended")
         failed = by_success.get(False, table[:0]).sorted_by("began")
+        failed = _without_early_timeouts(failed, waits_s)
         return cls(
-            Times(ok.column("began"), ok.column("ended")),
+            Times(_due_times(ok, waits_s), ok.column("ended")),
             Times(failed.column("began"), failed.column("ended")),
             {},
         )
@@ -100,6 +108,15 @@ class Attempts(NamedTuple):
     @property
     def is_empty(self) -> bool:
         return not (self.successes.began or self.failures.began)
+
+    def longest_wait(self, below_ns: int) -> int:
+        """Return the longest time from the start of a successful attempt to the next success."""
+        longest, ended = 0, self.successes.ended
+        for since, until in zip(*self.successes, strict=True):
+            if until - since > longest:
+                wait = ended[bisect_left(ended, since)] - since
+                longest = wait if longest < wait < below_ns else longest
+        return longest
 
     def failed_between(self, since: int, until: int, *, ended_after: int) -> Iterator[Window]:
         """Yield the failures that began between two times, inclusive, and ended after a third.
@@ -122,6 +139,31 @@ class Attempts(NamedTuple):
         """Return the successes that completed between two times, inclusive."""
         ended = self.successes.ended
         return self.successes.rows(bisect_left(ended, since), bisect_right(ended, until))
+
+
+def _wait_ns(op: Op, waits_s: Mapping[str, float]) -> int:
+    return round(1e9 * waits_s.get(op.how or "", waits_s.get(op.f, 0)))
+
+
+def _without_early_timeouts(failed: OperationTable, waits_s: Mapping[str, float]) -> OperationTable:
+    """Omit the operations that timed out before their result was due."""
+    waits, numbers = failed.encode(
+        lambda p: _wait_ns(p.invoke, waits_s) if p.done and p.done.error == "timeout" else 0
+    )
+    if not any(waits):
+        return failed
+    rows = zip(failed.rows, failed.column("began"), failed.column("ended"), numbers, strict=True)
+    due = (row for row, a, b, n in rows if not waits[n] or b - a > waits[n] + _TOGETHER_NS)
+    return OperationTable(failed.source, memoryview(array("q", due)))
+
+
+def _due_times(table: OperationTable, waits_s: Mapping[str, float]) -> Sequence[int]:
+    """Return when each operation began, or when its intended wait was over."""
+    waits, numbers = table.encode(lambda p: _wait_ns(p.invoke, waits_s))
+    if not any(waits):
+        return table.column("began")
+    rows = zip(table.column("began"), table.column("ended"), numbers, strict=True)
+    return array("q", (a if b - a < _TOGETHER_NS else min(b, a + waits[n]) for a, b, n in rows))
 
 
 def _without_misleading_reads(attempts: Sequence[Attempt]) -> Iterator[Attempt]:

@@ -184,7 +184,7 @@ class OutageFinder:
         return period is not None and period[0] > 0
 
     def _served(self, failing: Window, sent: int, later: Sequence[Window], gap: _Gap) -> bool:
-        """Return whether the database served between some failures and the `later` failures.
+        """Return whether the database may have served between some failures and `later` ones.
 
         The last failed request was `sent` at some time, and may have hung beyond the recovery.
         """
@@ -192,6 +192,9 @@ class OutageFinder:
         began, ended = later[0]
         failed = min(ended, began + RESOLUTION_NS)  # a fault may hit a request that is in flight
         if disrupted <= failed or failing[1] < self.state.resumed_after(sent)[1] <= failed:
+            return True
+        # No attempt tested the lull. That splits the lower bound, and leaves the upper bound alone.
+        if any(sent <= a and failing[1] < b <= failed for a, b in self.state.lulls):
             return True
         if self.clients == "steady" or began - resumed <= PROMPT_NS or self._refused(began, ended):
             return False
@@ -214,8 +217,10 @@ class OutageFinder:
         # been dropped at once, so its timeout proves nothing about the database.
         first = min(since + gap.latency, *(each.ended for each in misses))
         last = max(misses[-1].began, gap.until - gap.latency if slow else 0)
+        # Downtime is proven a little after it begins. After a lull, it belongs to the next fault.
+        reach = min([ended + POLL_DELAY_NS, *(a for a, b in self.state.lulls if b > ended)])
         for a, b in clipped(self.state.down, gap.since, gap.until):
-            if a <= ended + POLL_DELAY_NS and since <= b:
+            if a <= reach and since <= b:
                 first, last = min(first, a), max(last, b)
         at_least, until = max(0, last - first), max(ended, last)
         waited = max(slow, default=0) if self.clients in ("steady", "shard") else ended - since
@@ -231,7 +236,11 @@ class OutageFinder:
         served = (
             max(gap.served, gap.since - gap.latency) if len(slow) == len(misses) else gap.served
         )
-        if is_last and (self.clients == "steady" or (gap.is_closed and is_retry)):
+        # One failure of a working database, such as a conflict, says nothing about the next pause.
+        is_brief = len(misses) == 1 and ended - since < RESOLUTION_NS
+        is_isolated = is_brief and self.state.working_throughout(since, gap.until)
+        lasts = not is_isolated if self.clients == "steady" else gap.is_closed and is_retry
+        if is_last and lasts:
             until = gap.until
         return Outage(
             since=since,

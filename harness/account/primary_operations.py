@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 
 from harness.account.attempts import Attempt, Attempts
@@ -16,15 +16,18 @@ from harness.history.columns import OPEN
 from harness.history.events import Settled
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.routine_failures import is_routine_failure
 from harness.history.table import OperationTable, aspect_of
+
+# Some reads are sent as a write command that changes nothing. These errors spare all other reads.
+_WRITE_REFUSALS = ("MISCONF", "NOREPLICAS", "OOM")
 
 
 class PrimaryOperations:
-    """The operations meant for the primary.
+    """The operations meant for the primary, without routine failures.
 
     Attributes:
         with_final: All such operations. The other tables exclude the final operations.
-        writes: Excludes comparisons that found another value, which neither wrote nor were refused.
     """
 
     def __init__(
@@ -34,19 +37,23 @@ class PrimaryOperations:
         keys_of: Callable[[Op], Sequence[str]],
         primary_part: Callable[[Pair], Pair | None] | None,
         wrote: Callable[[Op], bool | None] | None,
+        waits_s: Mapping[str, float],
     ) -> None:
+        self._waits_s = waits_s
         self._recorded, self._keys_of, self._wrote = recorded, keys_of, wrote
-        table = recorded.table.where(lambda p: p.invoke.node is None)
+        table = recorded.table.where(
+            lambda p: p.invoke.node is None and not is_routine_failure(p.done or p.invoke)
+        )
         if primary_part is not None:
             parts = (primary_part(p) if recorded.on_primary(p) else p for p in table)
             table = OperationTable.of([part for part in parts if part is not None])
         self.with_final, final = table, recorded.final_index
         self.all = table if final is None else table.between("call", high=final)
         by_is_read = self.all.groups(lambda p: p.invoke.f in reads)
-        self.reads = by_is_read.get(True, table[:0])
-        self.writes = by_is_read.get(False, table[:0]).where(
-            lambda p: p.type != "fail" or p.outcome.error or not p.invoke.f.startswith("cas")
+        self.reads = by_is_read.get(True, table[:0]).where(
+            lambda p: not (p.done and (p.done.error or "").startswith(_WRITE_REFUSALS))
         )
+        self.writes = by_is_read.get(False, table[:0])
         settled = (e.ended for e in recorded.events.of(Settled) if e.error is None)
         self._finder = OutageFinder(
             clients="steady",
@@ -57,7 +64,7 @@ class PrimaryOperations:
         )
 
     def attempts(self, table: OperationTable) -> Attempts:
-        return Attempts.of_table(table, self._recorded)
+        return Attempts.of_table(table, self._recorded, self._waits_s)
 
     def by_shard(self, table: OperationTable) -> dict[str, OperationTable]:
         """Group operations by shard, if there are shards. An unknown shard has the name ""."""

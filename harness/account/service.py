@@ -34,6 +34,7 @@ class ServiceState(NamedTuple):
         refusing: The periods in which a node replied with errors such as LOADING.
         is_polled: Whether the nodes were queried. If not, `working` rests on faults and routes.
         reconnect_ns: How long after a disruption a primary may still wait for its replicas.
+        lulls: The periods between faults that were too short for polls to show or rule out service.
     """
 
     working: Sequence[Window] = ()
@@ -41,6 +42,7 @@ class ServiceState(NamedTuple):
     refusing: Sequence[Window] = ()
     is_polled: bool = False
     reconnect_ns: int = 0
+    lulls: Sequence[Window] = ()
 
     @classmethod
     def of(cls, recorded: Recorded, shard: str = "") -> ServiceState:
@@ -110,6 +112,7 @@ def _states(recorded: Recorded) -> dict[str, ServiceState]:
         for spans in event.what.unavailable.values()
         for span in spans
     ]
+    lulls = [(a, b) for a, b in complement(disrupted, 0, OPEN) if b - a < 2 * POLL_DELAY_NS]
     states, reconnect_ns = {}, RECONNECT_NS if primaries.polled_nodes[1:] else 0
     for shard, spans in down.items():
         missing = [
@@ -119,7 +122,9 @@ def _states(recorded: Recorded) -> dict[str, ServiceState]:
         working = complement([*disrupted, *missing], -1, OPEN)
         # No poll may have confirmed a shorter period.
         working = [(a, b) for a, b in working if a < 0 or b - a >= POLL_DELAY_NS]
-        states[shard] = ServiceState(working, spans, refusing, bool(primaries.roles), reconnect_ns)
+        states[shard] = ServiceState(
+            working, spans, refusing, bool(primaries.roles), reconnect_ns, lulls
+        )
     return states
 
 

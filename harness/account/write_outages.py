@@ -37,7 +37,7 @@ class WriteOutages:
         by_shard: Mapping[str, Attempts],
     ) -> None:
         self.attempts = dict(by_shard) or ({} if everything.is_empty else {"": everything})
-        self.until, self._successes = finder.end, everything.successes.ended
+        self.until, self.all_attempts = finder.end, everything
         if len(by_shard) > 1 and finder.clients == "steady":
             in_shard = replace(finder, clients="shard")
         else:
@@ -49,6 +49,7 @@ class WriteOutages:
         only = [*self.by_shard.values()]
         self.overall = only[0] if len(only) == 1 else finder.find(everything)
         self.by_client: dict[str, list[Outage]] = {}
+        self.client_attempts: dict[str, Attempts] = {}
 
     @classmethod
     def of(
@@ -71,7 +72,7 @@ class WriteOutages:
 
         Otherwise, their successes show that the client's outage had ended.
         """
-        times = self._successes
+        times = self.all_attempts.successes.ended
         return (
             outage.possible is None
             and outage.proven >= MIN_OUTAGE_NS
@@ -115,5 +116,6 @@ class _OfProgram:
             if own[0].caller is None:
                 closed = min(finder.end, max(each.ended for each in own))
                 of_client = replace(finder, clients="connection", end=closed)
-            found.by_client[name] = of_client.find(Attempts.of(own))
+            found.client_attempts[name] = Attempts.of(own)
+            found.by_client[name] = of_client.find(found.client_attempts[name])
         return found

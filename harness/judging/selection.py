@@ -110,6 +110,7 @@ def _generic_checkers(
             attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
             lost_writes=lambda run: known_lost_writes(run, workload),
             wrote=getattr(workload, "wrote", None),
+            waits_s=getattr(workload, "waits_s", None),
         ),
         "performance": Performance(spec.max_p99_s, workload.reads, workload.keys_of),
         "application": ExitCode(spec.repeat_s),

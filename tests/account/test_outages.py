@@ -66,6 +66,7 @@ CASES = {
     "idle until the end": (([0.9], [21], [(20, 22)]), True),
     "a broken idle connection": (([0.9, 50], [30], [(1, 14)]), True),
     "two faults": (([0.9, 15], [2, 6, 9, 13], [(1, 7), (8, 14)]), True),
+    "an untested lull": (([0.9, 15], [2, 6.9, 9, 13], [(1, 7), (7.3, 14)]), "unknown"),
     "keeps failing": (([0.9, 30], range(2, 30, 3), [(1, 3)]), False),
     "keeps failing slowly": (([0.9], range(2, 60, 7), [(1, 3)]), False),
     "keeps failing across faults": (

@@ -9,11 +9,10 @@ from itertools import pairwise
 
 import pytest
 
-from tests.measurements.data_answers import FLUSH_S, ROUNDING_S
+from tests.measurements.data_answers import ROUNDING_S
 from tests.measurements.runs import availability_under, text_of
 from tests.measurements.scenarios import Span
 
-POLL_DELAY_S = 0.5  # how late polls may notice the start or the end of a period of service
 MIN_OUTAGE_S = 0.5  # by the manual, shorter outages are neither listed nor part of a percentage
 
 
@@ -24,20 +23,8 @@ def _noticed(cluster):
     return [i for i in incidents if any(i.outage.overlaps(each.span) for each in failed)]
 
 
-def _joined(cluster, writes):
-    """Return the true outages, joined where neither polls nor `writes` show service in between."""
-    found, confirmed = [], -math.inf
-    for each in cluster.scenario.incidents:
-        # A split brain ends with a refusal for the client that stayed on the old primary.
-        outage = Span(each.stops, max(each.stops, each.resumes))
-        gap = Span(found[-1].until if found else 0, outage.since)
-        if each.active.since < confirmed and not any(w.ok and gap.has(w.ended) for w in writes):
-            outage = Span(found.pop().since, outage.until)
-        found.append(outage)
-        # Without traffic, a simulated run notices a failover only when it records the healing.
-        noticed = max(outage.until + POLL_DELAY_S, each.active.until + FLUSH_S)
-        confirmed = noticed + POLL_DELAY_S
-    return [each for each in found if each.length]
+def _true_outages(cluster):
+    return [each.outage for each in cluster.scenario.incidents if each.outage.length]
 
 
 def _slack_s(scenario):
@@ -58,14 +45,14 @@ def outage_bounds(cluster, run):
     """True outages lie within the reported bounds, which are tight for steady clients."""
     check = availability_under(None, run)
     scenario, evidence = cluster.scenario, check.evidence
-    noticed, joined = _noticed(cluster), _joined(cluster, cluster.sent("write"))
-    longest = max((each.length for each in joined), default=0)
+    noticed, outages = _noticed(cluster), _true_outages(cluster)
+    longest = max((each.length for each in outages), default=0)
     assert evidence["longest_outage_at_least_s"] <= longest + _slack_s(scenario)
     for each in noticed:
         assert each.outage.length <= _upper(evidence["longest_outage_at_most_s"])
     for reported in evidence["write_outages"]:
         span = Span(reported["from"] / 1e9, reported["to"] / 1e9)
-        true_s = max((each.length for each in joined if each.overlaps(span)), default=0)
+        true_s = max((each.length for each in outages if each.overlaps(span)), default=0)
         assert reported["at_least_s"] <= true_s + _slack_s(scenario)
         assert reported["at_least_s"] <= evidence["longest_outage_at_least_s"]
         for each in (each for each in noticed if each.outage.overlaps(span)):
@@ -81,8 +68,8 @@ def outage_bounds(cluster, run):
         listed = sorted(evidence["write_outages"], key=lambda each: each["from"])
         # A single failure between successes is listed too, and proves no downtime.
         listed = [each for each in listed if each["at_least_s"] > _slack_s(scenario)]
-        assert len(listed) == len(joined)
-        for reported, true in zip(listed, joined, strict=True):
+        assert len(listed) == len(outages)
+        for reported, true in zip(listed, outages, strict=True):
             assert abs(reported["from"] / 1e9 - true.since) <= scenario.interval + scenario.service
             if true.until < math.inf:
                 assert _upper(reported["at_most_s"]) - reported["at_least_s"] <= _resolution_s(
@@ -95,12 +82,7 @@ def outage_limits(cluster, run):
     """No limit below the longest outage is valid, and none above it is invalid."""
     scenario = cluster.scenario
     noticed_s = max((each.outage.length for each in _noticed(cluster)), default=0)
-    writes, spec = cluster.sent("write"), run.record.spec
-    outages = _joined(cluster, writes)
-    if spec.is_recorded:  # the limit also applies to each caller of a program
-        for caller in {w.client % spec.concurrency for w in writes}:
-            own = [w for w in writes if w.client % spec.concurrency == caller]
-            outages += _joined(cluster, own)
+    outages, spec = _true_outages(cluster), run.record.spec
     longest_s = max((each.length for each in outages), default=0)
 
     def verdict(limit_s):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -37,6 +37,7 @@ class Availability:
             then not steady, and the limit also applies to each caller and connection.
         lost_writes: Returns the acknowledged writes that were lost, or None if they are not known.
         wrote: Returns whether a successful operation changed anything; None if that is not known.
+        waits_s: How long operations may wait on purpose, by their variant (`how`) or kind.
     """
 
     def __init__(
@@ -50,6 +51,7 @@ class Availability:
         attempts: AttemptsOf | None = None,
         lost_writes: Callable[[Recorded], Sequence[Pair] | None] = lambda recorded: None,
         wrote: Callable[[Op], bool | None] | None = None,
+        waits_s: Mapping[str, float] | None = None,
     ) -> None:
         self._max_outage_s = max_outage_s
         self._reads = reads
@@ -59,6 +61,7 @@ class Availability:
         self._primary_part = primary_part
         self._lost_writes = lost_writes
         self._wrote = wrote
+        self._waits_s = waits_s or {}
         self._limit_ns = math.inf if max_outage_s is None else max_outage_s * 1e9
 
     def could_hide(self, spot: BlindSpot, recorded: Recorded) -> bool:
@@ -106,7 +109,7 @@ class Availability:
 
     def _operations(self, recorded: Recorded) -> PrimaryOperations:
         return PrimaryOperations(
-            recorded, self._reads, self._keys_of, self._primary_part, self._wrote
+            recorded, self._reads, self._keys_of, self._primary_part, self._wrote, self._waits_s
         )
 
     def _writes(

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
+from harness.account.attempts import Attempts
+from harness.account.outages import MIN_OUTAGE_NS, Outage
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages
 from harness.checkers.health.outage_figures import describe_longest, longest_observed_s
@@ -65,11 +68,19 @@ def check_limit(
 
 
 def _observed_lengths(writes: WriteOutages) -> dict[str, Any]:
-    """Return the longest time from a first failed attempt to the next success, in each scope."""
-    evidence: dict[str, Any] = {"longest_outage_s": longest_observed_s(writes.overall)}
-    if named := {name: longest_observed_s(each) for name, each in writes.by_shard.items() if name}:
-        evidence["longest_outage_s_by_shard"] = named
-    if clients := {name: longest_observed_s(each) for name, each in writes.by_client.items()}:
+    """Return the longest time from an attempt to the next success, in each scope."""
+
+    def longest_s(outages: Sequence[Outage], attempts: Attempts) -> float:
+        if (seconds := longest_observed_s(outages)) >= MIN_OUTAGE_NS / 1e9:
+            return seconds
+        # These fields also count the waits that are too short to be listed as outages.
+        return max(seconds, attempts.longest_wait(MIN_OUTAGE_NS) / 1e9)
+
+    evidence: dict[str, Any] = {"longest_outage_s": longest_s(writes.overall, writes.all_attempts)}
+    shards, of_clients = writes.attempts.items(), writes.client_attempts.items()
+    if named := {name: longest_s(writes.by_shard[name], own) for name, own in shards if name}:
+        evidence["longest_outage_s_by_shard"] = dict(sorted(named.items()))
+    if clients := {name: longest_s(writes.by_client[name], own) for name, own in of_clients}:
         client = max(clients, key=clients.__getitem__)
         evidence["longest_client_outage_s"] = clients[client]
         evidence["client_with_longest_outage"] = client

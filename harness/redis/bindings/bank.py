@@ -20,6 +20,7 @@ from harness.history.keyed_values import (
     transfer_of,
 )
 from harness.history.operations import Op, Pair
+from harness.history.routine_failures import WATCH_ABORT
 from harness.redis.bindings import log_claims
 from harness.redis.client import (
     Form,
@@ -150,7 +151,7 @@ async def _transfer_with_watch(
         ("RPUSH", list_key, number),
     )  # fmt: skip
     if result is None:
-        return op.completed("fail", error="WATCH abort")
+        return op.completed("fail", error=WATCH_ABORT)
     *stored, length = result
     for each in stored:
         replies.ok("SET", each)

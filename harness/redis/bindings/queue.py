@@ -26,6 +26,7 @@ from harness.history.exchanges import Exchange, argument_and_result
 from harness.history.keyed_values import key_of, payload_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.routine_failures import EXEC_ABORT, LOST_RACE
 from harness.redis.bindings import log_claims
 from harness.redis.bindings.write_variants import describe_write
 from harness.redis.checkers.blocking_order import BlockedClientOrder
@@ -47,7 +48,7 @@ from harness.workloads.queue import POPS_PERCENT, PushesAndPops, Queue, lineariz
 POP_TIMEOUT_S = 0.2
 MOVED = "the list of BLMOVE"  # The name of BLMOVE's destination list in messages.
 POLL_PERCENT = 8  # The percentage of the operations that poll CLIENT LIST for blocked clients.
-ABORTED = "EXECABORT"  # Names the way of pushing in a transaction that an invalid command aborts.
+ABORTED = EXEC_ABORT  # Names the way of pushing in a transaction that an invalid command aborts.
 # The ways to push an element, used in turn. Each must wake blocked clients.
 PUSHES = ("RPUSH", "EXEC", "RPUSH", "EVAL", "RPUSH", "LMOVE",
           "RPUSH", "EXEC", "LMOVE", "EVAL", ABORTED)  # fmt: skip
@@ -76,6 +77,7 @@ class RedisQueue(Queue, UsesCommands):
     """
 
     reads = Queue.reads | {"kept", "waiting"}
+    waits_s: Mapping[str, float] = {"pop": POP_TIMEOUT_S}
     forms: Mapping[str, Form] = {"EXEC": "exec", ABORTED: "exec", "EVAL": "plain-script"}
     append_action = "RPUSH"
     required_commands = "RPUSH LRANGE LPOP"
@@ -262,7 +264,7 @@ class RedisQueue(Queue, UsesCommands):
                 )
             return op.completed("ok", value=[key, value])
         if not replies.integer(FIRST_PUSH, results[1], least=0, most=1):
-            return op.completed("fail", error="another element was there first")
+            return op.completed("fail", error=LOST_RACE)
         return op.completed("ok", value=[key, [value, 1]])
 
     @staticmethod

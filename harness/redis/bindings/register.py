@@ -14,6 +14,7 @@ from harness.generators import Generator
 from harness.history.exchanges import Exchange
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
+from harness.history.routine_failures import WATCH_ABORT
 from harness.history.table import depends_only_on_key
 from harness.redis.bindings import cold_keys, log_claims
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
@@ -152,6 +153,6 @@ class RedisRegister(Register, UsesCommands):
             return op.completed("ok", value=[key, [old, new, seen]], role=role)
         result, _ = await transaction(connection, ("SET", name, self._values.stored(new)))
         if result is None:
-            return op.completed("fail", error="WATCH abort")
+            return op.completed("fail", error=WATCH_ABORT)
         replies.ok("SET", result[0])
         return op.completed("ok", value=[key, [old, new, old]])

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import redis.exceptions as rx
 
+from harness.history.routine_failures import WATCH_ABORT
 from harness.redis.client import RedisConnection, WrongReply, error_of_exec, replies, transaction
 from harness.redis.client.parsers import inside_exec
 from harness.workloads.values import Values
@@ -64,7 +65,7 @@ class WriteCommands:
 
 # --- WATCH
 
-ABORTED: Final = "WATCH abort"
+ABORTED: Final = WATCH_ABORT
 # The ways to send a transaction with WATCH: all commands in one pipeline, or one by one with a
 # pause between WATCH and MULTI.
 PIPELINE: Final = "in one pipeline"

@@ -20,6 +20,7 @@ from harness.generators import Context, Generator, invocation
 from harness.history.exchanges import UNRECORDED, Exchange
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.routine_failures import NOT_SENT
 from harness.redis.bindings import log_claims, transaction_scripts
 from harness.redis.bindings.transaction_commands import (
     ABORTED,
@@ -31,6 +32,7 @@ from harness.redis.bindings.transaction_commands import (
     REFUSED,
     REGISTER_WRITES,
     VALUE_RANGE,
+    WATCH_HOLD_S,
     WATCH_VARIANTS,
     WriteCommands,
     abandon_transaction,
@@ -57,7 +59,7 @@ PAUSE_S = 0.05
 VERSIONS_WITHOUT_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # COPY and LMOVE were added in 6.2
 # The error recorded for a script that the client did not send, because the server may not support
 # its commands.
-UNTRIED = "not sent before its commands have succeeded in a transaction"
+UNTRIED = f"{NOT_SENT} before its commands have succeeded in a transaction"
 
 
 class RedisReadsAndWrites(ReadsAndWrites, frozen=True):
@@ -98,6 +100,7 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
     """Sends transactions to Redis, for the workloads `rw-register` and `list-append`."""
 
     reads = frozenset({"read", "mget"})
+    waits_s = WATCH_HOLD_S
     blind: frozenset[str] = frozenset()
     protected: frozenset[str] = frozenset()
     forms: Mapping[str, Form] = {

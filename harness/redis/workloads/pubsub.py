@@ -24,6 +24,7 @@ from harness.generators import (
 )
 from harness.history.keyed_values import key_of, number_of
 from harness.history.operations import Op
+from harness.history.routine_failures import NOT_SENT
 from harness.redis.bindings import log_claims
 from harness.redis.checkers.pubsub import (
     ABORTED_PUBLISH,
@@ -209,7 +210,7 @@ class MessagesOfChannels(KeyedWorkload, UsesCommands):
         publishes = [(command, channel, message) for command in (op.how or "PUBLISH").split()]
         if op.f == ABORTED_PUBLISH:
             if not self._has_multi:
-                return op.completed("fail", error="not sent before a transaction has succeeded")
+                return op.completed("fail", error=f"{NOT_SENT} before a transaction has succeeded")
             try:
                 await self._publish_aborted(connection, op, publishes)
             except rx.RedisError:

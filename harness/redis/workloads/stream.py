@@ -27,6 +27,7 @@ from harness.history.keyed_values import (
 )
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
+from harness.history.routine_failures import NOT_SENT
 from harness.points import sometimes
 from harness.redis.bindings.queue import (
     ABORTED,
@@ -250,7 +251,7 @@ class Stream(RedisQueue):
             element = await self._read_group_entry(connection, op, name, created)
             return op.completed("ok", value=[key, element], created_state=tuple(created))
         if op.f in ("ack", "claim", "look") and not self._is_follow_up_possible(op):
-            return op.completed("fail", error="not sent, as no client has that entry")
+            return op.completed("fail", error=f"{NOT_SENT}, as no client has that entry")
         if op.f == "ack":
             reply = await connection.call("XACK", name, GROUP, self._ids[value])
             self._unacknowledged.discard(value)

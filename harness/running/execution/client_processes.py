@@ -106,12 +106,13 @@ class _FinalReport(msgspec.Struct):
 
 
 @contextlib.asynccontextmanager
-async def run_client_processes(run: RunContext, healing: ConcurrentHealing) -> AsyncIterator[None]:
+async def run_client_processes(run: RunContext) -> AsyncIterator[None]:
     """Run the client processes; see `UntilRecovered`. Raises `EnvironmentFailed`.
 
     Operations that the main process records during the block are merged with the operations of the
     client processes into the history, even if the run is interrupted.
     """
+    healing = ConcurrentHealing(run, PlannedDuration(seconds(run.spec.time_limit_s)))
     count = run.spec.client_processes or 1
     children: list[_ClientProcess] = []
     run.recorder.hold()
@@ -122,6 +123,7 @@ async def run_client_processes(run: RunContext, healing: ConcurrentHealing) -> A
             # The healing ends before the merge, which would stall its measurement of recovery.
             async with healing.running():
                 yield
+                healing.end_plan(run.faults_left)
                 left_s = run.spec.time_limit_s + DRAIN_S - run.now() / 1e9
                 await asyncio.wait([supervisors], timeout=max(0, left_s))
                 if not supervisors.done():

@@ -88,9 +88,8 @@ async def drive(run: RunContext) -> None:
             planned = PlannedDuration(run.now() + limit)
             await _drive_until_recovered(run, _client_generator(run), faults, planned)
         else:
-            healing = ConcurrentHealing(run, PlannedDuration(limit))
-            async with run_client_processes(run, healing):
-                healing.end_plan(await _run_generators(run, Nothing(), faults=faults))
+            async with run_client_processes(run):
+                run.faults_left = await _run_generators(run, Nothing(), faults=faults)
 
 
 async def _drive_until_recovered(

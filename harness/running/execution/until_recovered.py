@@ -11,6 +11,7 @@ from typing import Final
 
 from harness.generators import NANOS, PENDING, Context, Generator, Later, Step
 from harness.history.operations import Op, Pair, is_client_error
+from harness.history.routine_failures import is_routine_failure
 from harness.running.healing import HealingState, PlannedDuration
 from harness.topology import Topology
 from harness.workloads.base import Workload
@@ -41,6 +42,8 @@ class OpenOutages:
 
     def __init__(self, workload: Workload, topology: Callable[[], Topology | None]) -> None:
         self._workload, self._topology = workload, topology
+        # A server that refuses writes still completes an operation that changes nothing.
+        self._wrote: Callable[[Op], bool | None] | None = getattr(workload, "wrote", None)
         self._shards: dict[str, _ShardWrites] = {}
         self._in_flight: dict[int | str, tuple[int, Op, _ShardWrites]] = {}  # by process
         self._count = 0
@@ -59,8 +62,9 @@ class OpenOutages:
             if (part := self._workload.primary_part(Pair(invoke, op))) is None:
                 return
             if part.type == "ok":
-                shard.succeeded, self.has_written = max(shard.succeeded, number), True
-            elif _may_show_outage(op):
+                if self._wrote is None or self._wrote(part.outcome) is not False:
+                    shard.succeeded, self.has_written = max(shard.succeeded, number), True
+            elif not (is_routine_failure(op) or is_client_error(op.error or "")):
                 shard.failed = max(shard.failed, number)
 
     def any_at(self, time: int) -> bool:
@@ -84,13 +88,6 @@ class OpenOutages:
         if name not in self._shards:
             self._shards[name] = _ShardWrites()
         return self._shards[name]
-
-
-def _may_show_outage(failure: Op) -> bool:
-    """Return False for a comparison that found another value, and for a broken client."""
-    if failure.error:
-        return not is_client_error(failure.error)
-    return failure.type != "fail" or not failure.f.startswith("cas")
 
 
 class UntilRecovered:

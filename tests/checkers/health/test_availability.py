@@ -13,6 +13,7 @@ from harness.checkers.verdict import UNKNOWN, Valid
 from harness.history.events import Ended, FaultBegan, SlotsSeen, operations
 from harness.history.operations import History
 from harness.history.recorded import Recorded
+from harness.history.routine_failures import LOST_RACE, NOT_SENT, WATCH_ABORT
 from harness.judging.principal import summarize
 from harness.topology import slot_of
 from tests.support.exploration import seeds
@@ -56,6 +57,43 @@ def test_a_limit_is_decided_only_outside_the_bounds(rows: list[Row], valid: Vali
     assert verdict.valid == valid, verdict.why
     assert verdict.judged
     assert not Availability().check(overlapping(rows)).judged
+
+
+@pytest.mark.parametrize("error", [WATCH_ABORT, LOST_RACE, NOT_SENT, "deadlock detected", "OOM"])
+def test_conflicts_at_a_low_rate_are_no_outage(error: str) -> None:
+    failures = [each._replace(error=error) for each in failing(2000, 4000)]
+    verdict = Availability(1.0).check(overlapping([write(0, 1), *failures, write(6000, 6001)]))
+    assert verdict.valid is (error != "OOM")
+    assert (verdict.evidence["write_available"] == 1) is verdict.valid
+
+
+def test_refusals_of_writes_count_for_compare_and_set_but_not_for_reads() -> None:
+    refused = [
+        each._replace(f=f, error="NOREPLICAS")
+        for each in failing(100, 2000)
+        for f in ("read", "cas")
+    ]
+    run = overlapping([write(0, 1), read(2), *refused, write(2100, 2101), read(2102)])
+    verdict = Availability(1.0, frozenset({"read"})).check(run)
+    assert (verdict.valid, verdict.evidence["read_available"]) == (False, 1)
+
+
+def test_idle_time_after_one_failure_without_a_fault_is_available() -> None:
+    run = overlapping([write(0, 1), *failing(2000), write(4000, 4001)])
+    assert Availability().check(run).evidence["write_available"] == 1
+
+
+@pytest.mark.parametrize(("took", "valid"), [(1010, True), (1700, False)])
+def test_only_the_time_beyond_an_intended_wait_is_an_outage(took: int, valid: bool) -> None:
+    run = overlapping([write(0, 1), write(100, 100 + took), write(2000, 2001)])
+    assert Availability(0.5, waits_s={"write": 1}).check(run).valid is valid
+    run = overlapping([write(0, 1), write(100, 100 + took, "info")._replace(error="timeout")])
+    assert Availability(0.5, waits_s={"write": 1}).check(run).valid == (valid or UNKNOWN)
+
+
+def test_longest_outage_s_includes_waits_that_are_too_short_to_list() -> None:
+    run = overlapping([write(0, 1), write(100, 180), write(900, 901)])
+    assert Availability(1.0).check(run).evidence["longest_outage_s"] == pytest.approx(0.08)
 
 
 @pytest.mark.parametrize("limit_s", [1.0, 0.1])

@@ -103,7 +103,7 @@ def test_limit_applies_to_the_caller_with_the_longest_outage() -> None:
     verdicts = set()
     for seed in seeds(200):
         rng = random.Random(seed)
-        calls, longest, proven, is_open = [], 0, 0, False
+        calls, longest, proven, is_open = [], 1, 0, False
         for caller in range(rng.randint(1, 4)):
             since = rng.randrange(200, 18_000, 200)
             how = rng.choice(("fails", "fails", "waits", "waits", "hangs"))
@@ -115,8 +115,7 @@ def test_limit_applies_to_the_caller_with_the_longest_outage() -> None:
                     calls.append(call(caller, at, at, "gone" if at < until else None))
                 elif at == since:
                     calls.append(call(caller, at, until if how == "waits" else None))
-            if how != "waits" or until - since >= 500:  # a shorter wait is only latency
-                longest = max(longest, until - since)
+            longest = max(longest, until - since)
             proven = max(proven, until - since - (200 if how == "fails" else 0))
             is_open |= how == "hangs"
         verdict = Availability(5, attempts=driver_attempts).check(run_of(calls))

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from harness.account.attempts import PROMPT_NS, Attempt
 from harness.account.outages import MIN_OUTAGE_NS
-from harness.account.service import ServiceState
+from harness.account.service import POLL_DELAY_NS, ServiceState
 from harness.history.client_activity import ClientActivity
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
@@ -102,13 +102,20 @@ def _failure_periods(recorded: Recorded) -> Iterator[Attempt]:
         for outage in event.what.outages:
             attempt = partial(Attempt, shard=outage.shard, may_be_read=True, backoff=outage.idle)
             last = outage.until if outage.last_attempt is None else outage.last_attempt
+            state = ServiceState.of(recorded, outage.shard)
             # The summary locates at most the longest pause, so others may be anywhere.
             pauses = [
                 (start, end)
-                for start, end in ServiceState.of(recorded, outage.shard).working
+                for start, end in state.working
                 if outage.since < start < last
                 and outage.idle >= min(end, last) - start
                 and (end <= last or last - start > PROMPT_NS)
+            ]
+            pauses += [
+                (start, max(end, start + POLL_DELAY_NS))  # a shorter pause separates no failures
+                for start, end in state.lulls
+                if outage.since < start < end <= last
+                and outage.idle >= max(end - start, POLL_DELAY_NS)
             ]
             if pauses and outage.around_idle is not None:
                 pauses.append(outage.around_idle)
