@@ -87,10 +87,11 @@ def omitted_operations(recorded: Recorded) -> dict[str, int]:
     return next((verified.omitted for verified in found if verified is not None), {})
 
 
-def untested(found: Scope, record: RunRecord) -> Iterator[str]:
+def untested(found: Scope, record: RunRecord, *, has_loss: bool = False) -> Iterator[str]:
     """Describe each requested node or option that the run did not test.
 
     Missing kinds of operation and of fault are not included; the check `coverage` reports them.
+    `has_loss` means that writes were lost, which tests --max-loss even if no failover lost them.
     """
     spec = record.spec
     for node in _listed_by_user(found.nodes.unseen, record):
@@ -102,6 +103,7 @@ def untested(found: Scope, record: RunRecord) -> Iterator[str]:
     recorded_failovers = found.failovers or []
     if (
         spec.max_loss_s is not None
+        and not has_loss
         and recorded_failovers
         and not any(f.at_risk for f in recorded_failovers)
     ):

@@ -75,6 +75,7 @@ def _generic_checkers(
     resolved = record.asked or ResolvedSpec()
     empty_shards = EmptyShardFaults(recorded, workload.reads)
     has_parts = getattr(workload.primary_part, "__func__", None) is not Workload.primary_part
+    has_loss = spec.max_loss_s is not None and bool(known_lost_writes(recorded, workload))
     candidates: dict[str, Checker] = {
         "invariants": Invariants(),
         "replies": WellFormedReplies(),
@@ -99,7 +100,7 @@ def _generic_checkers(
             min_ok=spec.require_ok,
             min_faults=spec.require_faults,
             tested=scope,
-            untested=[*untested(scope, record), *empty_shards.untested()],
+            untested=[*untested(scope, record, has_loss=has_loss), *empty_shards.untested()],
         ),
         "availability": Availability(
             spec.max_unavailable_s,

@@ -277,6 +277,7 @@ def test_max_loss_is_untested_if_no_failover_put_writes_at_risk() -> None:
     change = FailoverRecord(shard="s1", old="n1", new="n2", at_s=1.0, at_risk=0)
     bounded = make_run_record(max_loss_s=1.0)
     assert len(list(untested(replace(run, failovers=[change, change]), bounded))) == 1
+    assert not list(untested(replace(run, failovers=[change]), bounded, has_loss=True))
     at_risk = replace(change, at_risk=1)
     assert not list(untested(replace(run, failovers=[change, at_risk]), bounded))
     assert not list(untested(replace(run, failovers=[change]), make_run_record()))
