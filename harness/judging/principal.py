@@ -141,7 +141,7 @@ def _lost_updates(check: Verdict) -> str:
 
 
 def _availability(check: Verdict) -> str:
-    share = describe_shares(check.evidence)
+    share = describe_shares(check.evidence, "; ")  # tables begin a new line at a semicolon
     return share if check.valid else f"{share}, with an outage above the limit"
 
 

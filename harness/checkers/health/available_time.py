@@ -93,7 +93,7 @@ def _recoveries(recorded: Recorded, successes: Sequence[int]) -> list[dict[str, 
     return recoveries
 
 
-def describe_shares(evidence: Mapping[str, Any]) -> str:
+def describe_shares(evidence: Mapping[str, Any], separator: str = ", ") -> str:
     """Return a phrase such as `100% for reads, 20% for writes`."""
     parts, notes = [], []
     if "read_available" in evidence:
@@ -107,7 +107,7 @@ def describe_shares(evidence: Mapping[str, Any]) -> str:
             notes.append(f"{format_share(shards[worst])} in {worst}")
         note = f" ({', '.join(notes)})" if notes else ""
         parts.append(f"{format_share(retained)} for writes{note}")
-    return ", ".join(parts) or f"{format_share(evidence['available'])} of the time"
+    return separator.join(parts) or f"{format_share(evidence['available'])} of the time"
 
 
 def low_availability_warning(
