@@ -69,6 +69,16 @@ def test_routine_failures_begin_no_outage_and_no_ops_end_none():
     assert is_open_after("fail", error="EXECABORT", how="EXEC")
     assert is_open_after("ok", value=False)
     assert not is_open_after("ok", value=True)
+    assert [is_open_after("fail", error="WATCH abort") for _ in range(10)] == [False] * 9 + [True]
+
+
+@pytest.mark.parametrize("wrote", [set(), lambda op: op.value[1]])
+def test_a_success_counts_if_a_users_workload_cannot_tell_whether_it_wrote(wrote):
+    workload = SimpleNamespace(reads=(), primary_part=lambda p: p, wrote=wrote)
+    outages = OpenOutages(workload, lambda: None)
+    outages.update(op := Op(0, 0, "invoke", 0, "touch", None))
+    outages.update(op.completed("ok"))
+    assert outages.has_written
 
 
 def test_only_a_newer_write_to_the_same_shard_ends_an_outage():

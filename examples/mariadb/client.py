@@ -46,7 +46,7 @@ def transact(db, group, steps):
         if error.args[0] not in ABORTED:
             raise
         db.rollback()
-        return {"type": "fail"}
+        return {"type": "fail", "error": "conflict"}
     return {"type": "ok", "value": [group, steps]}
 
 

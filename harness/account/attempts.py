@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from harness.account.intervals import Window
@@ -141,14 +141,30 @@ class Attempts(NamedTuple):
         return self.successes.rows(bisect_left(ended, since), bisect_right(ended, until))
 
 
-def _wait_ns(op: Op, waits_s: Mapping[str, float]) -> int:
+def write_test(workload: object) -> Callable[[Op], bool | None] | None:
+    """Return a workload's optional method `wrote`, which tells whether a success changed data."""
+    wrote = getattr(workload, "wrote", None)
+    if not callable(wrote):
+        return None
+
+    def test(op: Op) -> bool | None:
+        try:
+            result: bool | None = wrote(op)
+        except (LookupError, TypeError, ValueError):
+            return None  # a subclass added an operation that the inherited method cannot decode
+        return result
+
+    return test
+
+
+def intended_wait_ns(op: Op, waits_s: Mapping[str, float]) -> int:
     return round(1e9 * waits_s.get(op.how or "", waits_s.get(op.f, 0)))
 
 
 def _without_early_timeouts(failed: OperationTable, waits_s: Mapping[str, float]) -> OperationTable:
     """Omit the operations that timed out before their result was due."""
     waits, numbers = failed.encode(
-        lambda p: _wait_ns(p.invoke, waits_s) if p.done and p.done.error == "timeout" else 0
+        lambda p: intended_wait_ns(p.invoke, waits_s) if p.done and p.done.error == "timeout" else 0
     )
     if not any(waits):
         return failed
@@ -159,7 +175,7 @@ def _without_early_timeouts(failed: OperationTable, waits_s: Mapping[str, float]
 
 def _due_times(table: OperationTable, waits_s: Mapping[str, float]) -> Sequence[int]:
     """Return when each operation began, or when its intended wait was over."""
-    waits, numbers = table.encode(lambda p: _wait_ns(p.invoke, waits_s))
+    waits, numbers = table.encode(lambda p: intended_wait_ns(p.invoke, waits_s))
     if not any(waits):
         return table.column("began")
     rows = zip(table.column("began"), table.column("ended"), numbers, strict=True)

@@ -6,9 +6,9 @@ from bisect import bisect_left
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 
-from harness.account.attempts import Attempt, Attempts
-from harness.account.intervals import Window, uncovered_share
-from harness.account.outages import RESOLUTION_NS, OutageFinder
+from harness.account.attempts import Attempt, Attempts, intended_wait_ns
+from harness.account.intervals import Window, long_gaps, uncovered_share
+from harness.account.outages import MIN_OUTAGE_NS, RESOLUTION_NS, OutageFinder
 from harness.account.service import ServiceState
 from harness.account.shards import Shards
 from harness.account.write_outages import WriteOutages, program_finder
@@ -16,7 +16,7 @@ from harness.history.columns import OPEN
 from harness.history.events import Settled
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
-from harness.history.routine_failures import is_routine_failure
+from harness.history.routine_failures import CONFLICTS_IN_OUTAGE, is_conflict, is_routine_failure
 from harness.history.table import OperationTable, aspect_of
 
 # Some reads are sent as a write command that changes nothing. These errors spare all other reads.
@@ -64,7 +64,24 @@ class PrimaryOperations:
         )
 
     def attempts(self, table: OperationTable) -> Attempts:
-        return Attempts.of_table(table, self._recorded, self._waits_s)
+        return Attempts.of_table(self._without_conflicts(table), self._recorded, self._waits_s)
+
+    def _without_conflicts(self, table: OperationTable) -> OperationTable:
+        """Omit conflicts, unless they persist or hang while nothing succeeds."""
+        by_is_conflict = table.groups(lambda p: is_conflict(p.done or p.invoke))
+        if True not in by_is_conflict:
+            return table
+        conflicts, others = by_is_conflict[True], by_is_conflict.get(False, table[:0])
+        successes, parts = others.succeeded().sorted_by("ended").column("ended"), [others.rows]
+        for since, until in long_gaps(successes, 0, self._finder.end, MIN_OUTAGE_NS):
+            inside = conflicts.between("ended", since).between("began", high=until)
+            latencies = zip(inside, inside.column("began"), inside.column("ended"), strict=True)
+            if len(inside) >= CONFLICTS_IN_OUTAGE or any(
+                ended - began >= intended_wait_ns(p.invoke, self._waits_s) + MIN_OUTAGE_NS
+                for p, began, ended in latencies
+            ):
+                parts.append(inside.rows)
+        return OperationTable(table.source, memoryview(b"".join(parts)).cast("q"))
 
     def by_shard(self, table: OperationTable) -> dict[str, OperationTable]:
         """Group operations by shard, if there are shards. An unknown shard has the name ""."""
@@ -112,7 +129,7 @@ class PrimaryOperations:
     def retained_writes(self, lost: Sequence[Pair]) -> Attempts:
         """Return the attempts to write, with the `lost` writes counted as failures."""
         doomed, on_primary = {pair.invoke.index for pair in lost}, self._recorded.on_primary
-        by_success = self._without_no_ops(self.writes).groups(
+        by_success = self._without_conflicts(self._without_no_ops(self.writes)).groups(
             lambda p: p.type == "ok" and on_primary(p)
         )
         return Attempts.of(

@@ -14,15 +14,24 @@ LOST_RACE: Final = "another element was there first"
 NOT_SENT: Final = "not sent"  # begins the error of an operation that the workload skipped
 # The variant of a transaction that contains an invalid command on purpose, and the expected error.
 EXEC_ABORT: Final = "EXECABORT"
-_SQL_CONFLICTS: Final = ("could not serialize access", "deadlock detected")
+# The errors of PostgreSQL, and the documented error for users' clients.
+_OTHER_CONFLICTS: Final = ("could not serialize access", "deadlock detected", "conflict")
+# A conflict needs a winner, so this many conflicts without a successful write are an outage.
+CONFLICTS_IN_OUTAGE: Final = 10
+
+
+def is_conflict(op: Op) -> bool:
+    """Return whether an operation was aborted in favour of another operation."""
+    error = op.error or ""
+    return op.type == "fail" and error.startswith((WATCH_ABORT, LOST_RACE, *_OTHER_CONFLICTS))
 
 
 def is_routine_failure(op: Op) -> bool:
-    """Return whether an operation lost a conflict, was skipped, or was meant to fail."""
+    """Return whether an operation was skipped, was meant to fail, or had nothing to write."""
     if op.type != "fail":
         return False
     if not op.error:
         return op.f.startswith("cas")  # the comparison found another value
     if op.how == EXEC_ABORT:
         return op.error.startswith(EXEC_ABORT)
-    return op.error.startswith((WATCH_ABORT, LOST_RACE, NOT_SENT, *_SQL_CONFLICTS))
+    return op.error.startswith(NOT_SENT)

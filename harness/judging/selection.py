@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from harness.account.attempts import ReportsAttempts
+from harness.account.attempts import ReportsAttempts, write_test
 from harness.account.lost_writes import known_lost_writes
 from harness.checkers.coverage import Coverage
 from harness.checkers.datatypes.expiry import WithoutClockTolerance, has_clock_faults
@@ -71,7 +71,7 @@ def _generic_checkers(
     wait_checker = WaitDurability(
         _faults_that_harm("memory", record), _faults_that_harm("slots", record)
     )
-    recovers = Recovers(spec.max_recovery_s, getattr(workload, "wrote", None), workload.reads)
+    recovers = Recovers(spec.max_recovery_s, write_test(workload), workload.reads)
     resolved = record.asked or ResolvedSpec()
     empty_shards = EmptyShardFaults(recorded, workload.reads)
     has_parts = getattr(workload.primary_part, "__func__", None) is not Workload.primary_part
@@ -110,7 +110,7 @@ def _generic_checkers(
             primary_part=workload.primary_part if has_parts else None,
             attempts=workload.write_attempts if isinstance(workload, ReportsAttempts) else None,
             lost_writes=lambda run: known_lost_writes(run, workload),
-            wrote=getattr(workload, "wrote", None),
+            wrote=write_test(workload),
             waits_s=getattr(workload, "waits_s", None),
         ),
         "performance": Performance(spec.max_p99_s, workload.reads, workload.keys_of),

@@ -9,9 +9,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final
 
+from harness.account.attempts import write_test
 from harness.generators import NANOS, PENDING, Context, Generator, Later, Step
 from harness.history.operations import Op, Pair, is_client_error
-from harness.history.routine_failures import is_routine_failure
+from harness.history.routine_failures import CONFLICTS_IN_OUTAGE, is_conflict, is_routine_failure
 from harness.running.healing import HealingState, PlannedDuration
 from harness.topology import Topology
 from harness.workloads.base import Workload
@@ -30,6 +31,7 @@ class _ShardWrites:
     succeeded: int = 0
     failed: int = 0
     invoked: int = 0
+    conflicts: int = 0  # the count since the last success
     active_at: int = 0  # the time of the last invocation or completion
 
 
@@ -43,7 +45,7 @@ class OpenOutages:
     def __init__(self, workload: Workload, topology: Callable[[], Topology | None]) -> None:
         self._workload, self._topology = workload, topology
         # A server that refuses writes still completes an operation that changes nothing.
-        self._wrote: Callable[[Op], bool | None] | None = getattr(workload, "wrote", None)
+        self._wrote = write_test(workload)
         self._shards: dict[str, _ShardWrites] = {}
         self._in_flight: dict[int | str, tuple[int, Op, _ShardWrites]] = {}  # by process
         self._count = 0
@@ -64,6 +66,9 @@ class OpenOutages:
             if part.type == "ok":
                 if self._wrote is None or self._wrote(part.outcome) is not False:
                     shard.succeeded, self.has_written = max(shard.succeeded, number), True
+                    shard.conflicts = 0
+            elif is_conflict(op) and shard.conflicts + 1 < CONFLICTS_IN_OUTAGE:
+                shard.conflicts += 1
             elif not (is_routine_failure(op) or is_client_error(op.error or "")):
                 shard.failed = max(shard.failed, number)
 

@@ -67,6 +67,21 @@ def test_conflicts_at_a_low_rate_are_no_outage(error: str) -> None:
     assert (verdict.evidence["write_available"] == 1) is verdict.valid
 
 
+@pytest.mark.parametrize("error", [WATCH_ABORT, "could not serialize access", "conflict"])
+@pytest.mark.parametrize(
+    ("conflicts", "winners", "valid"),
+    [
+        (failing(*range(100, 6000, 20)), (), False),
+        (failing(*range(100, 6000, 200)), range(150, 6000, 1200), True),
+        ([write(100, 5900, "fail")], (), UNKNOWN),
+    ],
+)
+def test_conflicts_without_a_winner_are_an_outage(error, conflicts, winners, valid):
+    rows = [each._replace(error=error) for each in conflicts]
+    rows += [write(at, at + 1) for at in (0, *winners, 6000)]
+    assert Availability(1.0).check(overlapping(rows)).valid == valid
+
+
 def test_refusals_of_writes_count_for_compare_and_set_but_not_for_reads() -> None:
     refused = [
         each._replace(f=f, error="NOREPLICAS")

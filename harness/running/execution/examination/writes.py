@@ -13,6 +13,7 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.account.attempts import write_test
 from harness.checkers.health.recovery import last_fault_end, may_have_written
 from harness.history.keyed_values import key_of
 from harness.history.operations import Op
@@ -75,7 +76,7 @@ def _first_writes(run: RunContext, writes: OperationTable, rank: Callable[[Op], 
 
 
 def _wrote(run: RunContext, done: Op) -> bool:
-    return may_have_written(done, getattr(run.workload, "wrote", None))
+    return may_have_written(done, write_test(run.workload))
 
 
 class _Attempt(NamedTuple):
