@@ -37,7 +37,7 @@ class Recovers:
     def __init__(
         self,
         limit_s: float | None,
-        wrote: Callable[[Op], bool] | None = None,
+        wrote: Callable[[Op], bool | None] | None = None,
         reads: frozenset[str] = frozenset(),
     ) -> None:
         self._reads = reads
