@@ -115,9 +115,21 @@ class OutageFinder:
         return found
 
     def windows(self, attempts: Attempts) -> list[Window]:
-        """Return the outages that reduce the share of available time."""
-        found = self._in_gaps(attempts, MIN_OUTAGE_NS)
-        return [each.window for each in found if each.observed >= MIN_OUTAGE_NS]
+        """Return the outages that reduce the share of available time.
+
+        Blocked clients send no new attempts. So an outage begins at the last success if an older
+        attempt hung from then until the first failure.
+        """
+        windows: list[Window] = []
+        times = attempts.successes.ended
+        for since, until in (each.window for each in self._in_gaps(attempts, MIN_OUTAGE_NS)):
+            last = times[at - 1] if (at := bisect_right(times, since)) else since
+            resumed = windows[-1][1] if windows else 0
+            in_flight = attempts.failed_between(resumed, last, ended_after=last)
+            start = last if any(ended >= since for _, ended in in_flight) else since
+            if until - start >= MIN_OUTAGE_NS:
+                windows.append((start, until))
+        return windows
 
     def _in_gaps(self, attempts: Attempts, min_ns: int) -> list[Outage]:
         times = attempts.successes.ended

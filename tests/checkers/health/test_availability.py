@@ -82,6 +82,14 @@ def test_conflicts_without_a_winner_are_an_outage(error, conflicts, winners, val
     assert Availability(1.0).check(overlapping(rows)).valid == valid
 
 
+@pytest.mark.parametrize(("hung_until", "share"), [(1900, 0.5), (1001, 1)])
+def test_reads_are_not_available_while_clients_are_blocked_before_an_outage(hung_until, share):
+    failed = [write(900, hung_until, "fail"), *failing(1800, 1900)]
+    rows = [read(0), read(999), *(each._replace(f="read") for each in failed), read(1999)]
+    verdict = Availability(None, frozenset({"read"})).check(overlapping(rows))
+    assert verdict.evidence["read_available"] == share
+
+
 def test_refusals_of_writes_count_for_compare_and_set_but_not_for_reads() -> None:
     refused = [
         each._replace(f=f, error="NOREPLICAS")
