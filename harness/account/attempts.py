@@ -175,9 +175,9 @@ def _without_early_timeouts(failed: OperationTable, waits_s: Mapping[str, float]
 
 def _due_times(table: OperationTable, waits_s: Mapping[str, float]) -> Sequence[int]:
     """Return when each operation began, or when its intended wait was over."""
-    waits, numbers = table.encode(lambda p: intended_wait_ns(p.invoke, waits_s))
-    if not any(waits):
+    if not waits_s:
         return table.column("began")
+    waits, numbers = table.encode(lambda p: intended_wait_ns(p.invoke, waits_s))
     rows = zip(table.column("began"), table.column("ended"), numbers, strict=True)
     return array("q", (a if b - a < _TOGETHER_NS else min(b, a + waits[n]) for a, b, n in rows))
 

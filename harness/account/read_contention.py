@@ -10,6 +10,7 @@ from array import array
 from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
+from harness.history.columns import OPEN
 from harness.history.operations import Op
 from harness.history.recorded import Recorded
 from harness.history.table import OperationTable, aspect_of
@@ -37,25 +38,25 @@ class ReadContention(NamedTuple):
         ).between("began", high=recorded.planned_end)
         if recorded.final_index is not None:
             table = table.between("call", high=recorded.final_index)
-        # Moving each key to its own range of indices lets one running maximum serve all keys.
-        width = table.latest("ret", 0) + 1
-        keys, key_ids = table.encode(lambda p: tuple(keys_of(p.invoke)), "key")
-        offsets = _core.take(array("q", range(0, -width * len(keys), -width)), key_ids)
-        calls = _core.subtract(table.column("call"), offsets)
-        returns = _core.subtract(table.column("ret"), offsets)
-        # The completions of reads move below their key's range, where they have no effect.
-        kinds, kind_ids = table.encode(lambda p: p.invoke.f in reads)
-        returns = _core.subtract(
-            returns, _core.take(array("q", [width * is_read for is_read in kinds]), kind_ids)
-        )
-        positions = _core.row_numbers(len(table))
-        order = _core.sort_rows(calls, positions)
-        written_until = _core.running_max(_core.take(returns, order))
-        overlap = _core.subtract(written_until, _core.take(calls, order))
-        rows = _core.take(table.rows, order)
+        table = table.sorted_by("call")
+        overlap = _core.subtract(_written_until(table, reads, keys_of), table.column("call"))
 
         def reads_with_overlap(low: int, high: int) -> OperationTable:
-            selected = _core.take(rows, _core.rows_between(overlap, positions, low, high))
-            return OperationTable(table.source, selected).where(lambda p: p.invoke.f in reads)
+            positions = _core.rows_between(overlap, _core.row_numbers(len(table)), low, high)
+            selected = OperationTable(table.source, _core.take(table.rows, positions))
+            return selected.where(lambda p: p.invoke.f in reads)
 
-        return cls(reads_with_overlap(1, width), reads_with_overlap(-width, 0))
+        return cls(reads_with_overlap(1, OPEN), reads_with_overlap(-OPEN, 0))
+
+
+def _written_until(
+    table: OperationTable, reads: Collection[str], keys_of: Callable[[Op], Sequence[str]]
+) -> memoryview:
+    """Return, for each operation, the last completion index of its key's writes invoked so far."""
+    # The completions of reads become negative, so that they have no effect on the maximum.
+    width = table.latest("ret", 0) + 1
+    shifts, column = table.encode(lambda p: width * (p.invoke.f in reads))
+    column = _core.take(array("q", shifts), column)
+    column = _core.subtract(table.column("ret"), column)
+    keys, key_ids = table.encode(lambda p: tuple(keys_of(p.invoke)), "key")
+    return _core.running_max_in_groups(column, key_ids, len(keys))

@@ -4,6 +4,7 @@
 #include <nanobind/nanobind.h>
 
 #include <algorithm>
+#include <numeric>
 #include <stdexcept>
 #include <utility>
 #include <vector>
@@ -74,11 +75,33 @@ inline nb::object running_max(nb::handle column) {
   return generate(items.size(), [&](size_t i) { return largest = std::max(largest, items[i]); });
 }
 
+inline nb::object running_max_in_groups(nb::handle column, nb::handle groups, size_t count) {
+  Integers items(column), group_of(groups);
+  std::vector<int64_t> largest(count, INT64_MIN);
+  return generate(items.size(), [&](size_t i) {
+    int64_t& own = largest.at(group_of[i]);
+    return own = std::max(own, items[i]);
+  });
+}
+
+// A radix sort, because latencies are in random order, but differ only in their low bytes.
 inline nb::object sort(nb::handle column) {
   Integers items(column);
   int64_t* sorted;
   nb::object found = allocate(items.size(), sorted);
-  std::stable_sort(sorted, std::copy(items.begin(), items.end(), sorted));
+  int64_t* end = std::copy(items.begin(), items.end(), sorted);
+  if (std::is_sorted(sorted, end)) return found;
+  auto [low, high] = std::minmax_element(items.begin(), items.end());
+  uint64_t base = *low, range = *high - base;
+  std::vector<int64_t> before;
+  for (int shift = 0; shift < 64 && range >> shift; shift += 8) {
+    auto digit = [&](int64_t item) { return (item - base) >> shift & 255; };
+    size_t next[257] = {};
+    before.assign(sorted, end);
+    for (int64_t item : before) next[digit(item) + 1]++;
+    std::partial_sum(next, next + 257, next);
+    for (int64_t item : before) sorted[next[digit(item)]++] = item;
+  }
   return found;
 }
 
@@ -88,7 +111,17 @@ inline nb::object sort_rows(nb::handle column, nb::handle rows) {
   if (std::is_sorted(at.begin(), at.end(), less)) return nb::borrow(rows);
   int64_t* sorted;
   nb::object found = allocate(at.size(), sorted);
-  std::stable_sort(sorted, std::copy(at.begin(), at.end(), sorted), less);
+  int64_t* end = std::copy(at.begin(), at.end(), sorted);
+  // Operations complete almost in the order of their invocation, which suits an insertion sort.
+  // The budget of moves keeps other inputs from taking quadratic time.
+  int64_t budget = 16 * at.size();
+  for (int64_t* next = sorted; next != end && budget >= 0; next++) {
+    int64_t row = *next, item = items[row], *to = next;
+    for (; to != sorted && item < items[to[-1]]; to--) *to = to[-1];
+    *to = row;
+    budget -= next - to;
+  }
+  if (budget < 0) std::stable_sort(sorted, end, less);
   return found;
 }
 
@@ -127,6 +160,7 @@ inline void bind(nb::module_& m) {
   m.def("take", &take, "column"_a, "rows"_a);
   m.def("subtract", &subtract, "column"_a, "other"_a);
   m.def("running_max", &running_max, "column"_a);
+  m.def("running_max_in_groups", &running_max_in_groups, "column"_a, "groups"_a, "count"_a);
   m.def("sort", &sort, "column"_a);
   m.def("sort_rows", &sort_rows, "column"_a, "rows"_a);
   m.def("rows_between", &rows_between, "column"_a, "rows"_a, "low"_a, "high"_a);
