@@ -207,11 +207,11 @@ class ScenarioExecutor:
 
     async def _close_connection(self, name: str, at: int) -> None:
         """Close a connection, even if it has commands in flight."""
-        conn, self._connections[name] = self._connections.get(name), None
-        if conn is not None:
+        if (conn := self._connections.get(name)) is not None:
             await _stop_reading(conn)
             await conn.connection.close()
             self.heard[at] = StepResult(math.ceil(self.elapsed_us))
+        self._connections[name] = None
 
     async def _send(
         self, conn: ScenarioConnection, steps: Sequence[Step], step_indices: range
@@ -310,14 +310,21 @@ class ScenarioExecutor:
         interrupted scenario may have left any connection inside MULTI or WATCH, so all are closed
         unless the scenario `completed`.
         """
-        for conn in filter(None, self._connections.values()):
-            await _stop_reading(conn)
-            if conn.waiting or conn.is_tainted or not completed:
+        held = [*filter(None, self._connections.values())]
+        try:
+            while held:
+                await _stop_reading(held[0])
+                conn = held.pop(0)
+                if conn.waiting or conn.is_tainted or not completed:
+                    await conn.connection.close()
+                else:
+                    self._pool.take_back(conn.node, conn.connection, readonly=conn.readonly)
+                if conn.is_broken:
+                    await self._pool.forget(conn.node)
+        finally:
+            for conn in held:  # the operation's timeout expired during the release
+                await _stop_reading(conn)
                 await conn.connection.close()
-            else:
-                self._pool.take_back(conn.node, conn.connection, readonly=conn.readonly)
-            if conn.is_broken:
-                await self._pool.forget(conn.node)
 
 
 async def _stop_reading(conn: ScenarioConnection) -> None:
