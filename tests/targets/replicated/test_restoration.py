@@ -11,6 +11,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -52,6 +53,17 @@ def ports(tmp_path: Path, redis_server: Path, request) -> Iterator[list[int]]:
 def links(ports: list[int]) -> list[list | None]:
     roles = (send_command(port, "ROLE") for port in ports)
     return [role[1:3] if role[0] == "slave" else None for role in roles]
+
+
+def add_to_environments(monkeypatch, **methods) -> None:
+    """Add methods to instances, because `isinstance` caches the protocols that a class has."""
+    original = ExternalEnvironment.__init__
+
+    def init(env, *args, **kwargs):
+        original(env, *args, **kwargs)
+        vars(env).update({name: partial(method, env) for name, method in methods.items()})
+
+    monkeypatch.setattr(ExternalEnvironment, "__init__", init)
 
 
 def attach(ports: list[int], folder: Path, *phases, nemesis="server-failover", **fields) -> Run:
@@ -197,8 +209,7 @@ def test_a_primary_that_an_operator_has_labelled_remains(ports, tmp_path, monkey
     def pod_labels(env, node: str) -> dict[str, str]:
         return {"role": send_command(env.control_address(node)[1], "ROLE")[0]}
 
-    for name, method in {"pod_labels": pod_labels, "exec_prefix": list}.items():
-        monkeypatch.setattr(ExternalEnvironment, name, method, raising=False)
+    add_to_environments(monkeypatch, pod_labels=pod_labels, exec_prefix=lambda *_: [])
     assert attach(ports, tmp_path, fail_over).read_record().deployment.repair is None
     assert links(ports)[1] is None
 
@@ -265,7 +276,7 @@ def test_only_a_live_missed_sentinel_stops_the_run(tmp_path, redis_server, monke
         )
 
     # With this method, the environment counts as a selection of containers.
-    monkeypatch.setattr(ExternalEnvironment, "why_ephemeral", lambda *_, **__: None, raising=False)
+    add_to_environments(monkeypatch, why_ephemeral=lambda *_, **__: None)
     with sentinels(tmp_path, redis_server) as (*selected, missed):
         for port in selected:
             send_command(port, "SENTINEL", "SET", "own", "down-after-milliseconds", 60_000)
