@@ -37,6 +37,7 @@ QUICK_ARGUMENTS = {
     "supervisor.py": ["--rounds", "1", "--requests", "20"],
     "preload.py": ["--rounds", "1", "--requests", "500"],
     "python_model.py": ["--operations", "2000", "--rounds", "1"],
+    "reach.py": ["--runs", "1"],
     "recording.py": ["--rounds", "1", "--seconds", "0.2"],
     "recovery.py": ["2000"],
     "report.py": ["--operations", "1000", "--no-browser"],
@@ -48,9 +49,9 @@ QUICK_ARGUMENTS = {
     "throughput.py": ["--rounds", "1", "--seconds", "0.5"],
     "unordered.py": ["--seeds", "1", "--only", "Viper, Cheng RM"],
 }
-# `make test-all` runs one benchmark of a checker and one of real servers.
+# `make test-all` runs one benchmark of a checker, one of real servers and one of hunts.
 # `make nightly` runs the others.
-SAMPLE = ("isolation.py", "recovery.py")
+SAMPLE = ("isolation.py", "recovery.py", "reach.py")
 REQUIRED_PROGRAMS = {
     "bars.py": "redis-benchmark",
     "memorydb.py": "redis-benchmark",
