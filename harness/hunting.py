@@ -6,7 +6,7 @@ A target declares its configuration in the class attribute `hunting`.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 
@@ -14,6 +14,8 @@ from harness.db import TARGETS, features_of
 from harness.inputs.description import Description
 from harness.registry import load
 from harness.spec import Spec
+
+T = TypeVar("T")
 
 # The `Spec` field that holds a check's threshold, by check.
 _THRESHOLDS: Mapping[str, str] = {
@@ -40,8 +42,8 @@ class HuntScenario(msgspec.Struct, frozen=True, kw_only=True):
         storm: Whether faults start and heal independently instead of in cycles (--storm).
         settings: Values for further `Spec` fields, such as `write_concern` or `fault_parameters`.
         exclusive: Whether the scenario runs only with its `workloads`.
-        repeats: The number of consecutive opening runs with each of its `workloads`, for a
-            scenario that often misses its race. Nothing else is randomized in a repeated scenario.
+        repeats: The number of opening runs with each of its `workloads`, for a scenario that often
+            misses its race. Only `Hunting.thresholds` are randomized in a repeated scenario.
     """
 
     nemesis: str
@@ -133,7 +135,7 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         workloads: The workloads to run first.
         trials: The scenarios that are chosen most often.
-        first: The number of scenarios that each workload runs at the start of a hunt.
+        first: The number of scenarios that each workload runs early in a hunt.
         pace: The settings for short simulated runs; None if the target does not support them.
         options: Target options for all runs. Fast recovery leaves time for more faults.
         domains: Alternative values to try, by target option.
@@ -154,6 +156,8 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
         pinned_by: The target options that a hunt does not vary if the user sets a `Spec` field, by
             the field's name.
         workload_domains: Values to try instead of the usual alternatives, by workload option.
+        thresholds: Small values for the target options that select another code path, such as the
+            size of a batch. Each simulated run gets a random subset, so any subset must be valid.
     """
 
     workloads: Sequence[str] = ()
@@ -174,6 +178,7 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
     option_percent: int = 0
     pinned_by: Mapping[str, Collection[str]] = {}
     workload_domains: Mapping[str, Sequence[str]] = {}
+    thresholds: Mapping[str, Sequence[str]] = {}
 
     def fails_by_design(
         self, claim: str, faults: Collection[str], options: Mapping[str, str]
@@ -214,6 +219,12 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
             and (weak.when is None or weak.when(run))
             for weak in self.weaknesses
         )
+
+
+def interleaved(*sequences: Sequence[T]) -> list[T]:
+    """Merge sequences so that any prefix of the result has about the same share of each."""
+    placed = [(i / len(items), item) for items in sequences for i, item in enumerate(items)]
+    return [item for _, item in sorted(placed, key=lambda pair: pair[0])]
 
 
 def bugs_of(target: str) -> Mapping[str, str]:

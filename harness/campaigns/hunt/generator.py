@@ -8,6 +8,9 @@ each other scenario with the workloads that suit it. Random runs are interleaved
 short hunts with different seeds try different things. Random runs prefer choices that were rare so
 far, and most add a widening fault, which lengthens the windows in which other faults do harm.
 
+Short runs stay below the sizes and times at which a server takes another code path. So simulated
+runs, from the first one, shrink a random subset of the target's `Hunting.thresholds`.
+
 In a simulation, half of the later runs mutate a run from the corpus (see `guidance`). Runs
 on real servers are not guided by coverage marks, so they depend only on the seed.
 """
@@ -16,6 +19,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
+from itertools import zip_longest
 from typing import Any
 
 from msgspec.structs import replace
@@ -27,7 +31,7 @@ from harness.campaigns.hunt.space import SIMULATED as SIMULATED
 from harness.campaigns.hunt.space import Fields, SearchSpace, scenario_setup
 from harness.db import TARGETS
 from harness.errors import UsageError
-from harness.hunting import HuntScenario
+from harness.hunting import HuntScenario, interleaved
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
@@ -68,6 +72,9 @@ NEMESIS_ALL_PERCENT = 6  # the run uses `--nemesis all`
 STORM_PERCENT = 40  # random faults are injected with --storm
 WIDENED_PERCENT = 60  # the run gets a fault that lengthens the other faults' windows
 SETTING_PERCENT = 7  # a setting gets an alternative value; decided per setting
+# The share of the thresholds that are small differs from run to run (swarm testing), because one
+# small threshold can hide the code behind another: tiny batches never fill a window.
+SMALL_THRESHOLD_PERCENTS = (15, 50, 50, 85)
 
 MAX_ATTEMPTS = 300  # attempts to generate a spec that the planner accepts
 
@@ -98,6 +105,7 @@ class SpecGenerator:
         """
         self._space = SearchSpace(target, fixed, unsupported)
         self._rng = stream(seed, "draws")
+        self._thresholds_rng = stream(seed, "thresholds")
         self._seed = seed  # seed of the next spec
         weights = self._space.hunting.weights.items()
         self._weights = {**CHOICE_WEIGHTS, **{f"workload={name}": n for name, n in weights}}
@@ -173,38 +181,54 @@ class SpecGenerator:
     def _opening_runs(self) -> list[Fields]:
         """Return the spec fields of a hunt's first runs, which are not random.
 
-        They pair the target's predefined fault scenarios with workloads.
+        They pair the target's predefined fault scenarios with workloads. Runs of one scenario are
+        spread out, so that even a short hunt meets many kinds of fault.
 
         Scenarios with expected failures are left out.
         """
-        scenarios, first = (
-            [scenario for scenario in self._space.scenarios if not scenario.broken],
-            self._space.hunting.first,
-        )
-        pairs = [
+        scenarios = [scenario for scenario in self._space.scenarios if not scenario.broken]
+        first = self._space.hunting.first
+        strongest = [
             (scenario, workload)
             for scenario in scenarios[:first]
-            for workload in self._space.workloads
+            for workload in self._space.workloads * scenario.repeats
             if workload in scenario.workloads or not scenario.exclusive
         ]
-        for turn in range(max((len(scenario.workloads) for scenario in scenarios), default=0)):
-            pairs += [(t, t.workloads[turn]) for t in scenarios[first:] if t.workloads[turn:]]
+        rows = [[(s, w) for w in [*s.workloads] * s.repeats] for s in scenarios[first:]]
+        others = [pair for turn in zip_longest(*rows) for pair in turn if pair]
         return [
             {"cycles": OPENING_CYCLES, **_scenario_fields(scenario), "workload": w}
-            for scenario, w in pairs
+            for scenario, w in interleaved(strongest, others)
             if w in self._space.workloads or "workload" in self._space.fixed
-            for _ in range(scenario.repeats)
         ]
 
     # --- random specs
 
     def _next_fields(self, corpus: Corpus | None) -> Fields:
         if self._opening and (self._number + 1) % RANDOM_RUN_PERIOD:
-            return self._opening.pop(0)
-        if corpus is None or not self._occurs_with_percent(GUIDED_PERCENT):
-            return self._random_fields()
-        earlier = corpus.suggest(self._number, self._rng)
-        return self._random_fields() if earlier is None else self._mutate_fields(earlier)
+            return self._with_small_thresholds(self._opening.pop(0))
+        if (
+            corpus is not None
+            and self._occurs_with_percent(GUIDED_PERCENT)
+            and (earlier := corpus.suggest(self._number, self._rng))
+        ):
+            return self._mutate_fields(earlier)  # it keeps the thresholds that led to its marks
+        return self._with_small_thresholds(self._random_fields())
+
+    def _with_small_thresholds(self, fields: Fields) -> Fields:
+        """Return the fields with small values for a random subset of the target's thresholds."""
+        run = fields | self._space.fixed
+        # A bound on outages or latency is a claim about the server as it is configured.
+        if run.get("max_unavailable_s") is not None or run.get("max_p99_s") is not None:
+            return fields
+        rng = self._thresholds_rng
+        percent = rng.choice(SMALL_THRESHOLD_PERCENTS)
+        small = {
+            name: rng.choice(values)
+            for name, values in self._space.thresholds.items()
+            if rng.randrange(100) < percent
+        }
+        return fields | {"options": small | fields.get("options", {})}
 
     def _mutate_fields(self, fields: Fields) -> Fields:
         """Return the fields of an earlier run, with at most one change."""

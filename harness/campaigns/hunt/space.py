@@ -79,6 +79,8 @@ class SearchSpace:
         unsupported: The choices to avoid, as `workload=NAME` or `fault=NAME`.
         faults: All registered faults, by name.
         settings: The alternative values of spec fields.
+        thresholds: The small values of target options. Real servers get none, because a short time
+            limit would expire whenever the machine is busy.
         time_scale: The target's settings for short simulated runs, if they apply.
     """
 
@@ -110,6 +112,7 @@ class SearchSpace:
         if fixed.get("client_program"):  # each client is a process, so keep the usual number
             del self._defaults["concurrency"], self.settings["concurrency"]
         self._adapt_to_servers()
+        self.thresholds = self.hunting.thresholds if self.fixed["environment"] == SIMULATED else {}
         self.available_faults = self._find_faults()
         self.scenarios = self._usable_scenarios()
 
@@ -127,7 +130,7 @@ class SearchSpace:
         return [f"workload={spec.workload}", *faults, *dict.fromkeys(unusual)]
 
     def _alternatives(self) -> Iterator[tuple[str, Any]]:
-        for name, values in {**self.settings, **self.hunting.domains}.items():
+        for name, values in {**self.settings, **self.hunting.domains, **self.thresholds}.items():
             yield from ((name, value) for value in values)
         for variant in self.hunting.variants:
             yield from {**variant.settings, **variant.options}.items()
