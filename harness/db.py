@@ -860,4 +860,12 @@ class HasLog(Operations):
         """Return whether a log replica that was wiped is a voting member again."""
 
 
+class HasLogLeader(Operations):
+    """A database that reports which replica of its transaction log (`HasLog`) is the leader."""
+
+    @abstractmethod
+    async def log_leader(self, shard: str) -> str | None:
+        """Return the leader of a shard's log, or None during an election."""
+
+
 TARGETS = Group[type[Database]]("harness.targets")
