@@ -57,7 +57,7 @@ from targets.memorydb_py.log.interface import LogCopies
 from targets.memorydb_py.node.commands.information import VERSION
 from targets.memorydb_py.operator import OperatorCommands
 from targets.memorydb_py.processes import SECRET_ENV_VAR, Parts
-from targets.memorydb_py.topology import ShardRoles, TopologyMonitor
+from targets.memorydb_py.topology import ShardRoles, TopologyMonitor, query_log_leader
 
 AZS: Sequence[str] = ("az1", "az2", "az3")
 START_TIMEOUT_S = 20.0
@@ -293,6 +293,12 @@ class MemoryDB(OperatorCommands):
         return used | {(b, a) for a, b in used}
 
     # --- the logs
+
+    async def log_leader(self, shard: str) -> str | None:
+        """Return the AZ that leads a shard's log. For a subclass's own log, the first stands in."""
+        if not isinstance(self.copies(shard), AzLogReplicas):
+            return self.azs[0]
+        return await query_log_leader(self.env, self.azs, self.parts.secret, shard)
 
     async def readmitted(self, process: str) -> bool:
         # An AZ that lost its disk needs both other AZs to become a voter again, so they must have
