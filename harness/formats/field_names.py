@@ -58,7 +58,7 @@ _IN_RESPONSE: Final = {"value": "result", "result": "result", "status": "status"
 # Fields that describe where or how an operation ran, and cannot affect the verdict.
 METADATA: Final = frozenset({
     "index", "opindex", "node", "host", "server", "replica", "role", "everywhere", "redirected",
-    "how", "createdstate", "debug", "opid", "operationid", "requestid",
+    "how", "createdstate", "framing", "debug", "opid", "operationid", "requestid",
     "traceid", "seq", "line", "version", "revision", "rev", "modrevision", "term", "epoch", "lsn",
     "retries", "attempt", "attempts",
     "rebalancelog", "pollms", "unseen", "seektobeginning",  # see the module `kafka`

@@ -10,6 +10,7 @@ import msgspec
 from harness.errors import HistoryError
 
 NEMESIS = "nemesis"
+Framing = Literal["bare", "confirmed", "split"]
 OpType = Literal["invoke", "ok", "fail", "info"]
 
 # The error recorded for an operation whose connection closed while the operation was in flight.
@@ -50,6 +51,8 @@ class Op(msgspec.Struct, omit_defaults=True, gc=False):
         created_state: What the client found missing and created for this operation, such as a
             function library.
         position: In the completion of an application's write, its measured position.
+        framing: `bare` if ROLE was omitted, `confirmed` if the role was confirmed in another round
+            trip instead, or `split` if the requests were sent in parts, with or without ROLE.
     """
 
     index: int
@@ -66,6 +69,7 @@ class Op(msgspec.Struct, omit_defaults=True, gc=False):
     how: str | None = None
     created_state: tuple[str, ...] = ()
     position: Position | None = None
+    framing: Framing | None = None
 
     @property
     def is_unclassified(self) -> bool:

@@ -128,8 +128,9 @@ def _wait_times_ms(recorded: Recorded, without: Stalls | None = None) -> dict[st
     `without` are subtracted.
     """
     found: dict[str, list[float]] = {}
-    for p in recorded.table:
-        if p.type != "fail":
+    executed = recorded.table.where(lambda p: p.type != "fail")
+    for group in executed.groups(lambda p: p.invoke.f).values():
+        for p in _undelayed(group):
             until = recorded.ended_at if p.done is None else p.done.time
             until -= without.within(p.invoke.time, until) if without else 0
             found.setdefault(p.invoke.f, []).append((until - p.invoke.time) / 1e6)
@@ -150,15 +151,16 @@ def series(pairs: Sequence[Pair], buckets: int = 200) -> dict[str, Any]:
     end = completed.latest("ended", 1)
     width = max(1, -(-end // buckets))
     found = {
-        (type, f, bucket): group[rows].latencies()
+        (type, f, bucket): group[rows]
         for (type, f), group in completed.groups(lambda p: (p.type, p.invoke.f)).items()
         for bucket, rows in _intervals(group.column("ended"), width)
     }
     latency: defaultdict[str, dict[int, tuple[float, float]]] = defaultdict(dict)
     rate: defaultdict[str, Counter[int]] = defaultdict(Counter)
-    for (type, f, bucket), durations in sorted(found.items()):
-        rate[type][bucket] += len(durations)
+    for (type, f, bucket), operations in sorted(found.items()):
+        rate[type][bucket] += len(operations)
         if type == "ok":
+            durations = _undelayed(operations).latencies()
             ranks = len(durations) // 2, int(0.95 * len(durations))
             median, p95 = (round(durations[rank] / 1e6, 3) for rank in ranks)
             latency[f][bucket] = median, p95
@@ -185,7 +187,20 @@ def _intervals(times: Sequence[int], width: int, origin: int = 0) -> Iterator[tu
 
 def latency_quantiles(completed: OperationTable) -> dict[str, float]:
     """Return the `quantiles` of the latency of some operations, in ms."""
-    return {name: round(ns / 1e6, 3) for name, ns in _quantiles_of_sorted(completed.latencies())}
+    sample = _undelayed(completed)
+    found = dict(_quantiles_of_sorted(sample.latencies()))
+    if len(sample) < len(completed):  # a sample could miss a single stall
+        found["max"] = max(found["max"], completed.where(_is_delayed).latencies()[-1])
+    return {name: round(ns / 1e6, 3) for name, ns in found.items()}
+
+
+def _is_delayed(pair: Pair) -> bool:
+    return pair.done is not None and pair.done.framing in ("confirmed", "split")
+
+
+def _undelayed(operations: OperationTable) -> OperationTable:
+    """Omit the random share of operations that the client itself delayed, unless none remains."""
+    return operations.where(lambda p: not _is_delayed(p)) or operations
 
 
 def quantiles(values: Sequence[float]) -> dict[str, float]:

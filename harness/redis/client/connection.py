@@ -32,11 +32,14 @@ from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.inputs.credentials import Credentials
 from harness.redis.client import replies
+from harness.redis.client.errors import ROUTING_CODES, STATE_CODES, error_code
+from harness.redis.client.framing import REPLICATION_INFO, Framer, primary_term, splittable
 from harness.redis.client.parsers import ASYNC_PARSER, inside_exec
 from harness.redis.client.support import (
     INSPECTIONS,
     PING_ECHO,
     NotSent,
+    is_declared_definite,
     is_missing,
     missing_on,
 )
@@ -55,7 +58,7 @@ NO_DRIVER_INFO: Final = DriverInfo(name="", lib_version="")
 # All connections share these objects, because creating them is much of the cost of connecting.
 _NO_RETRY: Final = Retry(NoBackoff(), 0)
 _EVENT_DISPATCHER: Final = EventDispatcher()
-# Most operations send ROLE before and after their command, so it is encoded in advance.
+# Many operations send ROLE with their command, so it is encoded in advance.
 _ROLE: Final = ("ROLE",)
 _PACKED_ROLE: Final = b"*1\r\n$4\r\nROLE\r\n"
 
@@ -105,11 +108,15 @@ class RedisConnection:
         missing: The commands that are never sent; see `calls`.
         is_definite: The database's `RedisDatabase.is_definite`.
         awaits_multi: Whether a pipeline continues only after MULTI or WATCH has succeeded.
+        framer: The framing of the current operation. None sends whole pipelines with ROLE.
+        term: The node's `primary_term`, as last queried on this connection.
     """
 
     missing: frozenset[str] = frozenset()
     is_definite: Callable[[str], bool] | None = None
     awaits_multi = False
+    framer: Framer | None = None
+    term: str | None = None
     created_state: tuple[Op, list[str]] | None = None  # see `state_created_by`
 
     def __init__(
@@ -296,21 +303,39 @@ class RedisConnection:
         return received
 
     async def send(self, *commands: Sequence[Any]) -> None:
-        """Send commands in one write. Use `receive` to read the replies."""
+        """Send commands in one write, unless `framer` splits it. `receive` reads the replies."""
         connection = self._connection
         if not connection.is_connected:
             raise rx.ConnectionError("connection is closed")
         if self.missing:
             self._require_supported(commands)
+        packed, framer = self._pack(commands), self.framer
+        if framer is not None and framer.is_split and commands:
+            framer.used = "split"
+            offset = framer.split_offset(len(self._pack(splittable(commands, fenced=self.fenced))))
+            await self._send_first_part(packed[:offset], framer.pause_s)
+            packed = packed[offset:]
+        await connection.send_packed_command(packed, check_health=False)
+
+    async def _send_first_part(self, part: bytes, pause_s: float) -> None:
+        await self._connection.send_packed_command(part, check_health=False)
+        try:
+            if pause_s:
+                await asyncio.sleep(pause_s)
+        except asyncio.CancelledError:
+            await self.close()  # the next request would complete the partial command
+            raise
+        if not self.is_open:  # redis-py would send the remainder on a new connection
+            raise rx.ConnectionError("connection is closed")
+
+    def _pack(self, commands: Sequence[Sequence[Any]]) -> bytes:
         if _hiredis_pack_command is None:
             encoded = [[w.encode() if isinstance(w, str) else w for w in c] for c in commands]
-            packed = b"".join(connection.pack_commands(encoded))
+            return b"".join(self._connection.pack_commands(encoded))
         # Prefer hiredis: redis-py's pure-Python packing takes a tenth of an operation's time.
-        else:
-            packed = b"".join(
-                [_PACKED_ROLE if c is _ROLE else _hiredis_pack_command(tuple(c)) for c in commands]
-            )
-        await connection.send_packed_command(packed, check_health=False)
+        return b"".join(
+            [_PACKED_ROLE if c is _ROLE else _hiredis_pack_command(tuple(c)) for c in commands]
+        )
 
     def _require_supported(self, commands: Sequence[Sequence[Any]]) -> None:
         for command in commands:
@@ -392,13 +417,59 @@ async def with_roles(
     executes the commands consecutively. If the target guarantees that replicas refuse such commands
     (`connection.fenced`), the role is `replica` only if the node was not the primary just before
     the commands either, because a primary may be demoted after it has executed them.
+
+    Some operations of a run omit ROLE; see `Framer`. Their role is None if the reply must be
+    current in any role. Otherwise it is confirmed afterwards, or `ConnectionError` is raised.
     """
+    framer: Framer | None = getattr(connection, "framer", None)
+    if framer is not None and framer.is_bare and "ROLE" not in connection.missing:
+        if not framer.needs_role:
+            framer.used = "bare"
+            return await connection.calls(*commands), None
+        if connection.term is not None:
+            framer.used = "confirmed"
+            return await _with_confirmed_role(connection, commands)
+        if not connection.fenced:
+            info, *results, after = await connection.calls(REPLICATION_INFO, *commands, _ROLE)
+            connection.term = primary_term(info)
+            return results, _role_from_reply(after)
     if not connection.fenced:
         *results, after = await connection.calls(*commands, _ROLE)
-        return results, _role_from_reply(after)
+        role = _role_from_reply(after)
+        if framer is not None and role != "primary":
+            connection.term = None
+        return results, role
     before, *results, after = await connection.calls(_ROLE, *commands, _ROLE)
     roles = _role_from_reply(before), _role_from_reply(after)
     return results, "primary" if "primary" in roles else roles[1]
+
+
+async def _with_confirmed_role(
+    connection: RedisConnection, commands: Sequence[Sequence[Any]]
+) -> tuple[list[Any], str | None]:
+    """Send commands alone, then confirm that the node has remained the primary.
+
+    Without that proof, either role may have executed the commands. The replies then count as lost,
+    which makes a read `fail` and a write `info`.
+    """
+    term, connection.term = connection.term, None
+    results = await connection.calls(*commands)
+    if isinstance(results[-1], Exception) and any(_is_refusal(connection, r) for r in results):
+        return results, None
+    try:
+        connection.term = primary_term(await connection.call(*REPLICATION_INFO))
+    except rx.RedisError as e:  # an error such as LOADING would mark executed commands as `fail`
+        raise rx.ConnectionError(f"the node's role could not be confirmed: {e}") from e
+    if connection.term != term:
+        raise rx.ConnectionError("the node's role or replication id has changed")
+    return results, "primary"
+
+
+def _is_refusal(connection: RedisConnection, reply: Any) -> bool:
+    """Return whether a reply is an error that reveals no data, so that the role is irrelevant."""
+    return isinstance(reply, Exception) and (
+        error_code(reply) in ROUTING_CODES | STATE_CODES or is_declared_definite(connection, reply)
+    )
 
 
 def _role_from_reply(reply: Any) -> str | None:

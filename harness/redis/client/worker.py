@@ -14,10 +14,13 @@ from typing import Any
 import redis.exceptions as rx
 
 from harness.client import Client, ConnectFailed, WrongReply
+from harness.db import ChangesMembers
+from harness.environments.protocol import CanStart
 from harness.history.operations import Op
 from harness.redis.client.connection import RedisConnection, configured_for, state_created_by
 from harness.redis.client.discovery import ConnectingDiscovery, supports_discovery
 from harness.redis.client.errors import outcome_of
+from harness.redis.client.framing import Framer
 from harness.redis.client.pool import ConnectionPool
 from harness.redis.client.support import is_declared_definite
 from harness.redis.client.write_concern import (
@@ -67,6 +70,17 @@ class RedisWorker(Worker):
         self._apply: Apply = workload.apply
         if isinstance(options.concern, WriteConcern):
             self._apply = with_write_concern(self._apply, options.concern, workload.reads)
+        self._framer = options.framing and Framer(
+            options.framing, needs_role=self._needs_role(), simulated=database.env.simulated
+        )
+
+    def _needs_role(self) -> bool:
+        """Return whether a replica may legally serve stale data to an operation for the primary."""
+        database = self._database
+        if self._replicas_must_be_current or "fenced" in database.features.promises:
+            return False
+        is_alone = len(database.env.nodes) == 1 and isinstance(database.env, CanStart)
+        return not is_alone or isinstance(database, ChangesMembers)
 
     async def connect(self) -> None:
         with contextlib.suppress(ConnectFailed):
@@ -80,12 +94,23 @@ class RedisWorker(Worker):
         if self._balancer is not None:
             await self._balancer.close()
 
+    async def _send(self, op: Op, node: str, client: Client) -> Op:
+        framer = self._framer
+        if framer is None:
+            return await super()._send(op, node, client)
+        framer.begin(for_primary=op.node is None)
+        done = await super()._send(op, node, client)
+        done.framing = framer.used
+        return done
+
     def _new_client(self, node: str, readonly: bool) -> Client:
         if self._balancer is not None and not readonly:
             connection = configured_for(self._database, self._balancer.connection_to(node))
         else:
             connection = self._new_connection(node, readonly)
         connection.lender = self._pool
+        if isinstance(connection, RedisConnection):  # a target may have its own connection class
+            connection.framer = self._framer
         if self._discovery is not None and self._options.concern is not None:
             return RedisClient(connection, partial(self._apply_or_rediscover, node))
         return RedisClient(connection, self._apply)

@@ -79,6 +79,7 @@ class WorkerFactory:
             sticky=self._routing == "stubborn" and worker % 4 > 1,
             concern=parts.concern,
             limit=self._limit,
+            framing=None if self._is_final else stream(parts.spec.seed, f"framing/{worker}"),
         )
         return parts.worker(parts.target, parts.workload, options)
 

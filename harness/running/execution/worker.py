@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import copy
 import inspect
+import random
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final, Literal
@@ -104,6 +105,7 @@ class WorkerOptions:
             sticky worker also reads from a stale primary, if one is known.
         concern: The acknowledgements required for each write.
         limit: Limits concurrent connection attempts. Shared by all workers of the run.
+        framing: The random stream that varies how requests are sent. None disables the variation.
     """
 
     host: str
@@ -116,6 +118,7 @@ class WorkerOptions:
     sticky: bool = False
     concern: WriteConcern | None = None
     limit: ConnectLimit = field(default_factory=ConnectLimit)
+    framing: random.Random | None = None
 
 
 class Worker:

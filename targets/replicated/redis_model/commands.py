@@ -172,6 +172,7 @@ def _info_command(node: Node, session: ReplicaSession, command: Command) -> None
     lines = ["# Server", "redis_version:7.0.0", "redis_mode:standalone", "# Replication",
              f"role:{replication_info['role']}", f"connected_slaves:{len(node.primary.replicas)}",
              f"master_replid:{replication_info['master_replid']}",
+             f"master_replid2:{replication_info['master_replid2']}",
              f"master_repl_offset:{replication_info['master_repl_offset']}"]  # fmt: skip
     session.reply("\r\n".join([*lines, ""]).encode(), node.position())
 
