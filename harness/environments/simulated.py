@@ -33,6 +33,7 @@ from harness.simulation.disk import FSYNC_NS
 from harness.simulation.failpoints import NameFilter, WatchedPoints
 from harness.simulation.link import Delays
 from harness.simulation.process import Process
+from harness.simulation.queued_work import pause_when_busy
 from harness.simulation.trace import Trace
 from harness.simulation.world import EPOCH_NS, OPERATOR
 from harness.simulation.world import World as SimulatedWorld
@@ -235,6 +236,9 @@ class SimulatedEnvironment:
 
     async def pause(self, process: str) -> None:
         self.world.pause(self._processes[process])
+
+    async def pause_when_busy(self, process: str, seed: int, wait_s: float) -> str | None:
+        return await pause_when_busy(self.world, self._processes[process], seed, wait_s)
 
     async def resume(self, process: str) -> None:
         self.world.resume(self._processes[process])

@@ -20,9 +20,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Iterable, Mapping
+import copy
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from dataclasses import replace
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar, Protocol, runtime_checkable
 
 from msgspec import Meta
 
@@ -69,19 +70,22 @@ from harness.nemesis.protocol import (
     rolled_back_on_failure,
 )
 from harness.nemesis.system import System
+from harness.random_streams import stream
 
 KILL_TRAITS = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}), ends_processes=True)
 PAUSE_TRAITS = Traits(layer=Layer.PROCESSES, disturbs=frozenset({"processes"}))
 # With these limits, all pauses of `pause-lease` fit into the time limit of one injection.
 PAUSE_COUNT, MAX_PAUSE_MS, MAX_GAP_MS = 3, 7000, 2000
 PLANNED_FAILOVER_TIMEOUT_NS = 8 * 10**9
+BUSY_PERCENT = 60  # the share of simulated pauses that wait until the victim has work queued
+MAX_BUSY_WAIT_MS = 80  # short, because the wait is taken from the duration of a `pause`
 
 
 class ProcessFault(Definition):
     """A fault that acts on one process, or on a group of nodes at the same time."""
 
     parameters = {"victim": ANY_PROCESSES}
-    records = ("node", "nodes", "was_primary")
+    records: ClassVar[Sequence[str]] = ("node", "nodes", "was_primary")
 
     async def inject_into(self, system: System[Any, Any], node: str) -> Injected:
         """Apply the fault to one process."""
@@ -258,6 +262,47 @@ class PauseProbe:
         return Effect(effective, measured)
 
 
+@runtime_checkable
+class CanPauseWhenBusy(Protocol):
+    """An environment that observes the event loops of its processes."""
+
+    async def pause_when_busy(self, process: str, seed: int, wait_s: float) -> str | None:
+        """Pause a process when it has queued work, and return the name of the queued function.
+
+        `seed` selects the work. A process that stays idle for `wait_s` is paused anyway, and the
+        result is None. Calls must not overlap.
+        """
+        ...
+
+
+BUSY_SEED = Parameter(
+    int,
+    f"in a simulation, wait up to {MAX_BUSY_WAIT_MS} ms until a single victim has work queued; "
+    f"this seed selects the work (random: set for {BUSY_PERCENT}% of simulated pauses)",
+    optional=True,
+)
+
+
+def _with_busy_seed(arguments: Arguments, chance: DrawContext, env: Environment) -> Arguments:
+    """Add `busy_seed` to a random share of the pauses that can use it."""
+    if not isinstance(env, CanPauseWhenBusy) or arguments.get("victim") in victims.GROUPS:
+        return arguments
+    # A copy leaves the other random choices of the plan unchanged.
+    rng = stream(copy.copy(chance.rng).getrandbits(64), "busy pause")
+    if rng.randrange(100) >= BUSY_PERCENT:
+        return arguments
+    return {**arguments, "busy_seed": rng.getrandbits(30)}
+
+
+async def _pause(env: CanPause, node: str, busy_seed: int | None) -> dict[str, str]:
+    """Pause a process, and return the history's field for its queued work, if there is any."""
+    if busy_seed is None or not isinstance(env, CanPauseWhenBusy):
+        await env.pause(node)
+        return {}
+    work = await env.pause_when_busy(node, busy_seed, MAX_BUSY_WAIT_MS / 1000)
+    return {} if work is None else {"queued": work}
+
+
 class Pause(ProcessFault):
     """Pause a process with SIGSTOP, and resume it with SIGCONT when the fault is healed. The
     process then handles its queued requests."""
@@ -266,12 +311,25 @@ class Pause(ProcessFault):
     traits = PAUSE_TRAITS
     tags = frozenset({"lasting", "paused"})
     requires = (PAUSES,)
+    parameters = {**ProcessFault.parameters, "busy_seed": BUSY_SEED}
+    records = (*ProcessFault.records, "queued")
     measures = ("node", "nodes", REPLIED)
     effective_if = "the process was paused, and did not reply while paused"
-    sentence = "{victim} was paused"
+    sentence, detail = "{victim} was paused", "with {queued} queued"
     group_sentence = "{nodes:were} paused"
 
-    async def inject_into(self, system: System[CanPause, Database], node: str) -> Injection:
+    def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        return _with_busy_seed(super().draw(chance, system), chance, system.env)
+
+    async def inject(self, system: System[CanPause, Database], arguments: Arguments) -> Injected:
+        if "busy_seed" not in arguments or arguments["victim"] in victims.GROUPS:
+            return await super().inject(system, arguments)
+        node = victims.resolve(arguments["victim"], system)
+        return await self.inject_into(system, node, arguments["busy_seed"])
+
+    async def inject_into(
+        self, system: System[CanPause, Database], node: str, busy_seed: int | None = None
+    ) -> Injection:
         probe = PauseProbe(system)
 
         async def heal() -> Effect:
@@ -285,7 +343,7 @@ class Pause(ProcessFault):
         paused = Injection(victim_fields(system, node), heal)
         async with rolled_back_on_failure(paused):
             system.paused.add(node)
-            await system.env.pause(node)
+            paused.did |= await _pause(system.env, node, busy_seed)
             probe.start(node)
         return paused
 
@@ -321,7 +379,8 @@ class PauseAtLease(Definition):
             "a list with the duration of each pause (random: three pauses of 0.5 to 2.5 leader "
             "leases)",
             _random_pause_lengths,
-        )
+        ),
+        "busy_seed": BUSY_SEED,
     }
     records = ("pauses",)
     measures = (REPLIED,)
@@ -337,23 +396,28 @@ class PauseAtLease(Definition):
             f"for {join_with_and([format_duration_ms(pause['ms']) for pause in pauses])}",
         )
 
+    def draw(self, chance: DrawContext, system: System[Any, Any]) -> Arguments:
+        return _with_busy_seed(super().draw(chance, system), chance, system.env)
+
     def injection_ms(self, arguments: Arguments, target: Database) -> int:
         pauses = arguments["pauses_ms"]
-        return sum(pauses) + len(pauses) * _ms_between_pauses(target)
+        wait_ms = MAX_BUSY_WAIT_MS if "busy_seed" in arguments else 0
+        return sum(pauses) + len(pauses) * (wait_ms + _ms_between_pauses(target))
 
     async def inject(
         self, system: System[CanPause, Database], arguments: Arguments
     ) -> CompletedFault:
         pauses: list[dict[str, Any]] = []
         probe = PauseProbe(system)
-        for ms in arguments["pauses_ms"]:
+        seed = arguments.get("busy_seed")
+        for index, ms in enumerate(arguments["pauses_ms"]):
             # Find the primary each time, because the previous pause may have caused a failover.
             node = _running_primary(system)
             if node is None:
                 continue
             system.paused.add(node)
             try:
-                await system.env.pause(node)
+                work = await _pause(system.env, node, None if seed is None else seed + index)
                 probe.start(node)
                 stopped = await system.env.state(node) == "paused"
                 await asyncio.sleep(ms / 1000)
@@ -361,7 +425,7 @@ class PauseAtLease(Definition):
                 probe.stop(node)
                 await system.env.resume(node)
                 system.paused.discard(node)
-            pauses.append({"node": node, "ms": ms, "stopped": stopped})
+            pauses.append({"node": node, "ms": ms, "stopped": stopped, **work})
             await asyncio.sleep(_ms_between_pauses(system.target) / 1000)
         if not pauses:
             raise NoPrimary
