@@ -89,6 +89,19 @@ def expand(grudge: Grudge, processes: Mapping[str, str]) -> Grudge:
     }
 
 
+def names_in(grudge: Grudge) -> set[str]:
+    """Return the hosts, processes and roles that a grudge mentions."""
+    return set(grudge).union(*grudge.values())
+
+
+def rename(grudge: Grudge, names: Mapping[str, str]) -> Grudge:
+    """Replace some names in a grudge. Entries that get the same name are merged."""
+    return join(
+        {names.get(sink, sink): frozenset(names.get(source, source) for source in sources)}
+        for sink, sources in grudge.items()
+    )
+
+
 def join(grudges: Iterable[Grudge]) -> Grudge:
     """Return the union of some grudges."""
     joined: dict[str, frozenset[str]] = {}

@@ -1,8 +1,8 @@
 """Network partitions: blocked links hold their bytes while connections stay open.
 
-A random grudge refers to roles (`primary`; `replica 1`, the first of the other nodes) and to the
-names of hosts, log replicas and client hosts. Roles are resolved on injection, and a host is
-partitioned with all its processes.
+A random grudge refers to roles (`primary`; `replica 1`, the first of the other nodes; `log
+leader`; `log follower 1`) and to the names of hosts, log replicas and client hosts. Roles are
+resolved on injection, and a host is partitioned with all its processes.
 
 Many random grudges would test nothing: two Redis replicas do not talk to each other, and a log
 whose replicas are all isolated only waits. So grudges are generated until one blocks a link in use
@@ -20,7 +20,7 @@ from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 
 from msgspec import Meta
 
-from harness.db import Database, HasBus
+from harness.db import Database, HasBus, HasLogLeader
 from harness.environments.application_faults import ProxiesApplications
 from harness.environments.direct_traffic import DirectFlow, DirectTrafficWatch
 from harness.environments.fault_proxy.control import ProxyControl
@@ -72,6 +72,8 @@ class PartitionShape(NamedTuple):
             the group "log" partition single processes; all other shapes partition whole hosts.
         min_hosts: The number of hosts that the shape needs.
         requires: Requirements in addition to those of the group.
+        isolates_primary: Every grudge separates a primary from the quorum that can replace it.
+        isolates_log_leader: Every grudge separates the transaction log's leader from its followers.
     """
 
     doc: str
@@ -79,6 +81,8 @@ class PartitionShape(NamedTuple):
     group: Literal["nodes", "clients", "cluster", "log"] = "nodes"
     min_hosts: int = 2
     requires: Sequence[Requirement] = ()
+    isolates_primary: bool = False
+    isolates_log_leader: bool = False
 
 
 def _isolate_primary(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
@@ -95,9 +99,10 @@ def _block_primary_one_way(
 
 
 def _isolate_clients(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
-    clients = list(system.env.client_hosts)
+    clients = system.used_client_hosts
     some = rng.sample(clients, rng.randint(1, max(1, len(clients) - 1)))
-    return grudges.split(some, hosts[:1])
+    # If each client stays on one node, these hosts may have no client of the primary.
+    return grudges.split(some, system.env.nodes if system.any_node else hosts[:1])
 
 
 def _isolate_log_replica(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
@@ -108,6 +113,20 @@ def _isolate_log_replica(hosts: list[str], system: System[Any, Any], rng: random
 def _split_log_replicas(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
     az = rng.choice(system.azs)
     return grudges.split([az], [other for other in system.azs if other != az])
+
+
+def _isolate_log_leader(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
+    leader, *followers = _log_roles(system, hosts[0])
+    nodes = system.env.nodes if rng.random() < 0.5 else ()
+    return grudges.split([leader], [*followers, *nodes])
+
+
+def _isolate_primary_with_log_leader(
+    hosts: list[str], system: System[Any, Any], rng: random.Random
+) -> Grudge:
+    primary = hosts[0]
+    leader, *followers = _log_roles(system, primary)
+    return grudges.split([primary, leader], followers)
 
 
 def _split_primary_from_replicas(
@@ -136,6 +155,9 @@ def _isolate_minority_of_primaries(
 
 CLUSTER = target_has(HasBus, "a Redis Cluster", "is not a Redis Cluster")
 SEPARATE_BUS = environment_can(CanAnnounce, "block the cluster bus separately from other traffic")
+LOG_LEADER = target_has(
+    HasLogLeader, "a transaction log with a leader", "reports no leader of a transaction log"
+)
 THREE_SHARDS = target_is(
     "at least 3 shards",
     lambda target: len(target.topology().shards) >= 3 or not isinstance(target, HasBus),
@@ -154,7 +176,9 @@ SHAPES: Mapping[str, PartitionShape] = {
         "Partition one node from all other nodes.",
         lambda hosts, system, rng: grudges.isolate_host(hosts, rng.choice(hosts)),
     ),
-    "primary": PartitionShape("Partition the primary from all other nodes.", _isolate_primary),
+    "primary": PartitionShape(
+        "Partition the primary from all other nodes.", _isolate_primary, isolates_primary=True
+    ),
     "halves": PartitionShape(
         "Partition the nodes into two halves.",
         lambda hosts, system, rng: grudges.halves(hosts, rng),
@@ -177,9 +201,13 @@ SHAPES: Mapping[str, PartitionShape] = {
     "one-way": PartitionShape(
         "Block traffic between the primary and the other nodes in one direction only.",
         _block_primary_one_way,
+        isolates_primary=True,
     ),
     "client": PartitionShape(
-        "Partition some client hosts from the primary.", _isolate_clients, "clients", 1
+        "Partition some client hosts from the primary, or from all nodes if clients use any node.",
+        _isolate_clients,
+        "clients",
+        1,
     ),
     "replicas": PartitionShape(
         "Partition the primary of a cluster shard from its replicas, but not from other shards.",
@@ -191,24 +219,28 @@ SHAPES: Mapping[str, PartitionShape] = {
         _isolate_minority_of_primaries,
         "cluster",
         requires=(THREE_SHARDS,),
+        isolates_primary=True,
     ),
     "bus": PartitionShape(
         "Block only the cluster bus of a primary; clients and its replicas can still reach it.",
         _isolate_primary,
         "cluster",
         requires=(SEPARATE_BUS,),
+        isolates_primary=True,
     ),
     "log": PartitionShape(
         "Partition the primary from the transaction log, leaving its other links intact.",
         lambda hosts, system, rng: grudges.split(hosts[:1], system.azs),
         "log",
         1,
+        isolates_primary=True,
     ),
     "acks": PartitionShape(
         "Block traffic from the transaction log to the primary, but not in the other direction.",
         lambda hosts, system, rng: grudges.one_way(system.azs, hosts[:1]),
         "log",
         1,
+        isolates_primary=True,
     ),
     "az": PartitionShape(
         "Isolate one replica of the transaction log (an availability zone) from all other "
@@ -224,13 +256,31 @@ SHAPES: Mapping[str, PartitionShape] = {
         "log",
         1,
     ),
+    "log-leader": PartitionShape(
+        "Partition the transaction log's leader from its followers, and sometimes from the nodes.",
+        _isolate_log_leader,
+        "log",
+        1,
+        requires=(LOG_LEADER,),
+        isolates_log_leader=True,
+    ),
+    "log-minority": PartitionShape(
+        "Partition the primary and the transaction log's leader from the other log replicas.",
+        _isolate_primary_with_log_leader,
+        "log",
+        1,
+        requires=(LOG_LEADER,),
+        isolates_primary=True,
+        isolates_log_leader=True,
+    ),
 }
 
 
 def check_grudge(grudge: dict[str, list[str]], system: System[Any, Any]) -> None:
-    """Raise `UsageError` if a grudge has a name that is not a host, a process or a node's role."""
+    """Raise `UsageError` if a grudge has a name that is not a host, a process or a role."""
     shards = system.target.topology().shards
     roles = [role for shard in shards for role in _role_names(shard, of_several=len(shards) > 1)]
+    roles += [role for each in _log_roles_by_shard(system).values() for role in each]
     known = (*roles, *system.hosts, *system.env.processes, *system.env.client_hosts)
     for sink, sources in grudge.items():
         for name in (sink, *sources):
@@ -309,22 +359,10 @@ class Partition(Definition):
             raise UsageError(f"the kind of this fault is {self.kind}: use the fault partition")
 
     def draw(self, chance: DrawContext, system: System[Environment, Database]) -> Arguments:
-        """Choose a grudge that blocks a link in use and that the target tolerates.
-
-        Both must hold whichever node is the primary at injection. Raises `UsageError` if no such
-        grudge is found.
-        """
-        kinds = [self.kind] if self.kind is not None else _applicable_shapes(chance, system)
-        topology = system.target.topology()
-        hosts = _hosts_by_role(system, victims.choose_shard(chance.rng, topology)[0])
-        for _ in range(MAX_ATTEMPTS):
-            kind = chance.rng.choice(kinds)
-            grudge = SHAPES[kind].draw(hosts, system, chance.rng)
-            assumed = [topology.with_primary(node) for node in system.env.nodes]
-            if all(
-                _is_effective_and_tolerated(system, kind, grudge, each, chance) for each in assumed
-            ):
-                return {"kind": kind, "grudge": grudges.as_json(grudge)}
+        """Return a `random_partition`. Raises `UsageError` if there is none."""
+        kinds = [self.kind] if self.kind is not None else applicable_shapes(chance, system)
+        if arguments := random_partition(kinds, chance, system):
+            return arguments
         raise UsageError(
             f"--nemesis {self.name}: with {format_count(len(system.env.nodes), 'node')}, "
             "this partition "
@@ -335,8 +373,9 @@ class Partition(Definition):
     async def inject(
         self, system: System[Environment, Database], arguments: Arguments
     ) -> ActivePartition:
+        planned = await _resolve_log_roles(system, grudges.from_json(arguments["grudge"]))
         topology, kind = system.target.topology(), arguments["kind"]
-        grudge = _resolve_grudge(system, kind, grudges.from_json(arguments["grudge"]), topology)
+        grudge = _resolve_grudge(system, kind, planned, topology)
         if not grudges.blocked_links(grudge) & _links_in_use(system, topology):
             raise Skipped("the partition would not block any link that is in use")
         partition = await prepare_partition(
@@ -347,6 +386,24 @@ class Partition(Definition):
                 await partition.hang_connects()
             await system.network.apply(system.grudge())
         return partition
+
+
+def random_partition(
+    kinds: Sequence[str], chance: DrawContext, system: System[Any, Any]
+) -> Arguments | None:
+    """Choose a partition that blocks a link in use and that the target tolerates, if one is found.
+
+    Both must hold whichever node is the primary at injection.
+    """
+    topology = system.target.topology()
+    hosts = _hosts_by_role(system, victims.choose_shard(chance.rng, topology)[0])
+    for _ in range(MAX_ATTEMPTS):
+        kind = chance.rng.choice(kinds)
+        grudge = SHAPES[kind].draw(hosts, system, chance.rng)
+        assumed = [topology.with_primary(node) for node in system.env.nodes]
+        if all(_is_effective_and_tolerated(system, kind, grudge, each, chance) for each in assumed):
+            return {"kind": kind, "grudge": grudges.as_json(grudge)}
+    return None
 
 
 def _make_preset_class(kind: str) -> type[Partition]:
@@ -522,7 +579,34 @@ def _role_names(shard: Shard, *, of_several: bool) -> list[str]:
     return [f"primary{suffix}", *replicas]
 
 
-def _applicable_shapes(chance: DrawContext, system: System[Any, Any]) -> list[str]:
+def _log_roles(system: System[Any, Any], primary_role: str) -> list[str]:
+    """Return the role names of the replicas of a primary's transaction log, the leader first."""
+    suffix = primary_role.removeprefix("primary")
+    followers = (f"log follower {i}{suffix}" for i in range(1, len(system.azs)))
+    return [f"log leader{suffix}", *followers]
+
+
+def _log_roles_by_shard(system: System[Any, Any]) -> dict[str, list[str]]:
+    shards = system.target.topology().shards if isinstance(system.target, HasLogLeader) else ()
+    return {
+        shard.name: _log_roles(system, _role_names(shard, of_several=len(shards) > 1)[0])
+        for shard in shards
+    }
+
+
+async def _resolve_log_roles(system: System[Any, Any], grudge: Grudge) -> Grudge:
+    """Replace the roles of log replicas with their names. Raises `NoPrimary` during an election."""
+    for shard, roles in _log_roles_by_shard(system).items():
+        if grudges.names_in(grudge).isdisjoint(roles):
+            continue
+        if (leader := await system.target.log_leader(shard)) is None:
+            raise NoPrimary("no replica of the transaction log is known to be its leader")
+        azs = [leader, *(az for az in system.azs if az != leader)]
+        grudge = grudges.rename(grudge, dict(zip(roles, azs, strict=True)))
+    return grudge
+
+
+def applicable_shapes(chance: DrawContext, system: System[Any, Any]) -> list[str]:
     """Return the kinds of partition that can block a link in this system.
 
     If a fault that is planned to overlap the partition changes the primary, only kinds that block a
@@ -560,17 +644,14 @@ def _resolve_grudge(
     Raises `NoPrimary` if the grudge names a role in a shard whose primary is unknown.
     """
     names: dict[str, str] = {}
-    mentioned = {*grudge, *(source for sources in grudge.values() for source in sources)}
+    mentioned = grudges.names_in(grudge)
     for shard in topology.shards:
         roles = _role_names(shard, of_several=len(topology.shards) > 1)
         if (primary := victims.primary_of(shard, system)) is not None:
             names |= zip(roles, [primary, *(n for n in shard.nodes if n != primary)], strict=True)
         elif mentioned & set(roles):
             raise NoPrimary
-    named = {
-        names.get(sink, sink): frozenset(names.get(source, source) for source in sources)
-        for sink, sources in grudge.items()
-    }
+    named = grudges.rename(grudge, names)
     if kind == "bus":
         return {
             link_end_name(sink, "bus"): frozenset(
@@ -589,6 +670,9 @@ def _is_effective_and_tolerated(
     If a fault that is planned to overlap the partition changes the primary, the grudge must block
     replication from a primary to one of its replicas.
     """
+    if SHAPES[kind].isolates_log_leader:  # the log's replicas are alike, so any may stand in
+        for roles in _log_roles_by_shard(system).values():
+            grudge = grudges.rename(grudge, dict(zip(roles, system.azs, strict=True)))
     resolved = _resolve_grudge(system, kind, grudge, topology)
     blocked = grudges.blocked_links(resolved)
     if chance.primary_moves and kind not in ("client", "bus") and not system.azs:

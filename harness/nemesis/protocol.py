@@ -115,8 +115,8 @@ class Skipped(Exception):
 class NoPrimary(Skipped):
     """A fault needs a primary, but none is known; an election may be in progress."""
 
-    def __init__(self) -> None:
-        super().__init__("no node is known to be the primary")
+    def __init__(self, reason: str = "no node is known to be the primary") -> None:
+        super().__init__(reason)
 
 
 class Effect(NamedTuple):

@@ -52,6 +52,7 @@ class System(Generic[E_co, T_co]):
             old primary directly to its successor, until the harness repoints it.
         shapes: For each link, the arguments of `Network.shape` that faults have set.
         damaged: The nodes on which file faults have acted.
+        concurrency: The number of clients, if it is known.
     """
 
     env: E_co
@@ -70,6 +71,7 @@ class System(Generic[E_co, T_co]):
     departing: set[str] = field(default_factory=set)
     successors: set[str] = field(default_factory=set)
     damaged: dict[str, DamageState] = field(default_factory=dict)
+    concurrency: int | None = None
 
     @property
     def helpers(self) -> list[str]:
@@ -110,6 +112,16 @@ class System(Generic[E_co, T_co]):
     @property
     def hosts(self) -> list[str]:
         return list(dict.fromkeys(self.env.processes.values()))
+
+    @property
+    def used_client_hosts(self) -> list[str]:
+        """The client hosts that are certain to have a client.
+
+        Clients are assigned to the hosts in order. If they use every node, that order holds only
+        for the first client of each node.
+        """
+        hosts = list(self.env.client_hosts[: self.concurrency])
+        return hosts[: len(self.env.nodes)] if self.any_node else hosts
 
     @property
     def up(self) -> list[str]:

@@ -140,7 +140,9 @@ def build(
     if resolved.concern is not None and isinstance(env, CanStart):
         rules.check_replicas(spec, resolved.concern, target)
     any_node = routing_of(spec, target) == "any"
-    system = System(env, target, beyond_tolerance=spec.beyond_tolerance, any_node=any_node)
+    system = System(
+        env, target, spec.beyond_tolerance, any_node=any_node, concurrency=spec.concurrency
+    )
     if fixed_faults is None:
         full_plan = generate_plan(spec, system, list(resolved.faults.values()), workload.depends_on)
     else:

@@ -10,6 +10,7 @@ three kinds per cycle from a shuffled list, so that every kind occurs before any
 chooses a subset of the kinds that fits the time limit, because omitting some entirely finds more
 bugs than mixing all evenly (Groce et al., "Swarm Testing", ISSTA 2012). `storm` generates plans
 without cycles. On a consensus group, named process faults take turns; see `_next_round`.
+`partition_plan` refines the plans that consist only of random partitions.
 """
 
 from __future__ import annotations
@@ -35,13 +36,19 @@ from harness.nemesis.system import System
 from harness.random_streams import stream
 from harness.running.building.fault_arguments import complete_arguments as complete_arguments
 from harness.running.building.fault_arguments import plan_arguments
+from harness.running.building.partition_plan import stratify_partitions
 from harness.running.building.storm import generate_storm_plan
+from harness.running.building.timing import (
+    MIN_INTERVAL_MS,
+    TAKEOVER_RACE_ODDS,
+    jittered,
+    takeover_race_ms,
+)
 from harness.spec import ALL, Spec
 
 MAX_ATTEMPTS = 100  # limits the attempts to generate a plan with a fault that can affect the target
 ONE_CYCLE_S = 8.0  # a shorter run has time for only one cycle of injecting and healing faults
 MIN_FAULT_S, MAX_END_S = 0.001, 1e6  # the shortest duration and the latest end of a fault
-MIN_INTERVAL_MS = 10
 MAX_KINDS_PER_CYCLE = 3  # with `--nemesis all`
 # With `--nemesis all` on real servers, the interval between faults is at most the time limit
 # divided by this.
@@ -54,12 +61,6 @@ STRENGTH_PERCENTS = (25, 50, 100, 200, 400)
 # Faults last this many times the primary's lease, so that another node has time to become the
 # primary.
 LEASES_PER_FAULT = 4
-# One cycle of faults in this many is healed at about the moment when another node takes over as the
-# primary, so that healing and failover race.
-TAKEOVER_RACE_ODDS = 3
-# The range of the healing time relative to the failover. Packets that a partition held back arrive
-# within 200 ms.
-TAKEOVER_OFFSET_MS = (-150, 100)
 # Sentinels demote a partitioned primary 8 to 10 s after they reach it again, and an application
 # stays connected to it until then. A fault on the new primary would affect no client in that time,
 # and might get the old primary elected again.
@@ -101,7 +102,7 @@ def generate_plan(
     for _ in range(MAX_ATTEMPTS):
         plan = (generate_storm_plan if spec.storm else generate)(spec, system, faults, rng)
         if names.intersection(plan.kinds):
-            return plan
+            return stratify_partitions(plan, spec, system, faults)
     raise UsageError(
         f"--nemesis {spec.nemesis}: a run of {spec.time_limit_s:g} s is too short for any fault "
         f"that could affect {system.target.name}; increase --time-limit or decrease --interval"
@@ -273,7 +274,7 @@ def _plan_cycle(
     begun: list[tuple[int, Fault, Arguments]] = []
     now, wait_ms = began_ms, rest_ms
     for fault in chosen:
-        now += _jittered(wait_ms, draw_context.rng)
+        now += jittered(wait_ms, draw_context.rng)
         wait_ms = interval_ms // WIDENING_DIVISOR if brisk and fault.traits.widens else interval_ms
         arguments = plan_arguments(fault, spec, draw_context, system)
         # A fault that begins just before the end would do nothing.
@@ -281,13 +282,12 @@ def _plan_cycle(
             begun.append((now, fault, arguments))
         if isinstance(fault, SlowToInject):
             now += fault.injection_ms(arguments, system.target)
-    until = now + max(lasts_ms, _jittered(interval_ms, draw_context.rng))
+    until = now + max(lasts_ms, jittered(interval_ms, draw_context.rng))
     if (
         system.target.features.lease_ms is not None
         and draw_context.rng.randrange(TAKEOVER_RACE_ODDS) == 0
     ):
-        near = system.target.features.takeover_ms + draw_context.rng.randint(*TAKEOVER_OFFSET_MS)
-        until = now + max(MIN_INTERVAL_MS, near)
+        until = now + takeover_race_ms(system.target.features.takeover_ms, draw_context.rng)
     # Faults with equal end times are healed in the order in which they began.
     early_ms = int(any(fault.traits.needs_quorum for fault in chosen))
     return [
@@ -299,10 +299,6 @@ def _plan_cycle(
         )
         for at, fault, arguments in begun
     ], until
-
-
-def _jittered(ms: int, rng: random.Random) -> int:
-    return ms * rng.randint(60, 140) // 100
 
 
 def take_compatible_faults(
