@@ -87,6 +87,18 @@ class TimeScale(msgspec.Struct, frozen=True, kw_only=True):
     options: Mapping[str, str] = {}
 
 
+class UnsimulatedCode(msgspec.Struct, frozen=True, kw_only=True):
+    """The code of a target that only real processes run.
+
+    Attributes:
+        name: Its name in messages, such as `the native fast path`.
+        bugs: The deliberate bugs in that code, which are hunted on real processes.
+    """
+
+    name: str
+    bugs: frozenset[str] = frozenset()
+
+
 class RunFacts(msgspec.Struct, frozen=True, kw_only=True):
     """The events of a run that decide whether a weakness applies.
 
@@ -158,6 +170,7 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
         workload_domains: Values to try instead of the usual alternatives, by workload option.
         thresholds: Small values for the target options that select another code path, such as the
             size of a batch. Each simulated run gets a random subset, so any subset must be valid.
+        unsimulated: The code that simulated hunts report as not tested.
     """
 
     workloads: Sequence[str] = ()
@@ -179,6 +192,11 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
     pinned_by: Mapping[str, Collection[str]] = {}
     workload_domains: Mapping[str, Sequence[str]] = {}
     thresholds: Mapping[str, Sequence[str]] = {}
+    unsimulated: UnsimulatedCode | None = None
+
+    def needs_real_processes(self, bug: str | None) -> bool:
+        """Return whether a deliberate bug is in code that simulations do not run."""
+        return self.unsimulated is not None and bug in self.unsimulated.bugs
 
     def fails_by_design(
         self, claim: str, faults: Collection[str], options: Mapping[str, str]

@@ -1,14 +1,13 @@
 """`harness selftest`: tests the harness by fuzzing for the deliberate bugs of a target.
 
 Each job searches for one bug. It generates the same runs as `harness hunt` does, so no run is
-tailored to the bug.
+tailored to the bug. Runs are simulated, unless the bug is in code that only real processes run.
 """
 
 from __future__ import annotations
 
 import shutil
 import tempfile
-import time
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
@@ -17,17 +16,20 @@ import msgspec
 
 from harness import pipeline
 from harness.campaigns.engine import Executor, Job, execute
-from harness.campaigns.hunt.generator import SpecGenerator
+from harness.campaigns.hunt.generator import SIMULATED, SpecGenerator
 from harness.campaigns.journal import append_entry, read_entries
+from harness.campaigns.load import cpu_time
 from harness.campaigns.outcome import Outcome, run_one
 from harness.campaigns.workers import collect_files, isolated, unpack
 from harness.errors import UsageError
-from harness.hunting import bugs_of
+from harness.hunting import bugs_of, hunt_config_of
 from harness.results import plan_run
+from harness.spec import Spec
 from harness.verdicts import UNKNOWN
 
 LOG = "selftest.jsonl"
 NO_BUG = "none"  # the unmodified target
+MAX_REAL_REPEATS = 3  # attempts to repeat a failure on real processes, and to pass without the bug
 
 
 class BugSearch(msgspec.Struct, frozen=True):
@@ -53,7 +55,7 @@ class SearchResult(msgspec.Struct, kw_only=True):
         unknown: The number of runs with an unknown verdict.
         error: The most recent error that ended a run.
         hits: How often the bug was triggered, in all runs.
-        cpu_s: The CPU time of the search.
+        cpu_s: The CPU time of the search, including its servers.
         accused: Whether the last run failed for another reason: the bug was not triggered, or the
             run also fails without it. Such a failure ends the search, too.
     """
@@ -116,9 +118,10 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
     With `NO_BUG`, a failure is a false positive or an unknown bug.
     """
     result = SearchResult(bug=search.bug, found=False)
-    started = time.process_time()
+    started = cpu_time()
     bug = None if search.bug == NO_BUG else search.bug
-    generator = SpecGenerator(search.target, search.seed, {"bug": bug})
+    environment = "local" if hunt_config_of(search.target).needs_real_processes(bug) else SIMULATED
+    generator = SpecGenerator(search.target, search.seed, {"bug": bug, "environment": environment})
     while result.cpu_s < search.budget_s and not result.claims:
         spec = generator.next()
         run = plan_run(folder / search.bug, spec.directory_name)
@@ -133,23 +136,47 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
         result.unknown += outcome.verdict == UNKNOWN
         result.error = outcome.error or result.error
         result.hits += outcome.bug_hits or 0
-        if outcome.violations:
+        found = (bug is None or _is_caused_by_bug(outcome)) if outcome.violations else None
+        if found is not None:
             result.claims = list(dict.fromkeys(claim for claim, _ in outcome.violations))
             result.command = spec.command()
-            result.found = bug is None or _is_caused_by_bug(outcome)
-            result.accused = not result.found
+            result.found, result.accused = found, not found
             pipeline.report(pipeline.load_checked_run(run))
         else:
+            if outcome.violations:
+                result.error = f"a failure could not be attributed to the bug: {spec.command()}"
             # This also removes the `latest` symlinks, which point to the newest run.
             shutil.rmtree(folder / search.bug, ignore_errors=True)
-        result.cpu_s = round(time.process_time() - started, 1)
+        result.cpu_s = round(cpu_time() - started, 1)
     return result
 
 
-def _is_caused_by_bug(outcome: Outcome) -> bool:
-    """Return whether a run triggered the bug, and its failure disappears with the bug disabled."""
+def _is_caused_by_bug(outcome: Outcome) -> bool | None:
+    """Return whether a run triggered the bug, and its failure disappears with the bug disabled.
+
+    On real processes, a failure that a busy machine caused would disappear too. So the run without
+    the bug must be conclusive, and a check must fail again with the bug. Otherwise returns None.
+    """
     if not outcome.bug_hits:
         return False
-    with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
-        without_bug = msgspec.structs.replace(outcome.spec, bug=None)
-        return not run_one(without_bug, Path(folder) / "run").violations
+    without_bug = _repetitions(msgspec.structs.replace(outcome.spec, bug=None))
+    if outcome.spec.environment == SIMULATED:
+        return not next(without_bug).violations
+    control = next((run for run in without_bug if run.violations or not run.is_inconclusive), None)
+    if control is None:
+        return None
+    if control.violations:
+        return False
+    failed = {claim for claim, _ in outcome.violations}
+    for again in _repetitions(outcome.spec):
+        if again.bug_hits and any(claim in failed for claim, _ in again.violations):
+            return True
+    return None
+
+
+def _repetitions(spec: Spec) -> Iterator[Outcome]:
+    """Execute a spec on demand, without keeping its files."""
+    for _ in range(MAX_REAL_REPEATS):
+        with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
+            outcome = run_one(spec, Path(folder) / "run")
+        yield outcome

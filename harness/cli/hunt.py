@@ -30,6 +30,7 @@ from harness.cli.run import command as run_options
 from harness.cli.run import read_application, read_faults, read_login, unresolved_spec
 from harness.environments.protocol import ENVIRONMENTS
 from harness.errors import HarnessError, UsageError
+from harness.hunting import hunt_config_of
 from harness.judging.baseline import read_baseline
 from harness.printing import echo
 from harness.registry import load, names
@@ -213,14 +214,17 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
     read_application(params)
     spec = unresolved_spec(secrets.randbelow(2**31) if seed is None else seed, **params)
     changes: dict[str, Any] = {"concurrency": parse_concurrency(concurrency, spec.node_count)}
-    if params["environment"] is None and spec.environment == "local" and can_simulate(spec):
+    hunting = hunt_config_of(spec.target)
+    may_choose = params["environment"] is None and spec.environment == "local"
+    if may_choose and not hunting.needs_real_processes(spec.bug) and can_simulate(spec):
         changes["environment"] = SIMULATED
     spec = msgspec.structs.replace(spec, **changes)
     simulated: bool = load(ENVIRONMENTS, spec.environment).simulated
     fixed = _fixed_fields(spec)
     if chooses_workload and not spec.is_recorded:  # a target's own default must not limit the hunt
         fixed = [name for name in fixed if name != "workload"]
-    return HuntOptions(spec=spec, fixed=fixed, simulated=simulated)
+    unsimulated = hunting.unsimulated.name if simulated and hunting.unsimulated else ""
+    return HuntOptions(spec=spec, fixed=fixed, simulated=simulated, unsimulated=unsimulated)
 
 
 def _survey(asked: HuntOptions) -> dict[str, str]:

@@ -97,6 +97,8 @@ def command(
     from `harness list bugs`; the default is all of them. The name `none` stands for the target
     without any bug, where no violation should be found. The exit code is 1 if a bug was missed or
     if `none` had a violation.
+
+    Runs are simulated, except for bugs in code that only real processes run.
     """
     budget_s = for_s if budget_s is None else budget_s
     wanted = select_bugs(target, bugs)

@@ -64,6 +64,7 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
         shrinks: Whether to minimize the first failure of each group.
         unsupported: The reason for each `workload=NAME` or `fault=NAME` that the server cannot run.
         baseline: Known failures. Those of the application's checks do not count as violations.
+        unsimulated: The name of the target's code that the hunt cannot test, as it is simulated.
     """
 
     spec: Spec
@@ -75,6 +76,13 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
     shrinks: bool = True
     unsupported: dict[str, str] = {}
     baseline: list[KnownFailure] = []
+    unsimulated: str = ""
+
+    @property
+    def simulation_gap(self) -> str:
+        """Advice on how to test the `unsimulated` code; empty if there is no such code."""
+        advice = "which simulations never run; to test it, hunt with --env local"
+        return self.unsimulated and f"{self.unsimulated}, {advice}"
 
     @property
     def fixed_values(self) -> dict[str, Any]:

@@ -145,6 +145,7 @@ def _print_cost_and_gaps(state: HuntState) -> None:
         for kind, names in state.unexercised.by_kind().items()
     ]
     _print_rows("untried", unused)
+    _print_rows("untested", [state.asked.simulation_gap] if state.asked.unsimulated else [])
     _print_rows("refused", list(state.refused.values()))
     for status, bugs in state.known_bugs_by_status().items():
         _print_rows("known", [f"{status}:", *(f"- {bug}" for bug in bugs)])

@@ -23,6 +23,7 @@ from harness.environments.nodes import node_names
 from harness.environments.protocol import ENVIRONMENTS, EnvironmentClass
 from harness.errors import UsageError
 from harness.history.record import PlannedFault, ResolvedSpec, RunRecord, TargetInfo
+from harness.hunting import hunt_config_of
 from harness.inputs.credentials import (
     SENTINEL_PASSWORD_VARIABLE,
     Credentials,
@@ -184,6 +185,11 @@ def _target_class(spec: Spec, kind: type[Database]) -> type[Database]:
     """Validate --bug and --command, and return the target's class. Raises `UsageError`."""
     features = features_of(kind)
     rules.check_bug(spec, features.bugs)
+    is_simulated_bug = spec.bug is not None and load(ENVIRONMENTS, spec.environment).simulated
+    if is_simulated_bug and hunt_config_of(spec.target).needs_real_processes(spec.bug):
+        raise UsageError(
+            f"--bug {spec.bug} is in code that simulations never run; pass --env local"
+        )
     if spec.program is None:
         return kind
     if features.by_command is None:

@@ -11,8 +11,11 @@ checkers.
 """
 
 from targets.bugs import Bugs
-from targets.memorydb_py.bugs import log, replies, roles, slot_migration, snapshots
+from targets.memorydb_py.bugs import log, native, replies, roles, slot_migration, snapshots
+from targets.servers.fast_path import AVAILABLE as HAS_NATIVE_PATH
 
 BUGS = Bugs()
 for _each in (replies, roles, log, snapshots, slot_migration):
     BUGS.update(_each.BUGS)
+if HAS_NATIVE_PATH:
+    BUGS.update(native.BUGS)

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from harness.hunting import Hunting, HuntScenario, TimeScale
+from harness.hunting import Hunting, HuntScenario, TimeScale, UnsimulatedCode
+from targets.memorydb_py.bugs import native
+from targets.servers.fast_path import AVAILABLE as HAS_NATIVE_PATH
 
 TWO_SHARDS, THREE_SHARDS = {"shards": "2"}, {"shards": "3"}
 FREQUENT_SNAPSHOTS, NO_SNAPSHOTS = {"snapshots": "15"}, {"snapshots": "0"}
@@ -69,6 +71,8 @@ LOG_RECOVERY = (
         paced={**MANY_ELECTIONS, "interval_s": 0.1, "rest_s": 2.0, "time_limit_s": 20.0},
     ),
 )
+
+NATIVE_PATH = UnsimulatedCode(name="the native (C++) fast path", bugs=frozenset(native.BUGS))
 
 HUNTING = Hunting(
     # Register reads reveal the most bugs. Multi-key reads reveal bugs that single-key reads cannot.
@@ -332,6 +336,7 @@ HUNTING = Hunting(
     partners={"chase": ("slow", "slow-disk")},
     # Leases guarantee nothing while the primary's clock is frozen, so such a run proves nothing.
     fault_parameters={"clock-freeze": {"victim": "replica 1"}},
+    unsimulated=NATIVE_PATH if HAS_NATIVE_PATH else None,
     pace=TimeScale(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),
     # `max-record-bytes` is omitted, because the model of the `commands` workload cannot predict
     # which commands that limit rejects.
