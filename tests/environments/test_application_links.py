@@ -9,6 +9,7 @@ import socket
 import ssl
 import sys
 from collections import Counter
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -16,7 +17,7 @@ import pytest
 from harness.environments.application_faults import silence_applications
 from harness.environments.fault_proxy import REOPENED, refusals
 from harness.environments.fault_proxy.links import Port
-from harness.environments.ports import LOOPBACK
+from harness.environments.ports import LOOPBACK, accepts_connections
 from harness.native._core import Traffic
 from harness.redis.application.recording import frames
 from tests.support.conditions import closed_port
@@ -48,9 +49,9 @@ def test_refused_attempts_are_recorded_or_marked_as_unobserved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mode: str
 ) -> None:
     if mode in ("sock_diag", "neither"):
-        monkeypatch.setattr(refusals, "_observe_resets", lambda port: None)
+        monkeypatch.setattr(refusals, "_observe_resets", lambda port, host: None)
     if mode == "neither":
-        monkeypatch.setattr(refusals, "_observe_sockets", lambda port: None)
+        monkeypatch.setattr(refusals, "_observe_sockets", lambda port, host: None)
     observer = {"raw socket": refusals._observe_resets, "sock_diag": refusals._observe_sockets}
     expected = 3 if mode in observer else 0
     if expected:
@@ -172,3 +173,49 @@ def test_the_kernel_of_a_client_detects_a_half_open_connection(
 
     with_proxy(tmp_path, test)
     assert frames.HALF_OPEN in [frame.kind for frame in frames.read(tmp_path / "traffic")]
+
+
+def test_applications_are_refused_from_a_crash_until_the_server_listens(tmp_path: Path) -> None:
+    async def test(proxy, own_port, echo) -> None:
+        ports = await proxy.follow("c", "s"), await proxy.open_application_port("c", "s", None)
+        with socket.socket() as server:
+            server.bind((LOOPBACK, 0))
+            await proxy.update_address("s", server.getsockname())
+            with pytest.raises(ConnectionResetError):  # noqa: PT012  # either step may see it
+                reader, _ = await asyncio.open_connection(LOOPBACK, ports[0])
+                await reader.read()
+            for is_killed in None, True, False:
+                if is_killed is not None:
+                    await proxy.refuse("s", refuse=is_killed)
+                for port in ports:
+                    await assert_refused(port)
+            server.listen()
+            for port in ports:
+                while not await accepts_connections(port):
+                    await asyncio.sleep(0.01)
+
+    with_proxy(tmp_path, test)
+
+
+@pytest.mark.parametrize("is_named", [False, pytest.param(True, marks=linux_only)])
+def test_the_endpoint_refuses_while_it_leads_to_a_dead_node(tmp_path: Path, is_named: bool) -> None:
+    async def test(proxy, own_port, echo) -> None:
+        await proxy.record(tmp_path / "traffic")
+        await proxy.link("c", "t", (LOOPBACK, own_port))
+        hosts = tmp_path / "hosts" if is_named else None
+        port = await proxy.follow("c", "s", hosts=hosts)
+        for dead, followed in product("st", "sts"):
+            for node in "st":
+                await proxy.refuse(node, refuse=node == dead)
+            assert await proxy.follow("c", followed, hosts=hosts) == port
+            host = "127.0.0.2" if is_named and followed == "t" else LOOPBACK
+            with socket.socket() as client:
+                assert client.connect_ex((host, port)) == errno.ECONNREFUSED * (followed == dead)
+        await proxy.refuse("t", refuse=False)
+        await proxy.end_recording()
+
+    with_proxy(tmp_path, test)
+    if sys.platform == "linux" and (observer := refusals._observe_resets(0)):
+        observer.close()
+        recorded = frames.read(tmp_path / "traffic")
+        assert [f.data for f in recorded if f.kind == frames.REFUSED] == [b"s", b"s", b"t"]

@@ -14,6 +14,7 @@ from socket import socket
 from typing import TYPE_CHECKING, Any, Final
 
 from harness.environments.fault_proxy.links import AcceptHandler, Link, Pair, Port, resolve_host
+from harness.environments.fault_proxy.refusals import RefusalRecorder
 from harness.environments.fault_proxy.tls import TlsTerminator
 from harness.environments.ports import LOOPBACK
 from harness.environments.private_hosts import point_name
@@ -37,6 +38,7 @@ class ApplicationPorts:
         traffic: The C++ object that forwards and records the bytes.
         links: The proxy's links, by source and sink.
         port: Opens a port for connections to a process, and returns its number.
+        on_moved: Opens or closes the endpoint after it has moved to another process.
     """
 
     def __init__(
@@ -44,10 +46,12 @@ class ApplicationPorts:
         traffic: Traffic,
         links: Mapping[Pair, Link],
         port: Callable[[str, AcceptHandler], Awaitable[int]],
+        on_moved: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
         self._traffic = traffic
         self._links = links
         self._open_port = port
+        self._on_moved = on_moved
         self._rewriters: list[Rewriter] = []
         self._rewrites = True
         # By process: its port for applications, and the (hosts, port) that are rewritten to it.
@@ -55,6 +59,7 @@ class ApplicationPorts:
         self.secured: TlsTerminator | None = None  # set if applications must use TLS
         # the proxy port that always forwards to the current primary
         self._primary_port: Port | None = None
+        self._primary_refusals = RefusalRecorder(traffic, "", endpoint=True)
         self._primary: Pair | None = None  # the link to the current primary
         # If the endpoint is a host name: the port of each process that the name has led to.
         self._named_ports: dict[str, Port] = {}
@@ -135,8 +140,11 @@ class ApplicationPorts:
             self._primary_port = await self._named_port(source, sink)
             point_name(Path(hosts), self._primary_port.host)
         elif self._primary_port is None:
-            self._primary_port = Port(self._accept_for_primary)
+            self._primary_port = Port(self._accept_for_primary, self._primary_refusals)
             await self._primary_port.open()
+        self._primary_refusals.lead_to(sink)
+        if self._on_moved is not None:
+            await self._on_moved()
         if reset and former is not None and former != self._primary:
             self._traffic.reset_all(self._links[former].there.number)
         return self._primary_port.number
@@ -146,7 +154,8 @@ class ApplicationPorts:
         if sink not in self._named_ports:
             host = str(IPv4Address(LOOPBACK) + len(self._named_ports))
             number = 0 if self._primary_port is None else self._primary_port.number
-            port = Port(partial(self._accept, (source, sink)), address=(host, number))
+            refusals = RefusalRecorder(self._traffic, sink, endpoint=True)
+            port = Port(partial(self._accept, (source, sink)), refusals, (host, number))
             await port.open()
             self._named_ports[sink] = port
         return self._named_ports[sink]

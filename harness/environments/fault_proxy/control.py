@@ -223,6 +223,10 @@ class ProxyControl:
         """Refuse new connections to a process that is dead, or accept them again."""
         await self.send_command("refuse", sink=sink, refuse=refuse)
 
+    async def reopen(self) -> None:
+        """Accept applications for all servers that listen, without waiting for the proxy's poll."""
+        await self.send_command("reopen")
+
     async def handle_killed(self, process: str, *, drop_held: bool) -> None:
         """Refuse new connections to a killed process.
 

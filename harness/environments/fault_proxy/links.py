@@ -19,6 +19,8 @@ from harness.native._core import Traffic
 
 BACKLOG: Final = 512
 ACCEPT_RETRY_S: Final = 1.0
+PROBE_TIMEOUT_S: Final = 0.25
+NOT_LISTENING: Final = (ConnectionRefusedError, FileNotFoundError)  # on TCP, on a Unix socket
 # From <linux/in.h>, <asm/socket.h> and <linux/sock_diag.h>.
 IP_MINTTL, SO_MEMINFO = 21, 55
 MEMINFO_DROPS: Final = struct.Struct("=32xI")
@@ -92,6 +94,11 @@ class Port:
         return self._refusals is not None and not self._refusals.shared
 
     @property
+    def has_applications(self) -> bool:
+        """Whether applications know the port, which nodes may use too."""
+        return self._refusals is not None and self._refusals.has_applications
+
+    @property
     def has_remote_clients(self) -> bool:
         return self._refusals is not None and self._refusals.remote
 
@@ -120,7 +127,7 @@ class Port:
         """Bind without listening, so that the kernel refuses connections."""
         self._bound_socket()
         if self._refusals is not None:
-            self._refusals.start(self.number)
+            self._refusals.start(self.number, self.host)
 
     async def _listen(self, listener: socket.socket) -> None:
         loop = asyncio.get_running_loop()
@@ -163,6 +170,7 @@ class Link:
         there: The flow from the connecting process to the destination.
         back: The flow in the opposite direction.
         to: The destination's address.
+        on_refused: Receives the destination's name if it refuses an application's connection.
     """
 
     def __init__(self, traffic: Traffic, there: Flow, back: Flow, to: Address) -> None:
@@ -170,6 +178,7 @@ class Link:
         self.there = there
         self.back = back
         self.to = to
+        self.on_refused: Callable[[str], Awaitable[None]] | None = None
         self.origins: set[str] = set()  # local addresses of the outgoing connections
         self._healed = asyncio.Event()
 
@@ -199,15 +208,31 @@ class Link:
             self._traffic.reset(connection)  # the client has given up
             return
         try:
-            upstream = await connect_socket(self.to)
-            if not is_socket(self.to):
-                self.origins.add(format_server_address(upstream.getsockname()[:2]))
+            upstream = await self._connect()
             if secured is not None:
                 upstream = await secured.to_server(upstream, self.to[0])
-        except OSError:
+        except OSError as e:
+            # Close the port first, because the application may reconnect right after the reset.
+            if recorded_as and self.on_refused is not None and isinstance(e, NOT_LISTENING):
+                await self.on_refused(recorded_as)
             self._traffic.reset(connection)
         else:
             self._traffic.connect(connection, upstream.detach())
+
+    async def _connect(self) -> socket.socket:
+        upstream = await connect_socket(self.to)
+        if not is_socket(self.to):
+            self.origins.add(format_server_address(upstream.getsockname()[:2]))
+        return upstream
+
+    async def is_refused(self) -> bool:
+        """Return whether the destination refuses a connection, regardless of the link's faults."""
+        try:
+            async with asyncio.timeout(PROBE_TIMEOUT_S):
+                (await self._connect()).close()
+        except OSError as e:
+            return isinstance(e, NOT_LISTENING)
+        return False
 
     async def _wait_for_healing(self) -> bool:
         """Wait until no partition blocks either direction. Return whether waiting was necessary."""
@@ -239,6 +264,9 @@ async def connect_socket(to: Address) -> socket.socket:
         except OSError as e:
             error = e
             sock.close()
+        except asyncio.CancelledError:
+            sock.close()
+            raise
         else:
             return sock
     raise error

@@ -20,6 +20,7 @@ import socket
 import struct
 import sys
 from collections.abc import Callable, Sequence
+from ipaddress import IPv4Address
 from typing import Final
 
 from harness.environments.fault_proxy import REOPENED
@@ -29,9 +30,10 @@ from harness.native._core import Traffic
 
 SO_ATTACH_FILTER: Final = 26
 # Instructions of classic BPF, from <linux/filter.h>. X holds the size of the IP header.
-LOAD_X, LOAD_HALF, JUMP_IF_EQUAL, RETURN = 0xB1, 0x28, 0x15, 0x06
+LOAD_X, LOAD_WORD, LOAD_HALF, JUMP_IF_EQUAL, RETURN = 0xB1, 0x20, 0x28, 0x15, 0x06
 LOAD_WORD_AFTER_X, LOAD_HALF_AFTER_X, LOAD_BYTE_AFTER_X = 0x40, 0x48, 0x50
 RST_AND_ACK: Final = 0x14
+IP_SOURCE_OFFSET: Final = 12
 # From <linux/sock_diag.h>, <linux/inet_diag.h> and <linux/tcp.h>.
 DESTROYED_TCP_SOCKETS: Final = 1
 DESTINATION_PORT_OFFSET: Final = HEADER_BYTES + 6
@@ -51,15 +53,23 @@ class RefusalRecorder:
         shared: Whether nodes use the port too. Their attempts cannot be told apart from those of
             applications, so none is recorded.
         remote: Whether the clients are in other network namespaces, which cannot be observed.
+        endpoint: Whether the port is the endpoint. It marks no unobserved intervals: the node's
+            own port does, and stays closed when the endpoint moves on.
 
     Attributes:
         has_applications: Whether applications know the port. They rarely know a shared port.
     """
 
     def __init__(
-        self, traffic: Traffic, node: str, *, shared: bool = False, remote: bool = False
+        self,
+        traffic: Traffic,
+        node: str,
+        *,
+        shared: bool = False,
+        remote: bool = False,
+        endpoint: bool = False,
     ) -> None:
-        self.remote = remote
+        self.remote, self._is_endpoint = remote, endpoint
         self._traffic, self._node, self.shared = traffic, node, shared
         self._observer: socket.socket | None = None
         self._is_attempt: Callable[[bytes], bool] = bool
@@ -70,18 +80,25 @@ class RefusalRecorder:
         """Return a recorder for another port of the same node."""
         return RefusalRecorder(self._traffic, self._node, shared=self.shared, remote=self.remote)
 
-    def start(self, port: int) -> None:
+    def lead_to(self, node: str) -> None:
+        """Attribute further attempts to another node."""
+        if self._observer is not None:
+            self._record()
+        self._node = node
+
+    def start(self, port: int, host: str = LOOPBACK) -> None:
         """Begin to record, because the port has been closed."""
         if not self.has_applications:
             return
         observable = sys.platform == "linux" and not (self.shared or self.remote)
         if observable:
-            self._observer, self._is_attempt = _observe_resets(port), bool
+            self._observer, self._is_attempt = _observe_resets(port, host), bool
         if self._observer is None:
-            self._is_blind = True
-            self._traffic.record_unobserved(self._node)
+            if not self._is_endpoint:
+                self._is_blind = True
+                self._traffic.record_unobserved(self._node)
             if observable:
-                self._observer, self._is_attempt = _observe_sockets(port), _never_connected
+                self._observer, self._is_attempt = _observe_sockets(port, host), _never_connected
         if self._observer is not None:
             asyncio.get_running_loop().add_reader(self._observer, self._record)
 
@@ -105,10 +122,11 @@ class RefusalRecorder:
             self._traffic.record_refused(self._node, attempts)
 
 
-def _observe_resets(port: int) -> socket.socket | None:
+def _observe_resets(port: int, host: str = LOOPBACK) -> socket.socket | None:
     """Return a socket that receives the port's refusals, or None without the privilege."""
     # Only the RST that answers a SYN has the sequence number 0.
     refusal = [
+        (LOAD_WORD, IP_SOURCE_OFFSET, int(IPv4Address(host))),
         (LOAD_HALF_AFTER_X, 0, port),
         (LOAD_WORD_AFTER_X, 4, 0),
         (LOAD_BYTE_AFTER_X, 13, RST_AND_ACK),
@@ -118,19 +136,20 @@ def _observe_resets(port: int) -> socket.socket | None:
     )
 
 
-def _observe_sockets(port: int) -> socket.socket | None:
+def _observe_sockets(port: int, host: str = LOOPBACK) -> socket.socket | None:
     """Return a socket that reports the destroyed clients of the port, or None if unsupported."""
     return _filtered_socket(
         (socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG),
-        [(LOAD_HALF, DESTINATION_PORT_OFFSET, port)],
+        [
+            (LOAD_HALF, DESTINATION_PORT_OFFSET, port),
+            (LOAD_WORD, DESTINATION_OFFSET, int(IPv4Address(host))),
+        ],
         (0, DESTROYED_TCP_SOCKETS),
     )
 
 
 def _never_connected(message: bytes) -> bool:
-    """Return whether a sock_diag message is about a local client whose SYN was not acknowledged."""
-    if not message.startswith(socket.inet_aton(LOOPBACK), DESTINATION_OFFSET):
-        return False
+    """Return whether a sock_diag message is about a client whose SYN was not acknowledged."""
     at = ATTRIBUTES_OFFSET
     while at + 4 <= len(message):
         size, kind = struct.unpack_from("=HH", message, at)

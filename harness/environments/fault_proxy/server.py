@@ -37,6 +37,7 @@ from harness.environments.fault_proxy.applications import ApplicationPorts
 from harness.environments.fault_proxy.callers import identify_caller, is_caller_connected
 from harness.environments.fault_proxy.hanging import HangingConnects
 from harness.environments.fault_proxy.links import AcceptHandler, Flow, Link, Pair, Port
+from harness.environments.fault_proxy.liveness import Liveness
 from harness.environments.fault_proxy.refusals import RefusalRecorder
 from harness.environments.nodes import CLIENT, link_end_name, link_end_names
 from harness.environments.process_tree import ProcessTree
@@ -61,7 +62,10 @@ class Proxy:
         self.port_names: dict[str, None] = {CLIENT: None}
         self.guarded: dict[int, str] = {}  # process names by process group id
         self.trees: dict[int, ProcessTree] = {}  # the servers' process trees, by group id
-        self.programs = ApplicationPorts(self.traffic, self.links, self._open_application_port)
+        self.liveness = Liveness(self._all_ports, self._refuses)
+        self.programs = ApplicationPorts(
+            self.traffic, self.links, self._open_application_port, self.liveness.update_ports
+        )
         self.hanging = HangingConnects(self.traffic, self._application_ports)
         self.starting = 0  # the number of processes that are starting and not yet registered
 
@@ -75,7 +79,12 @@ class Proxy:
         source, sink = link_end_names(pair, port_name)
         flows = self.flow(source, sink), self.flow(sink, source)
         link = self.links[source, sink] = Link(self.traffic, *flows, to)
+        link.on_refused = self.liveness.refused
         return link
+
+    async def _refuses(self, process: str) -> bool:
+        link = next(link for (_, sink), link in self.links.items() if sink == process)
+        return await link.is_refused()
 
     async def _open_application_port(self, sink: str, accepted: AcceptHandler) -> int:
         return await self._open_port(sink, accepted, RefusalRecorder(self.traffic, sink))
@@ -179,10 +188,13 @@ class Proxy:
         for link in self.links.values():
             link.notify_healed()
 
-    def _application_ports(self) -> Iterator[tuple[str, Port]]:
+    def _all_ports(self) -> Iterator[tuple[str, Port]]:
         yield from self.programs.endpoint_ports().items()
         for sink, ports in self.ports.items():
-            yield from ((sink, port) for port in ports if port.is_for_applications)
+            yield from ((sink, port) for port in ports)
+
+    def _application_ports(self) -> Iterator[tuple[str, Port]]:
+        return ((sink, port) for sink, port in self._all_ports() if port.is_for_applications)
 
     async def do_start_hanging(self, partition: int, processes: Sequence[str]) -> None:
         self.hanging.start(partition, processes)
@@ -209,18 +221,20 @@ class Proxy:
 
     async def do_refuse(self, sink: str, refuse: bool) -> None:
         """Refuse new connections to a process, or accept them again."""
-        for port in self.ports.get(sink, ()):
-            await (port.close() if refuse else port.open())
+        await (self.liveness.killed(sink) if refuse else self.liveness.started(sink))
+
+    async def do_reopen(self) -> None:
+        await self.liveness.reopen()
 
     async def do_move(self, sink: str, numbers: Sequence[int]) -> list[int]:
         """Replace ports of a dead process with new ports, and return the new numbers in order.
 
         The old ports refuse connections permanently, and the new ports until the process starts.
         """
+        await self.liveness.killed(sink)
         ports, moved = self.ports[sink], []
         for number in numbers:
             old = next(port for port in ports if port.number == number)
-            await old.close()
             new = ports[ports.index(old)] = old.successor()
             self.retired.append(old)
             moved.append(new.number)
