@@ -27,7 +27,7 @@ from harness.environments.protocol import (
     ProcessSpec,
     prepare_ports,
 )
-from harness.errors import EnvironmentFailed, UsageError
+from harness.errors import EnvironmentFailed, Unreachable, UsageError
 from harness.history.crash_reports import find_crashes
 from harness.history.deployment import ProcessState
 from harness.history.elections import (
@@ -54,6 +54,17 @@ QUOTED_LOG_LINES: Final = 5
 # depend. `clock-rate` is the rate of monotonic clocks, which affects leases. `wall-clock` is the
 # time of day, which affects key expiry.
 Disturbance = Literal["links", "processes", "disks", "roles", "clock-rate", "wall-clock"]
+
+
+class ViolationAtStart(Unreachable):
+    """Raised by `Database.start` if the database broke a guarantee before it was ready.
+
+    A run records the event `evidence`, from which a checker derives the verdict.
+    """
+
+    def __init__(self, message: str, evidence: EventPayload) -> None:
+        super().__init__(message)
+        self.evidence = evidence
 
 
 class AdminDriver(Protocol):

@@ -343,6 +343,27 @@ class StalePrimaryProbes(msgspec.Struct, frozen=True, kw_only=True):
     served: list[StalePrimaryRead] = []
 
 
+class PrimaryRead(msgspec.Struct, frozen=True, kw_only=True):
+    """A read that a node served as the primary, between `sent` and `replied` (in ns).
+
+    Attributes:
+        term: Identifies the node's leadership. A node that is elected again has another term.
+    """
+
+    node: str
+    term: str
+    sent: int
+    replied: int
+
+
+class PrimariesAtStart(msgspec.Struct, frozen=True, kw_only=True):
+    """Reads from the nodes that claimed to be a shard's primary during start-up."""
+
+    NAME: ClassVar[str] = "primaries-at-start"
+    shard: str
+    reads: list[PrimaryRead]
+
+
 class SlotsRepaired(msgspec.Struct, frozen=True, kw_only=True):
     """Slots had no owner until an operator assigned them to the shard of `node`.
 
@@ -508,6 +529,7 @@ RunEventPayload = (
     | SlotsSeen
     | RoutesSeen
     | StalePrimaryProbes
+    | PrimariesAtStart
     | SlotsRepaired
     | Primaries
     | RolesSeen

@@ -2,14 +2,31 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import combinations
+
 from harness.checkers.findings import Findings
 from harness.checkers.verdict import Verdict
-from harness.history.events import StalePrimaryProbes
+from harness.history.events import PrimariesAtStart, PrimaryRead, StalePrimaryProbes
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
 from harness.violations import TYPES
 
 SPLIT_BRAIN = TYPES["split-brain"]
+SEVERAL_PRIMARIES = TYPES["several-primaries"]
+
+
+def concurrent_primaries(reads: Sequence[PrimaryRead]) -> tuple[PrimaryRead, PrimaryRead] | None:
+    """Return a read, and another node's read that provably lies within the same term; or None.
+
+    `reads` are in the order in which they were sent.
+    """
+    for first, other, last in combinations(reads, 3):
+        is_one_term = (first.node, first.term) == (last.node, last.term)
+        is_between = first.replied <= other.sent and other.replied <= last.sent
+        if is_one_term and is_between and other.node != first.node:
+            return first, other
+    return None
 
 
 class NoSplitBrain:
@@ -21,6 +38,13 @@ class NoSplitBrain:
     def check(self, recorded: Recorded, /) -> Verdict:
         seen = [event.what for event in recorded.events.of(StalePrimaryProbes)]
         findings = Findings(recorded)
+        for event in recorded.events.of(PrimariesAtStart):
+            if found := concurrent_primaries(event.what.reads):
+                holder, other = found
+                findings.report(
+                    SEVERAL_PRIMARIES, nodes=[holder.node, other.node], time=other.replied,
+                    shard=event.what.shard, holder=holder.node, other=other.node,
+                )  # fmt: skip
         for each in seen:
             for stale_read in each.served:
                 findings.report(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from harness.db import ViolationAtStart
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import Doubt
 from harness.history.record import RunRecord
@@ -62,11 +63,15 @@ class Runner:
         """Run all phases.
 
         If a phase fails after a server has crashed, the error is returned instead of raised: the
-        crash is a finding, and the run needs a verdict.
+        crash is a finding, and the run needs a verdict. So is a violation during start-up.
         """
         try:
             for phase in self._phases:
                 await phase(self._context)
+        except ViolationAtStart as e:
+            begin_recording(self._context)
+            self._context.note(e.evidence)
+            return str(e)[:300]
         except (EnvironmentFailed, UsageError) as e:
             # test.json is written as soon as the environment that hosts the servers is set up
             opened = self._context.folder.test.exists()

@@ -7,6 +7,7 @@ import re
 import shutil
 from collections.abc import Callable, Mapping
 
+from harness.db import ViolationAtStart
 from harness.environments.protocol import (
     CanCutClients,
     CanPartition,
@@ -65,6 +66,8 @@ async def start_servers(run: RunContext) -> None:
         await _start_database(run)
         if isinstance(run.env, Preloads):
             await run.env.check_preloaded()
+    except ViolationAtStart:
+        raise
     except EnvironmentFailed as e:
         raise Unreachable(str(e)) from e
 

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from harness.db import ViolationAtStart
 from harness.environments.protocol import CanStart
 from harness.errors import UsageError
 from harness.host import run_real
@@ -48,7 +49,8 @@ def find_unsupported(
         parts = assemble(replace(spec, nemesis=NONE, plan=None), folder, password=password)
         if not isinstance(parts.env, CanStart):
             faults = _without_administrative(faults, parts, found)
-        run_real(_survey(RunContext(parts, Run(folder)), workloads, faults, found))
+        with contextlib.suppress(ViolationAtStart):  # a run can store it as a finding
+            run_real(_survey(RunContext(parts, Run(folder)), workloads, faults, found))
     for name in FAILING_DISKS if spec.database else ():
         if name in faults:
             found.faults[name] = (
