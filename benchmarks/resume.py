@@ -21,14 +21,14 @@ from harness.db import TargetOptions
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.simulated import SimulatedEnvironment
 from harness.redis.client import ConnectFailed
-from targets.memorydb_py.node.election import MAX_BACKOFF_JITTER_MS
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import ROLE_CHECK_INTERVAL_S
 from targets.memorydb_py.target import AZS, MemoryDB
+from targets.memorydb_py.thresholds import DEFAULTS
 
 RETRY_INTERVAL_S = 0.005
 LOG_BOUND_MS = 300
-ELECTION_MS = MAX_BACKOFF_JITTER_MS + ROLE_CHECK_INTERVAL_S * 1000 + LOG_BOUND_MS
+ELECTION_MS = DEFAULTS.backoff_jitter_ms + ROLE_CHECK_INTERVAL_S * 1000 + LOG_BOUND_MS
 RETRYABLE_ERRORS = (ConnectFailed, rx.RedisError, OSError, TimeoutError)
 
 

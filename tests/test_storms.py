@@ -22,8 +22,8 @@ from harness.results import plan_run
 from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from targets.memorydb_py.log.store import Store
-from targets.memorydb_py.node.election import MAX_BACKOFF_JITTER_MS
 from targets.memorydb_py.node.lease import NS_PER_MS, Lease
+from targets.memorydb_py.thresholds import DEFAULTS
 from tests.support.exploration import seeds, soak
 from tests.support.fault_plans import plan_file
 
@@ -160,7 +160,7 @@ def test_reversing_partition_exposes_a_lease_timed_from_the_reply(
     assert (
         max(delays_ns)
         >= deaf_ms * NS_PER_MS
-        > (backoff_ms - lease_ms + MAX_BACKOFF_JITTER_MS) * NS_PER_MS
+        > (backoff_ms - lease_ms + DEFAULTS.backoff_jitter_ms) * NS_PER_MS
     )
     assert buggy.results.claims["one-primary"].valid is False
 

@@ -24,6 +24,7 @@ from targets.engine.serialization.aof_rewrite import rewrite_commands
 from targets.engine.state import State
 from targets.engine.table import CommandSpec
 from targets.engine.version import REFERENCE
+from targets.thresholds import SERVER_DEFAULTS, ServerThresholds
 
 
 class PythonEngine:
@@ -43,8 +44,9 @@ class PythonEngine:
         commands: Mapping[bytes, CommandSpec[Any]] | None = None,
         version: Version = REFERENCE,
         clock: Callable[[], int] | None = None,
+        thresholds: ServerThresholds = SERVER_DEFAULTS,
     ) -> None:
-        self._state = State(sharded=sharded, version=version, clock=clock)
+        self._state = State(sharded=sharded, version=version, clock=clock, thresholds=thresholds)
         self.keys: KeySpace = self._state
         self._values, self._expires = self._state.values, self._state.expires
         # replicated write commands make no random choices

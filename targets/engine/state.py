@@ -15,8 +15,7 @@ from harness.redis.version import Version
 from targets.engine.encodings import DEFAULT, Encodings
 from targets.engine.values import Library, Value
 from targets.engine.version import REFERENCE, last_tested
-
-MAX_STALE_HEAP_ENTRIES = 1000
+from targets.thresholds import SERVER_DEFAULTS, ServerThresholds
 
 
 @dataclass
@@ -66,6 +65,7 @@ class State:
     interpreters: list[Any] = field(default_factory=list)
     encodings: Encodings = DEFAULT
     bugs: ImitatedBugs = field(default_factory=ImitatedBugs, kw_only=True)
+    thresholds: ServerThresholds = field(default=SERVER_DEFAULTS, kw_only=True)
     # the index for SCAN, built on first use
     _scan_index: SortedKeyList[bytes] | None = None
     # A heap of (expiry time, key). An entry is stale if `expires` no longer agrees with it.
@@ -110,7 +110,7 @@ class State:
         self.expires[key] = end_ms
         heapq.heappush(self._expiry_heap, (end_ms, key))
         # Changing or clearing a TTL leaves a stale entry, so rebuild the heap when they dominate.
-        if len(self._expiry_heap) > 2 * len(self.expires) + MAX_STALE_HEAP_ENTRIES:
+        if len(self._expiry_heap) > 2 * len(self.expires) + self.thresholds.stale_expiry_entries:
             self._expiry_heap = [(end, key) for key, end in self.expires.items()]
             heapq.heapify(self._expiry_heap)
 

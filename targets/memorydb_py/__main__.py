@@ -91,7 +91,8 @@ def main(parts: Parts | None = None) -> None:
     gc.set_threshold(GC_THRESHOLD_OBJECTS)
     given = parse_arguments()
     parts = parts or Parts()
-    parts.append_bytes = given.append_bytes
+    if given.settings is not None:
+        parts.thresholds = given.settings.thresholds
     parts.secret = given.secret.encode(errors="surrogateescape")
     ensure_directory("--dir", given.dir, writes=given.role == "az")  # only an AZ writes there
     if given.snapshots is not None:
@@ -133,7 +134,9 @@ def role_coroutine(
         return serve_objects(host, objects, parts.secret)
     from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
 
-    settings = SnapshotSettings(every=given.every, version=given.settings.engine_version)
+    settings = SnapshotSettings(
+        every=given.every, version=given.settings.engine_version, thresholds=parts.thresholds
+    )
     return parts.snapshotter(host, azs, given.shard, objects, settings)
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from harness.host import Address
-from targets.memorydb_py.log.interface import APPEND_BYTES_MAX, FIRST_SHARD
+from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, format_slot_ranges, parse_slot_ranges
 
@@ -94,7 +94,7 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     add("--slots", default=format_slot_ranges(EVERY_SLOT), metavar="FIRST-LAST ...",
         help="hash slots that a new shard initially owns [%(default)s]")
     add("--option", action="append", default=[], metavar="NAME=VALUE",
-        help="set a node option, such as lease-ms=600; can be repeated")
+        help="set a node option or a threshold, such as lease-ms=600; can be repeated")
     add("--dir", type=Path, default=Path(), help="data directory [the current directory]")
     add("--snapshots", type=Path, metavar="FOLDER",
         help="directory that stores the snapshots from which nodes recover")
@@ -102,8 +102,8 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
         help="address of the object store process, to use instead of --snapshots")
     add("--every", type=int, default=100_000, metavar="ENTRIES",
         help="number of log entries between snapshots [%(default)s]")
-    add("--append-bytes", type=int, default=APPEND_BYTES_MAX, metavar="BYTES",
-        help="size at which a log replica stops adding records to a message [%(default)s]")
+    add("--append-bytes", type=int, metavar="BYTES",
+        help="the same as --option append-bytes=BYTES")
     add("--secret-file", type=Path, metavar="FILE",
         help="file with the shared secret that authenticates connections to the transaction log "
         f"and the object store [the environment variable {SECRET_ENV_VAR}]")
@@ -206,7 +206,9 @@ def validate_arguments(given: argparse.Namespace) -> None:
         raise ValueError(str(e)) from e
     except OSError as e:
         raise ValueError(f"{e.filename}: {e.strerror}") from e
-    # An AZ has no settings, and importing them would import the engine.
+    if given.append_bytes is not None:
+        given.option.append(f"append-bytes={given.append_bytes}")
+    # An AZ rarely has settings, and importing them would import the engine.
     given.settings = None if given.role == "az" and not given.option else _parse_settings(given)
     requires_login = given.role == "node" and not _parse_users(given).allow_anonymous
     needs = {"node": ("--password-file", requires_login), "az": ("--secret-file", given.secret),
@@ -222,8 +224,6 @@ def validate_arguments(given: argparse.Namespace) -> None:
         given.slots = parse_slot_ranges(given.slots)
     except ValueError as e:
         raise ValueError(f"--slots {e}") from e
-    if not 1 <= given.append_bytes <= APPEND_BYTES_MAX:
-        raise ValueError(f"--append-bytes must be from 1 to {APPEND_BYTES_MAX}")
     if given.role == "az" and given.name not in given.azs:
         raise ValueError(
             "--az must list every replica of the transaction log, including the one being started, "

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from harness.db import TargetOptions
 from harness.errors import UsageError
 from harness.inputs.suggestions import Suggestion
-from targets.memorydb_py.log.interface import APPEND_BYTES_MAX
 from targets.memorydb_py.node.settings import BACKOFF_MARGIN_MS, Settings
+from targets.memorydb_py.thresholds import DEFAULTS, DEFINITIONS
 from targets.servers.options import describe_options
 
 DEFAULT_SNAPSHOT_INTERVAL_ENTRIES = 1000  # the default number of log entries between snapshots
@@ -21,8 +21,8 @@ OPTION_DESCRIPTIONS: Mapping[str, str] = {
     f"[{DEFAULT_SNAPSHOT_INTERVAL_ENTRIES}]",
     "shards": "number of shards, each with its own transaction log; nodes are assigned to them "
     "round-robin [1]",
-    "append-bytes": "size at which the transaction log's leader stops adding records to a "
-    f"message; 1 replicates each record separately [{APPEND_BYTES_MAX}]",
+    # The other thresholds would swamp this list, so they have their own table in the manual.
+    "append-bytes": f"{DEFINITIONS['append-bytes'].description} [{DEFAULTS.append_bytes}]",
 }
 
 
@@ -33,15 +33,13 @@ class Configuration(NamedTuple):
         snapshots: The number of entries between snapshots; 0 disables them.
         shards: The number of shards.
         settings: The settings of the nodes.
-        given: The node options that were set explicitly, as text.
-        append_bytes: See `AzSettings`.
+        given: The node options and thresholds that were set explicitly, as text.
     """
 
     snapshots: int
     shards: int
     settings: Settings
     given: Mapping[str, str]
-    append_bytes: int = APPEND_BYTES_MAX
 
 
 def parse_configuration(
@@ -59,12 +57,10 @@ def parse_configuration(
         )
     every = _parse_int_option("snapshots", given.pop("snapshots", str(snapshots)), 0, 2**40)
     shards = _parse_int_option("shards", given.pop("shards", "1"), 1, nodes)
-    size = given.pop("append-bytes", str(APPEND_BYTES_MAX))
-    append_bytes = _parse_int_option("append-bytes", size, 1, APPEND_BYTES_MAX)
     if options.credentials.password:
         given["requirepass"] = options.credentials.password
     try:
-        return Configuration(every, shards, Settings.parse(given), given, append_bytes)
+        return Configuration(every, shards, Settings.parse(given), given)
     except ValueError as e:
         raise UsageError(f"--option {e}") from e
 

@@ -23,7 +23,6 @@ from harness.host import Address, Host
 from harness.inputs.search_path import python_command
 from targets.control import ControlPath, parse_info_fields
 from targets.memorydb_py.configuration import Configuration
-from targets.memorydb_py.log.interface import APPEND_BYTES_MAX
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
 from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR, Parts
@@ -37,6 +36,7 @@ from targets.memorydb_py.snapshots.object_store import (
     serve_objects,
 )
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
+from targets.memorydb_py.thresholds import DEFAULTS, DEFINITIONS
 from targets.memorydb_py.topology import TopologyMonitor
 
 # Each process is specified twice: by the coroutine that a simulation runs, and by the command line
@@ -87,7 +87,8 @@ class ProcessSpecs:
         self.settings = configuration.settings
         self._env = env
         self._parts = parts
-        self._user_options = configuration.given
+        # Release 0.5 accepts `append-bytes` only as a flag of an AZ.
+        self._user_options = {n: v for n, v in configuration.given.items() if n != "append-bytes"}
         self._snapshot_interval = configuration.snapshots
         self._azs = azs
         self._shards = shards
@@ -135,7 +136,9 @@ class ProcessSpecs:
     def _snapshotter_spec(self) -> ProcessSpec:
         node, objects = self._env.processes[SNAPSHOTTER], self._object_store_client(SNAPSHOTTER)
         nearest_azs, version = self._azs_nearest_first(node), self.settings.engine_version
-        settings = SnapshotSettings(every=self._snapshot_interval, version=version)
+        settings = SnapshotSettings(
+            every=self._snapshot_interval, version=version, thresholds=self.settings.thresholds
+        )
 
         async def main(host: Host) -> None:
             assert objects is not None
@@ -143,6 +146,7 @@ class ProcessSpecs:
 
         argv = self._common_argv("snapshotter", SNAPSHOTTER, nearest_azs) + self._shard_args()
         argv += ["--every", str(self._snapshot_interval), "--option", f"engine-version={version}"]
+        argv += self._threshold_args()
         return ProcessSpec(
             name=SNAPSHOTTER, node=node, argv=argv, main=main, env=self._secret_env()
         )
@@ -170,8 +174,8 @@ class ProcessSpecs:
             await self._parts.az(host, self._azs, logs, create=create)
 
         argv = self._common_argv("az", name, [name, *(az for az in self._azs if az != name)])
-        argv += self._shard_args()
-        if self._parts.append_bytes != APPEND_BYTES_MAX:  # earlier releases lack the flag
+        argv += self._shard_args() + self._threshold_args()
+        if self._parts.append_bytes != DEFAULTS.append_bytes:  # earlier releases lack the flag
             argv += ["--append-bytes", str(self._parts.append_bytes)]
         if create:
             argv.append("--create")
@@ -231,6 +235,16 @@ class ProcessSpecs:
     def _secret_env(self) -> dict[str, str]:
         """Return the log's secret as an environment variable, because command lines are public."""
         return {SECRET_ENV_VAR: self._parts.secret.decode()}
+
+    def _threshold_args(self) -> list[str]:
+        """Return the thresholds that were set or derived, for a process other than a node."""
+        argv = []
+        for name, definition in DEFINITIONS.items():
+            value = getattr(self.settings.thresholds, name.replace("-", "_"))
+            is_derived = value != definition.default and name != "append-bytes"
+            if name in self._user_options or is_derived:
+                argv += ["--option", f"{name}={value}"]
+        return argv
 
     def _shard_args(self) -> list[str]:
         return [arg for shard in self._logs for arg in ("--shard", shard)]

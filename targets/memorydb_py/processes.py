@@ -6,13 +6,15 @@ The engine and the node are imported on demand, so that an AZ starts without the
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
 from harness.host import Host
 from targets.memorydb_py.log.client import LogClient
-from targets.memorydb_py.log.interface import APPEND_BYTES_MAX, TransactionLog
+from targets.memorydb_py.log.interface import TransactionLog
 from targets.memorydb_py.log.service import AzSettings, serve_az
+from targets.memorydb_py.thresholds import DEFAULTS
 
 if TYPE_CHECKING:
     from targets.engine.protocol import Engine
@@ -30,11 +32,20 @@ SECRET_ENV_VAR = "HARNESS_LOG_SECRET"  # the shared secret of the log
 class Parts:
     """A factory for a shard's components. Subclass it to use another engine or log.
 
-    `secret` is the shared secret of the log. See `AzSettings` for `append_bytes`.
+    `secret` is the shared secret of the log. `thresholds` applies to the engine and the AZs.
     """
 
     secret = b""
-    append_bytes = APPEND_BYTES_MAX
+    thresholds = DEFAULTS
+
+    @property
+    def append_bytes(self) -> int:
+        """The threshold `append-bytes`."""
+        return self.thresholds.append_bytes
+
+    @append_bytes.setter
+    def append_bytes(self, size: int) -> None:
+        self.thresholds = replace(self.thresholds, append_bytes=size)
 
     def engine(self, host: Host) -> Engine:
         """Return a new, empty engine for a node, the snapshotter or the audit."""
@@ -43,7 +54,10 @@ class Parts:
         from targets.engine.version import REFERENCE
 
         return PythonEngine(
-            sharded=True, commands=server_command_table(REFERENCE), clock=host.spent_ns
+            sharded=True,
+            commands=server_command_table(REFERENCE),
+            clock=host.spent_ns,
+            thresholds=self.thresholds,
         )
 
     def log(
@@ -68,7 +82,7 @@ class Parts:
             create=create,
             secret=self.secret,
             folder=folder,
-            append_bytes=self.append_bytes,
+            thresholds=self.thresholds,
         )
         await serve_az(host, settings)
 

@@ -118,7 +118,7 @@ class MemoryDB(OperatorCommands):
         self.control = ControlPath(env, options.credentials, keep=True)
         if isinstance(env, CanStart):
             configuration = parse_configuration(options, nodes=len(env.nodes))
-            self.parts.append_bytes = configuration.append_bytes
+            self.parts.thresholds = configuration.settings.thresholds
             if not env.simulated:
                 self.parts.secret = secrets.token_hex(16).encode()
             declare_auxiliary_processes(env, self.azs, snapshots=configuration.snapshots > 0)
@@ -126,7 +126,7 @@ class MemoryDB(OperatorCommands):
             configuration = _attached_configuration(options, env)
             self.parts.secret = os.environ.get(SECRET_ENV_VAR, "").encode(errors="surrogateescape")
         self.lease_ms = configuration.settings.lease_ms
-        self.takeover_ms = configuration.settings.backoff_ms
+        self.takeover_ms = configuration.settings.takeover_ms
         self.sooner = (
             suggest_faster_failover(configuration.settings) if isinstance(env, CanStart) else ""
         )

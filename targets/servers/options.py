@@ -17,9 +17,10 @@ def describe_options(settings: type[Any]) -> dict[str, str]:
     """Return the options by name, each with its description and default."""
     descriptions = {}
     for each in fields(settings):
-        descriptions[each.name.replace("_", "-")] = (
-            f"{each.metadata['text']} [{_format_default(each.default)}]"
-        )
+        if "text" in each.metadata:
+            descriptions[each.name.replace("_", "-")] = (
+                f"{each.metadata['text']} [{_format_default(each.default)}]"
+            )
     return descriptions
 
 
@@ -29,7 +30,14 @@ def _format_default(default: Any) -> str:
     return f"{default:g}" if isinstance(default, float) else str(default) or "none"
 
 
-def choices_hint(name: str, known: Collection[str]) -> str:
-    """Suggest the options nearest to an unknown name, or list all if none is near."""
-    near = difflib.get_close_matches(name, known)
+def parse_integer(name: str, text: str, low: int, high: int) -> int:
+    """Parse the value of the option `name`. Raises ValueError unless it is within the bounds."""
+    if not text.removeprefix("-").isdecimal() or len(text) > 20 or not low <= int(text) <= high:
+        raise ValueError(f"{name}={text}: expected a whole number between {low} and {high}")
+    return int(text)
+
+
+def choices_hint(name: str, known: Collection[str], unlisted: Collection[str] = ()) -> str:
+    """Suggest the options nearest to an unknown name, or list `known` if none is near."""
+    near = difflib.get_close_matches(name, [*known, *unlisted])
     return f"did you mean {' or '.join(near)}?" if near else f"choose from: {', '.join(known)}"

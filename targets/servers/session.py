@@ -18,17 +18,16 @@ from typing import Any, Protocol, TypeVar, cast
 from harness.points import sometimes
 from harness.redis.resp import Command, Error, RequestParser, encode
 from targets.servers.statistics import Statistics
+from targets.thresholds import SERVER_DEFAULTS, ServerThresholds
 
 # Sessions share the event loop: in one iteration of the loop they execute commands for at most one
-# time slice, SLICE_NS, together. The remaining work continues in the next iteration, first come,
+# time slice, `slice-ns`, together. The remaining work continues in the next iteration, first come,
 # first served.
 #
 # Detecting the end of an iteration takes a timer, which costs a large fraction of a request's CPU
 # time. So no timer is set while a slice lasts, even if it spans several iterations. Work that
 # arrives after the slice has ended waits for the next iteration, in which a new slice begins.
 
-SLICE_NS = 10_000_000
-QUANTUM_NS = 1_000_000  # a session's time quantum while others are waiting
 
 # Executes a session's commands until its CPU time is used up, and returns whether work remains.
 SessionWork = Callable[[], bool]
@@ -37,7 +36,10 @@ SessionWork = Callable[[], bool]
 class SessionScheduler:
     """A round-robin scheduler for sessions. `spent_ns` is a real or simulated CPU clock."""
 
-    def __init__(self, spent_ns: Callable[[], int]) -> None:
+    def __init__(
+        self, spent_ns: Callable[[], int], thresholds: ServerThresholds = SERVER_DEFAULTS
+    ) -> None:
+        self.thresholds = thresholds  # also those of the sessions
         self._spent_ns = spent_ns
         self._slice_end_ns = self._quantum_end_ns = 0
         self._waiting: deque[SessionWork] = deque()
@@ -61,7 +63,7 @@ class SessionScheduler:
         """
         now = self._spent_ns()
         if self._timer is None and now < self._slice_end_ns:
-            self._quantum_end_ns = now + QUANTUM_NS
+            self._quantum_end_ns = now + self.thresholds.quantum_ns
             if not work():
                 return
         self._waiting.append(work)
@@ -76,10 +78,10 @@ class SessionScheduler:
     def _run_next_slice(self) -> None:
         """Run the waiting sessions for one time slice; requeue those that have work left."""
         now = self._spent_ns()
-        self._slice_end_ns = now + SLICE_NS
+        self._slice_end_ns = now + self.thresholds.slice_ns
         try:
             for _ in range(len(self._waiting)):
-                self._quantum_end_ns = now + QUANTUM_NS
+                self._quantum_end_ns = now + self.thresholds.quantum_ns
                 work = self._waiting.popleft()
                 if work():
                     self._waiting.append(work)
@@ -93,10 +95,7 @@ class SessionScheduler:
 
 
 REQUEST_BYTES_MAX = 1 << 30  # limit on unexecuted input, like client-query-buffer-limit
-UNPARSED_BYTES_MAX = 16 << 20  # unparsed input above which reading is paused
-UNSENT_BYTES_MAX = 4 << 20  # unsent replies above which a client's commands wait
 LIMIT_EXEMPT_BYTES = 1 << 14  # unsent bytes that are exempt from output limits, as in Redis
-WRITE_BATCH_BYTES = 1 << 20  # reply bytes gathered per write
 S_contra = TypeVar("S_contra", contravariant=True)
 
 
@@ -192,6 +191,7 @@ class Session(asyncio.Protocol):
         "_requests",
         "_scheduled",
         "_server",
+        "_thresholds",
         "_unparsed_bytes",
         "_writing_paused",
         "aborted",
@@ -239,12 +239,13 @@ class Session(asyncio.Protocol):
         self._postponed = False  # whether the session is blocked by a command that will be retried
         self._reading = True
         self._scheduled = False  # whether execution is scheduled or running
-        # Whether the transport has more than UNSENT_BYTES_MAX buffered.
+        # Whether the transport has more than `unsent-bytes` buffered.
         self._writing_paused = False
         self.out_bytes = 0  # total size of `out`
         self._parked_bytes = 0
         self.soft_since: float | None = None  # when the soft output limit was first exceeded
         self._server = server
+        self._thresholds = server.turns.thresholds
         self._requests = RequestParser(trusted=trusted)
         self._pending_commands: deque[Command] = deque()
         # (position, encoded reply) pairs that wait for a commit
@@ -256,7 +257,8 @@ class Session(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)  # uvloop's is not a subclass
-        self.transport.set_write_buffer_limits(high=UNSENT_BYTES_MAX, low=UNSENT_BYTES_MAX // 4)
+        limit = self._thresholds.unsent_bytes
+        self.transport.set_write_buffer_limits(high=limit, low=limit // 4)
         self._server.begin(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
@@ -285,7 +287,7 @@ class Session(asyncio.Protocol):
         if not self._scheduled:
             self._scheduled = True
             self._server.turns.run_or_enqueue(self._execute_pending)
-        if self._unparsed_bytes > UNPARSED_BYTES_MAX:
+        if self._unparsed_bytes > self._thresholds.unparsed_bytes:
             self._pause_or_resume_reading()
 
     def commands_received(self, commands: list[Command], most_bytes: int) -> None:
@@ -322,7 +324,7 @@ class Session(asyncio.Protocol):
         """
         if self._unparsed_bytes > REQUEST_BYTES_MAX:
             self.abort()
-        reading = self._unparsed_bytes <= UNPARSED_BYTES_MAX or self.is_output_full
+        reading = self._unparsed_bytes <= self._thresholds.unparsed_bytes or self.is_output_full
         reading = reading or (self.blocked and not self._postponed)
         if reading != self._reading and not self.closing:
             self._reading = reading
@@ -342,8 +344,8 @@ class Session(asyncio.Protocol):
         """Whether so many replies are unsent that further commands must wait."""
         return (
             self._writing_paused
-            or self.out_bytes >= WRITE_BATCH_BYTES
-            or self._parked_bytes > UNSENT_BYTES_MAX
+            or self.out_bytes >= self._thresholds.reply_batch_bytes
+            or self._parked_bytes > self._thresholds.unsent_bytes
         )
 
     def schedule_execution(self) -> None:
@@ -361,7 +363,7 @@ class Session(asyncio.Protocol):
                 self.blocked
                 or self.closing
                 or self._writing_paused
-                or self._parked_bytes > UNSENT_BYTES_MAX
+                or self._parked_bytes > self._thresholds.unsent_bytes
             ):
                 if todo or self._parse_next_input():
                     server.handle(self, todo)

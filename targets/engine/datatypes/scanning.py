@@ -25,8 +25,6 @@ from targets.engine.values import KINDS, Hash, Set, SortedSet
 
 COMMANDS: Commands = Commands()
 
-MAX_UNPAGED_SIZE = 512  # smaller collections are returned in one reply
-
 
 class _ScanOptions(NamedTuple):
     pattern: bytes | None
@@ -113,7 +111,7 @@ def _scan_collection(call: Call, cmd: Command, kind: type, bare_by: bytes | None
         [member for _, member in value.order] if kind is SortedSet else list(value)
     )
     next_cursor = 0
-    if len(value) > MAX_UNPAGED_SIZE:
+    if len(value) > call.state.thresholds.unpaged_scan_elements:
         if cursor == 0 or value.scanned is None:
             value.scanned = sorted(value, key=crc32)
         next_cursor, names = _next_page(value.scanned, cursor, options.page_size)

@@ -1,7 +1,7 @@
 """Runs one script or function: dispatches its commands, and enforces its flags and limits.
 
 A script fails after MAX_UNITS units of work (about one Lua instruction each) or MAX_SECONDS
-seconds, unless its server supports pausing. In that case it pauses every PAUSE_UNITS, and the
+seconds, unless its server supports pausing. In that case it pauses at intervals, and the
 server decides when to stop it. It also pauses before a call that processes a large value, so that
 the server can extend its lease. Random numbers come from the generator in the command's `Context`.
 """
@@ -18,12 +18,10 @@ from targets.engine.lua.conversion import ReplyConverter, to_lua
 from targets.engine.lua.interpreter import Interpreter
 from targets.engine.protocol import ScriptAborted, ScriptHost
 from targets.engine.table import UNKNOWN_IN_SCRIPT, WRONG_NUMBER_IN_SCRIPT, find
+from targets.thresholds import SERVER_DEFAULTS
 
 MAX_UNITS = 10_000_000
 MAX_SECONDS = 4.0
-PAUSE_UNITS = 100_000
-# A script also pauses after this time, since Redis commands are slow but count as little work.
-PAUSE_NS = 10_000_000
 FLAGS: Final = (b"no-writes", b"allow-oom", b"allow-stale", b"no-cluster", b"allow-cross-slot-keys")
 
 READ_ONLY = Error("ERR Write commands are not allowed from read-only scripts.")
@@ -73,7 +71,7 @@ class Run:
         self._call, self._interpreter, self._script = call, interpreter, script
         self._caller = caller = call.context.caller
         self.pauses = caller is not None
-        self.units = PAUSE_UNITS if self.pauses else MAX_UNITS
+        self.units = call.state.thresholds.script_pause_units if self.pauses else MAX_UNITS
         self._clock = clock = call.state.clock
         self._since_ns = 0 if clock is None else clock()  # the start, or the last pause
         self._first_effect_index = len(call.effects)
@@ -143,7 +141,9 @@ class Run:
             self._abort_error = Error("ERR script ran for too long")
             return 0
         self._pause(self._caller, before_long_call=False)
-        return PAUSE_UNITS
+        # A low threshold makes short scripts pause. Doubling keeps long scripts cheap.
+        self.units = min(2 * self.units, SERVER_DEFAULTS.script_pause_units)
+        return self.units
 
     def before_long_call(self) -> None:
         if self._caller is not None and self._abort_error is None:
@@ -157,7 +157,8 @@ class Run:
         self._since_ns = 0 if self._clock is None else self._clock()
 
     def is_exceeded(self) -> bool:
-        limit_ns = PAUSE_NS if self.pauses else MAX_SECONDS * 1e9
+        # Time counts too, because Redis commands are slow but count as little work.
+        limit_ns = self._call.state.thresholds.script_pause_ns if self.pauses else MAX_SECONDS * 1e9
         if self._clock is not None and self._clock() - self._since_ns > limit_ns:
             self.next_allowance()
         return self._abort_error is not None

@@ -9,7 +9,6 @@ from typing import NamedTuple, Protocol, runtime_checkable
 import msgspec
 
 FIRST_SHARD = "s1"  # the name of the first (or only) shard and of its log
-APPEND_BYTES_MAX = 1 << 20  # the size at which a leader stops adding records to a message
 
 
 class Id(NamedTuple):

@@ -9,10 +9,9 @@ import asyncio
 from collections.abc import Callable, Sequence
 
 from harness.host import Host
-from targets.memorydb_py.log.interface import APPEND_BYTES_MAX
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Vote, VoteReply
 from targets.memorydb_py.log.raft.election import ELECTION_TIMEOUT_S, ElectionState
-from targets.memorydb_py.log.raft.follower import MAX_TIMEOUT_EXTENSION_MS, RaftFollower
+from targets.memorydb_py.log.raft.follower import RaftFollower
 from targets.memorydb_py.log.raft.leader import Leader
 from targets.memorydb_py.log.raft.membership import (
     CommitIndex,
@@ -22,6 +21,7 @@ from targets.memorydb_py.log.raft.membership import (
 )
 from targets.memorydb_py.log.raft.replication import Replication
 from targets.memorydb_py.log.store import Store
+from targets.memorydb_py.thresholds import DEFAULTS
 
 TICK_INTERVAL_S = 0.015
 # A follower has no timeout to check for this long after a message from its leader.
@@ -40,7 +40,7 @@ class RaftReplica:
         azs: Sequence[str],
         peers: PeerTransport,
         changed: Callable[[], None],
-        append_bytes: int = APPEND_BYTES_MAX,
+        append_bytes: int = DEFAULTS.append_bytes,
     ) -> None:
         """Create the replica. `changed` is called when leadership or commit index may change."""
         self.commit = CommitIndex(store)
@@ -112,9 +112,8 @@ class RaftReplica:
         """
         terms = self.terms
         receiving_for_s = self._peers.partial_request_time(self._follower.leader) - terms.heard
-        terms.patience_s = max(
-            terms.patience_s, min(receiving_for_s, MAX_TIMEOUT_EXTENSION_MS / 1000)
-        )
+        limit_s = self._store.thresholds.timeout_extension_ms / 1000
+        terms.patience_s = max(terms.patience_s, min(receiving_for_s, limit_s))
 
     def on_peer_reply(self, name: str, answer: AppendReply | VoteReply) -> None:
         """Handle another AZ's reply to an append or to a vote request."""

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 
 from harness.host import Host
 from targets.memorydb_py.log.format_upgrade import upgrade_data_directory
-from targets.memorydb_py.log.interface import APPEND_BYTES_MAX, FIRST_SHARD
+from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.log.messages import (
     Announce,
     Append,
@@ -49,6 +49,7 @@ from targets.memorydb_py.log.serving.requests import ConditionalAppends, TailRea
 from targets.memorydb_py.log.storage.meta import UnreadableStore
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.log.wire import Connection, keep_connected, new_nonce
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
 HEARTBEAT_INTERVAL_S = 0.05
 IDLE_TIMEOUT_S = 0.4
@@ -65,7 +66,6 @@ class AzSettings:
             have lost its data, and must catch up first.
         secret: The shared secret that other AZs and nodes must know.
         folder: The data directory, for error messages.
-        append_bytes: The size at which the leader stops adding records to a message.
     """
 
     azs: Sequence[str]
@@ -73,7 +73,7 @@ class AzSettings:
     create: bool = False
     secret: bytes = b""
     folder: str = "the disk"
-    append_bytes: int = APPEND_BYTES_MAX
+    thresholds: Thresholds = DEFAULTS
 
 
 async def serve_az(host: Host, settings: AzSettings) -> None:
@@ -193,9 +193,14 @@ class LogService:
         self._registry = registry
         self._secret = settings.secret
         self._azs = list(settings.azs)
-        self._store = Store(host, self._azs, lambda: self._replica.on_fsync())
+        self._store = Store(host, self._azs, lambda: self._replica.on_fsync(), settings.thresholds)
         self._replica = RaftReplica(
-            host, self._store, self._azs, self, self._on_raft_change, settings.append_bytes
+            host,
+            self._store,
+            self._azs,
+            self,
+            self._on_raft_change,
+            settings.thresholds.append_bytes,
         )
         self._proposals = ConditionalAppends(self._replica, self._store)
         self._tail_reads = TailReads(self._replica)

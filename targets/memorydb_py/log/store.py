@@ -52,8 +52,7 @@ from targets.memorydb_py.log.storage.segments import (
     Segments,
     parse_segment_name,
 )
-
-SEGMENT_BYTES = 16 << 20
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
 
 class Store:
@@ -66,13 +65,21 @@ class Store:
         index: The in-memory index of the records.
         file: The `meta` file, with the term and the vote.
         room: Whether the disk accepts writes.
+        thresholds: The thresholds of this replica of the log.
     """
 
-    def __init__(self, host: Host, azs: Sequence[str], synced: Callable[[], None]) -> None:
+    def __init__(
+        self,
+        host: Host,
+        azs: Sequence[str],
+        synced: Callable[[], None],
+        thresholds: Thresholds = DEFAULTS,
+    ) -> None:
         """Create the store. `synced` is called after each fsync that advances `durable`."""
         self.room = DiskWritability(host.disk)
         self.file = MetaFile(host, self.room)
-        self.index = LogIndex()
+        self.index = LogIndex(thresholds.record_cache_bytes)
+        self.thresholds = thresholds
         self.durable = 0
         self._host = host
         self._disk = host.disk
@@ -227,7 +234,9 @@ class Store:
         if not records:
             return
         segments = self._segments
-        full = segments.size > 0 and (segments.ended or segments.size >= SEGMENT_BYTES)
+        full = segments.size > 0 and (
+            segments.ended or segments.size >= self.thresholds.segment_bytes
+        )
         try:
             # Start a segment only when all earlier records are durable, so that a power loss can
             # tear only the last segment.

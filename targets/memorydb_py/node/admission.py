@@ -31,7 +31,6 @@ from targets.memorydb_py.node.channels import subscriber_mode_error
 from targets.memorydb_py.node.cluster import ClusterView
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
-from targets.memorydb_py.node.lease import LONG_WORK_ELEMENTS
 from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
@@ -135,7 +134,6 @@ ENGINE_TOO_OLD = Error(
     f"ERR functions need engine-version {FUNCTIONS_MIN_VERSION}: upgrade this node"
 )
 _NO_AUTH_COMMANDS = ("AUTH", "HELLO", "QUIT", "RESET")
-LARGE_REQUEST_BYTES = 1 << 20  # larger requests take the log noticeably longer
 # when estimating a large request's work, the bytes that count as one element
 BYTES_PER_ELEMENT = 100
 
@@ -176,6 +174,7 @@ class AdmissionControl:
         self.serving = self.whole = False
         self._node = node
         self._shard = node.shard
+        self._thresholds = node.settings.thresholds
         self._routing = node.routing
         self._appends, self._tracker = node.shard.appends, node.shard.tracker
         self._estimating = node.engine if isinstance(node.engine, CostEstimatingEngine) else None
@@ -200,7 +199,7 @@ class AdmissionControl:
             self.serving
             and self.whole
             and spec.name in self.plain
-            and size <= LARGE_REQUEST_BYTES
+            and size <= self._thresholds.large_request_bytes
             and size <= self._node.settings.max_record_bytes
             and self.overload_error() is None
             and not (spec.write and self._appends.is_full)
@@ -221,10 +220,10 @@ class AdmissionControl:
             return False
         if writes and self._appends.is_full and self._postpone_for_backpressure(session, command):
             return False
-        if spec.name in self.brief and size <= LARGE_REQUEST_BYTES:
+        if spec.name in self.brief and size <= self._thresholds.large_request_bytes:
             return True
         work = self._estimate_elements(session, command, spec)
-        return work < LONG_WORK_ELEMENTS or not self._postpone_for_long_lease(
+        return work < self._thresholds.long_work_elements or not self._postpone_for_long_lease(
             session, command, work
         )
 
@@ -256,7 +255,7 @@ class AdmissionControl:
             ):
                 return False
             work = sum(self._estimate_elements(session, c, spec) for c, spec in known)
-            if work >= LONG_WORK_ELEMENTS and self._postpone_for_long_lease(
+            if work >= self._thresholds.long_work_elements and self._postpone_for_long_lease(
                 session, (b"EXEC",), work
             ):
                 return False
@@ -445,6 +444,6 @@ class AdmissionControl:
         if self._estimating is None or spec.name.encode() in self._node.own:
             return 0
         work = self._estimating.work(command, spec)
-        if session.largest > LARGE_REQUEST_BYTES:
+        if session.largest > self._thresholds.large_request_bytes:
             work += sum(map(len, command)) // BYTES_PER_ELEMENT
         return work

@@ -28,17 +28,12 @@ from targets.memorydb_py import entries
 from targets.memorydb_py.invariants import InvariantViolation
 from targets.memorydb_py.log.interface import Batch, Id, Refused, TransactionLog
 from targets.memorydb_py.node.tracker import LogProgress, Tracker
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
-BATCH_BYTES_MAX = 4 << 20
 BATCH_DELAY_S = 0.001  # how long new entries accumulate while a batch is in flight
-# With at least this many clients waiting, a batch is delayed to collect more of their writes.
-COMMIT_DELAY_MIN_CLIENTS = 32
 # The longest that a batch waits for more clients: for each expected client, and in total.
 COMMIT_DELAY_PER_CLIENT_NS, MAX_COMMIT_DELAY_NS = 160_000, 10_000_000
-MAX_BATCHES_IN_FLIGHT = 4  # beyond this, later entries accumulate into one batch
 ENTRY_OVERHEAD_BYTES = 100  # the log's overhead per entry, counted as bytes in flight
-INITIAL_WINDOW_BYTES = 128 << 10  # used until the log's speed has been measured
-MIN_WINDOW_BYTES = 32 << 10
 
 
 class CongestionWindow:
@@ -47,8 +42,9 @@ class CongestionWindow:
     Only queueing delay counts, not the base round trip, so a distant log is not treated as slow.
     """
 
-    def __init__(self, within_ns: int) -> None:
-        self.size = INITIAL_WINDOW_BYTES
+    def __init__(self, within_ns: int, initial_bytes: int = DEFAULTS.window_bytes) -> None:
+        self.size = initial_bytes
+        self._min_size = initial_bytes // 4
         self._target_delay_ns = within_ns
         self._base_round_trip_ns: int | None = None
 
@@ -72,7 +68,7 @@ class CongestionWindow:
         if queued_ns > self._target_delay_ns:
             # Too slow: shrink to the number of bytes that the log would have committed in time.
             fits = under_way * self._target_delay_ns // queued_ns
-            self.size = max(MIN_WINDOW_BYTES, min(fits, self.size))
+            self.size = max(self._min_size, min(fits, self.size))
         elif 2 * under_way > self.size and 2 * queued_ns < self._target_delay_ns:
             # Grow only while more than half of the window is in use and the delay is well below the
             # target.
@@ -97,6 +93,7 @@ class AppendPipeline:
         within_ms: int,
         committed: Callable[[int], None],
         failed: Callable[[], None],
+        thresholds: Thresholds = DEFAULTS,
     ) -> None:
         """Create the append pipeline of a node.
 
@@ -110,7 +107,8 @@ class AppendPipeline:
         self._log = log
         self._progress = progress
         self._tracker = tracker
-        self._window = CongestionWindow(within_ms * 1_000_000)
+        self._window = CongestionWindow(within_ms * 1_000_000, thresholds.window_bytes)
+        self._thresholds = thresholds
         self._committed = committed
         self._failed = failed
         self._loop = asyncio.get_running_loop()
@@ -240,7 +238,7 @@ class AppendPipeline:
     @property
     def has_many_waiters(self) -> bool:
         """Whether so many clients are waiting that a batch is delayed to collect more writes."""
-        return self._peak_waiters >= COMMIT_DELAY_MIN_CLIENTS
+        return self._peak_waiters >= self._thresholds.commit_delay_clients
 
     @property
     def is_collecting_writes(self) -> bool:
@@ -275,7 +273,7 @@ class AppendPipeline:
         With `everything`, they are always sent.
         """
         if not self._unsent or (
-            self._batches_in_flight >= MAX_BATCHES_IN_FLIGHT and not everything
+            self._batches_in_flight >= self._thresholds.batches_in_flight and not everything
         ):
             return
         if not everything and (delay_ns := self._remaining_commit_delay_ns()):
@@ -301,7 +299,7 @@ class AppendPipeline:
         """Append entries as one batch, or as several if it would be too big."""
         payload = entries.encode(unsent)
         half = len(unsent) // 2
-        if len(payload) > BATCH_BYTES_MAX and half:
+        if len(payload) > self._thresholds.batch_bytes and half:
             sometimes("entries were too big for one batch")
             self._append_splitting_if_large(unsent[:half], first, size // 2)
             self._append_splitting_if_large(unsent[half:], first + half, size - size // 2)

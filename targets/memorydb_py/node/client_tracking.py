@@ -24,7 +24,6 @@ from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.slots.migrations import FLUSHES
 
 INVALIDATION_CHANNEL = b"__redis__:invalidate"
-EVICTIONS_PER_CHECK = 100  # keys evicted per check from an oversized tracking table
 
 
 class TrackingNode(Protocol):
@@ -108,7 +107,8 @@ class TrackingTable:
             self._last_authority = self._authority()
             self._invalidate_all()
         max_keys = self._node.settings.tracking_table_max_keys
-        for _ in range(min(len(self.readers) - max_keys, EVICTIONS_PER_CHECK) if max_keys else 0):
+        max_evictions = self._node.settings.thresholds.evictions_per_check
+        for _ in range(min(len(self.readers) - max_keys, max_evictions) if max_keys else 0):
             self._invalidate_key(next(iter(self.readers)), None)
 
     def invalidate_written_keys(self, writer: Connection | None, outcome: Outcome) -> None:

@@ -20,13 +20,10 @@ from harness.host import Host
 from harness.points import sometimes
 from targets.memorydb_py import entries
 from targets.memorydb_py.log.interface import Batch, Refused, TransactionLog
-from targets.memorydb_py.node.lease import LONG_LEASE_MARGIN_MS, MAX_LONG_WORK_MS, NS_PER_MS
+from targets.memorydb_py.node.lease import NS_PER_MS
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.tracker import LogProgress
-
-# Makes it less likely that several replicas campaign at once.
-MAX_BACKOFF_JITTER_MS = 60
-TAIL_READ_TIMEOUT_S = 1.0  # how long a campaign waits for the log
+from targets.memorydb_py.thresholds import DEFAULTS
 
 
 class ElectionWin(NamedTuple):
@@ -63,7 +60,7 @@ class PrimaryElection:
         self._observed_lease_ms = settings.lease_ms  # duration of the last observed lease
 
     def _random_jitter(self) -> int:
-        return self._host.rng.randrange(MAX_BACKOFF_JITTER_MS) * NS_PER_MS
+        return self._host.rng.randrange(self._settings.thresholds.backoff_jitter_ms) * NS_PER_MS
 
     # --- the backoff
 
@@ -76,7 +73,8 @@ class PrimaryElection:
 
     def assume_longest_lease(self) -> None:
         """Assume the longest lease, because the last renewal may precede the restored snapshot."""
-        self._observed_lease_ms = MAX_LONG_WORK_MS + LONG_LEASE_MARGIN_MS
+        # The primary's thresholds may be higher than this node's, but never exceed the defaults.
+        self._observed_lease_ms = DEFAULTS.longest_lease_ms
 
     def observe_leadership_entry(self, entry: entries.LeadershipEntry) -> None:
         """Restart the wait before a campaign, on a log entry about the primary's lease."""
@@ -126,7 +124,7 @@ class PrimaryElection:
         generation, applied = progress.generation, progress.id
         self._backoff_waived = False
         try:
-            async with asyncio.timeout(TAIL_READ_TIMEOUT_S):
+            async with asyncio.timeout(self._settings.thresholds.campaign_timeout_ms / 1000):
                 tail = await self._log.tail()
         except TimeoutError:
             sometimes("a replica campaigned while nobody led the log")

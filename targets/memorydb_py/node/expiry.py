@@ -29,10 +29,6 @@ from targets.servers.statistics import Statistics
 
 EXPIRY_INTERVAL_S = 0.02
 CYCLES_PER_CLIENT_CHECK = 5  # expiry cycles between two checks for idle or slow clients
-MAX_EXPIRED_KEYS_PER_ENTRY = 64
-MAX_EXPIRED_KEY_BYTES_PER_ENTRY = 1 << 20  # counts only the key names
-MAX_EXPIRED_ELEMENTS_PER_ENTRY = 10_000  # freeing the elements takes time
-CYCLE_BUDGET_NS = 3_500_000  # time that one expiry cycle may spend deleting keys
 
 
 def _retry_later() -> None:
@@ -72,6 +68,7 @@ class ExpiryCron:
 
     def __init__(self, node: ExpiryNode, lane: EngineWorkQueue) -> None:
         self._node = node
+        self._thresholds = node.settings.thresholds
         self._engine_queue = lane
 
     async def run(self) -> None:
@@ -106,9 +103,9 @@ class ExpiryCron:
                 session.abort()
 
     async def _run_expiry_cycle(self) -> None:
-        """Delete expired keys for up to `CYCLE_BUDGET_NS`, yielding to clients between entries."""
+        """Delete expired keys for up to `expiry-cycle-ns`, yielding to clients between entries."""
         node, spent, more = self._node, 0, True
-        while more and spent < CYCLE_BUDGET_NS and not self._engine_queue.busy:
+        while more and spent < self._thresholds.expiry_cycle_ns and not self._engine_queue.busy:
             if (
                 node.pauses.timer
                 or not node.admission.check_lease()
@@ -132,17 +129,14 @@ class ExpiryCron:
         node = self._node
         keys: list[bytes] = []
         size = work = 0
-        for key in node.engine.keys.due(node.time_ms(), MAX_EXPIRED_KEYS_PER_ENTRY):
+        for key in node.engine.keys.due(node.time_ms(), self._thresholds.expiry_entry_keys):
             size += len(key)
             work += estimate_elements(node.engine, key)
-            if keys and (
-                size > MAX_EXPIRED_KEY_BYTES_PER_ENTRY or work > MAX_EXPIRED_ELEMENTS_PER_ENTRY
-            ):
+            is_slow = work > self._thresholds.long_work_elements  # freeing elements takes time
+            if keys and (size > self._thresholds.expiry_entry_bytes or is_slow):
                 break
             keys.append(key)
-            if work > MAX_EXPIRED_ELEMENTS_PER_ENTRY and not node.shard.lease.covers_work_or_extend(
-                work, _retry_later
-            ):
+            if is_slow and not node.shard.lease.covers_work_or_extend(work, _retry_later):
                 return []
         return keys
 
@@ -158,7 +152,7 @@ class ExpiryCron:
         outcome = yield node.engine.execute((b"EXISTS", *keys), node.execution.current_context())
         if node.shard.progress.generation != generation:
             return
-        if len(keys) == MAX_EXPIRED_KEYS_PER_ENTRY:
+        if len(keys) == self._thresholds.expiry_entry_keys:
             sometimes("more keys expired at once than an entry takes")
         if any(key in node.blocking.by_key for key in keys):
             sometimes("a key expired on which a client was blocked")

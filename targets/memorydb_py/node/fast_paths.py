@@ -28,6 +28,7 @@ from targets.memorydb_py.node.monitoring import CommandMonitoring
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.node.tracker import Tracker
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 from targets.servers.engine_queue import EngineWorkQueue
 from targets.servers.fast_path import (
     AVAILABLE,
@@ -35,18 +36,22 @@ from targets.servers.fast_path import (
     HeldReplies,
     NativeFastPath,
 )
-from targets.servers.session import LIMIT_EXEMPT_BYTES, WRITE_BATCH_BYTES, NativeTransport
+from targets.servers.session import LIMIT_EXEMPT_BYTES, NativeTransport
 from targets.servers.statistics import Statistics
-
-GETS_PER_CLOCK_READ = 64  # GETs served between two clock reads
 
 
 class FastGetHandler:
     """Serves GETs directly from the engine's dictionary, bypassing command dispatch."""
 
     def __init__(
-        self, host: Host, engine: Engine, tracker: Tracker, statistics: Statistics
+        self,
+        host: Host,
+        engine: Engine,
+        tracker: Tracker,
+        statistics: Statistics,
+        thresholds: Thresholds = DEFAULTS,
     ) -> None:
+        self._thresholds = thresholds
         self._spent_ns = host.spent_ns
         self._strings = engine.strings() if isinstance(engine, DirectStringAccess) else None
         self._tracker = tracker
@@ -64,7 +69,9 @@ class FastGetHandler:
         out, dirty = session.out, self._tracker.dirty
         done = misses = size = 0
         began = self._spent_ns()
-        while todo and done < GETS_PER_CLOCK_READ and size < WRITE_BATCH_BYTES:
+        max_gets = self._thresholds.gets_per_clock_read
+        max_bytes = self._thresholds.reply_batch_bytes
+        while todo and done < max_gets and size < max_bytes:
             command = todo[0]
             if command[0] != b"GET" or len(command) != 2 or command[1] in dirty:
                 break

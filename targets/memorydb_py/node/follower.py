@@ -189,7 +189,12 @@ class Follower:
             self._listener.on_messages_skipped()
         self._election.assume_longest_lease()
         try:
-            await load_into_engine(self._engine, found, lambda: progress.generation == generation)
+            await load_into_engine(
+                self._engine,
+                found,
+                lambda: progress.generation == generation,
+                self._settings.thresholds,
+            )
             self._moves.restore(found.moves)
         except Malformed as e:
             self._reject_snapshot(str(e))

@@ -11,7 +11,8 @@ that may be slow.
 Slow work is a command on more than 10,000 elements, more than a megabyte of arguments, or a step of
 a script that cannot pause (`scripts`). The long lease lasts 6 s; above 500,000 elements it lasts
 one second per 100,000 elements plus one second, up to 31 s. Renewals are short again 300 ms after
-the work. Nodes with `engine-version` 1 never request a long lease.
+the work. These figures are the defaults of `Thresholds`. Nodes with `engine-version` 1 never
+request a long lease.
 """
 
 from __future__ import annotations
@@ -26,18 +27,7 @@ from targets.memorydb_py.invariants import InvariantViolation
 from targets.memorydb_py.node.settings import Settings
 
 NS_PER_MS = 1_000_000
-# Work on at least this many elements blocks the event loop for so long that the lease is extended
-# first.
-LONG_WORK_ELEMENTS = 10_000
-MIN_LONG_WORK_MS = 5000  # the least time that an extended lease allows for slow work
-ELEMENTS_PER_MS = 100  # assumed worst-case speed on a busy machine
-# The most time that an extended lease allows for slow work. It also bounds the outage if the
-# primary hangs.
-MAX_LONG_WORK_MS = 30_000
-LONG_LEASE_MARGIN_MS = 1000  # how much longer an extended lease is than the estimated work
 LONG_LEASES_MIN_VERSION = 2  # the first engine version that can extend leases for slow work
-# Once slow work is expected, renewals request an extended lease for this long.
-LONG_RENEWAL_PERIOD_MS = 300
 
 
 class Lease:
@@ -60,6 +50,7 @@ class Lease:
         self.until = self.long_until = 0
         self._host = host
         self._settings = settings
+        self._thresholds = settings.thresholds
         self._renew = renew
         self._loop = asyncio.get_running_loop()
         self._requested_ns = 0  # when the last renewal was requested
@@ -123,7 +114,7 @@ class Lease:
         if self._late_renewal_waiters and not self.is_in_doubt:
             self._wake_late_renewal_waiters()
         if long:
-            self._request_long_leases(now, MIN_LONG_WORK_MS)
+            self._request_long_leases(now, self._thresholds.long_work_min_ms)
         if now - self._requested_ns >= self._settings.renew_ms * NS_PER_MS:
             self._start_renewal(now)
 
@@ -135,7 +126,9 @@ class Lease:
         if self._settings.engine_version < LONG_LEASES_MIN_VERSION:
             return True  # replicas of that version would not wait for an extended lease to end
         now = self._host.lease_ns()
-        work_ms = min(max(MIN_LONG_WORK_MS, work // ELEMENTS_PER_MS), MAX_LONG_WORK_MS)
+        min_ms = self._thresholds.long_work_min_ms
+        estimate_ms = min_ms * work // self._thresholds.longer_work_elements
+        work_ms = min(max(min_ms, estimate_ms), self._thresholds.long_work_max_ms)
         self._request_long_leases(now, work_ms)
         if self.until - now >= work_ms * NS_PER_MS:
             return True
@@ -146,8 +139,8 @@ class Lease:
         return False
 
     def _request_long_leases(self, now: int, work_ms: int) -> None:
-        """Extend the lease for slow work in all renewals of the next `LONG_RENEWAL_PERIOD_MS`."""
-        self.long_until = now + LONG_RENEWAL_PERIOD_MS * NS_PER_MS
+        """Extend the lease for slow work in all renewals of the next `long-renewal-period-ms`."""
+        self.long_until = now + self._thresholds.long_renewal_period_ms * NS_PER_MS
         if work_ms >= self._work_ms or (now >= self._work_until and not self._long_lease_waiters):
             self._work_ms, self._work_until = work_ms, self.long_until
 
@@ -170,7 +163,8 @@ class Lease:
         # the extension in flight.
         long = requested_ns < self.long_until or len(self._long_lease_waiters) > 0
         long = long and self._settings.engine_version >= LONG_LEASES_MIN_VERSION
-        lease_ms = max(self._settings.lease_ms, self._work_ms + LONG_LEASE_MARGIN_MS if long else 0)
+        long_ms = self._work_ms + self._thresholds.long_lease_margin_ms
+        lease_ms = max(self._settings.lease_ms, long_ms if long else 0)
         end = requested_ns + lease_ms * NS_PER_MS
         self._latest_requested_end = max(self._latest_requested_end, end)
         self._pending_expiries.append(end)
@@ -205,7 +199,7 @@ class Lease:
         waiting, self._long_lease_waiters = self._long_lease_waiters, []
         if waiting:
             self.long_until = self._work_until = (
-                self._host.lease_ns() + LONG_RENEWAL_PERIOD_MS * NS_PER_MS
+                self._host.lease_ns() + self._thresholds.long_renewal_period_ms * NS_PER_MS
             )
         for then in waiting:
             then()

@@ -56,7 +56,6 @@ UNBLOCKED = Error(
     "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)"
 )
 
-COMMANDS_PER_CLOCK_READ = 16  # fast commands executed between two clock reads
 MAX_FAST_COMMAND_NS = 100_000  # assumed upper bound on the duration of a fast command
 
 # A handler for a command that the node implements itself. It must reply, or block the session.
@@ -121,7 +120,7 @@ class Node:
 
         directory = log if isinstance(log, Directory) else None
         self.statistics = Statistics()
-        self.turns = SessionScheduler(host.spent_ns)
+        self.turns = SessionScheduler(host.spent_ns, settings.thresholds)
         self.cluster = ClusterView(context, host.name)
         self.shard = Shard(host, engine, log, tracker, settings, self, lane, context.objects,
                            context.slots)  # fmt: skip
@@ -144,7 +143,9 @@ class Node:
         self.admission = AdmissionControl(self)
         self.execution = Execution(self, lane)
         self.atomic = TransactionExecutor(self, lane)
-        self._fast_gets = FastGetHandler(host, engine, tracker, self.statistics)
+        self._fast_gets = FastGetHandler(
+            host, engine, tracker, self.statistics, settings.thresholds
+        )
         self.apply_settings(settings)
         if directory is not None:
             directory.hear(self.news.on_announcements, self.channels.deliver_relayed)
@@ -262,7 +263,8 @@ class Node:
 
     def _handle_pipeline(self, session: Connection, todo: deque[Command]) -> None:
         """Execute a client's pending commands until it blocks or its time slice ends."""
-        admission, done, clock_check_at = self.admission, 0, COMMANDS_PER_CLOCK_READ
+        per_clock_read = self.settings.thresholds.commands_per_clock_read
+        admission, done, clock_check_at = self.admission, 0, per_clock_read
         use_fast_path = self._may_use_fast_path(session)
         while True:
             if use_fast_path and admission.serving and admission.whole and todo[0][0] == b"GET":
@@ -292,7 +294,7 @@ class Node:
             if done >= clock_check_at:
                 self.host.charge(done)
                 self.statistics.commands += done
-                done, clock_check_at = 0, COMMANDS_PER_CLOCK_READ
+                done, clock_check_at = 0, per_clock_read
                 if self.turns.over():
                     break
         self.host.charge(done)

@@ -40,10 +40,10 @@ from targets.memorydb_py.node.access.enforcement import AclEnforcer
 from targets.memorydb_py.node.admission import BYTES_PER_ELEMENT, AdmissionControl
 from targets.memorydb_py.node.client_tracking import TrackingTable
 from targets.memorydb_py.node.connection import Connection
-from targets.memorydb_py.node.lease import LONG_WORK_ELEMENTS
 from targets.memorydb_py.node.monitoring import CommandMonitoring
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
+from targets.memorydb_py.thresholds import DEFAULTS
 from targets.servers.statistics import Statistics
 
 COMMANDS_PER_PAUSE = 200  # simulated cost, in commands, of a script's work between two pauses
@@ -113,7 +113,7 @@ class RunningScript:
     def pause(self, *, wrote: bool, before_long_call: bool = False) -> None:
         self.wrote = wrote
         if before_long_call:
-            self.long_work = max(self.long_work, LONG_WORK_ELEMENTS)
+            self.long_work = max(self.long_work, self._node.settings.thresholds.long_work_elements)
         _switch_to_node()
         if self.ended is not None:
             raise ScriptAborted(self.ended)
@@ -173,7 +173,7 @@ class RunningScript:
         work = max(self._node.admission.estimate_script_command(command, spec), self._entry_work)
         # The lease is extended for twice the work, so that a loop over a growing key need not pause
         # before each command.
-        if work >= max(LONG_WORK_ELEMENTS, 2 * self.long_work):
+        if work >= max(self._node.settings.thresholds.long_work_elements, 2 * self.long_work):
             self.long_work = work
             self.pause(wrote=wrote)
 
@@ -256,9 +256,11 @@ class ScriptRunner:
         self, script: greenlet, running: RunningScript, generation: int
     ) -> Outcome:
         host, loop = self._node.host, asyncio.get_running_loop()
+        units = self._node.settings.thresholds.script_pause_units
         try:
             while True:
-                host.charge(COMMANDS_PER_PAUSE)
+                host.charge(max(1, COMMANDS_PER_PAUSE * units // DEFAULTS.script_pause_units))
+                units = min(2 * units, DEFAULTS.script_pause_units)  # as the engine does
                 turn: asyncio.Future[None] = loop.create_future()
                 # Resume by a timer, as `SessionScheduler` does, so that other work runs first.
                 loop.call_later(0, turn.set_result, None)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 
 from harness.redis.version import Version
 from targets.engine.version import REFERENCE
 from targets.memorydb_py.node.channels import normalize_event_flags
-from targets.servers.options import choices_hint, option
+from targets.memorydb_py.thresholds import DEFAULTS, DEFINITIONS, Thresholds
+from targets.servers.options import choices_hint, option, parse_integer
 from targets.servers.output_limits import (
     DEFAULT_OUTPUT_LIMITS,
     OutputLimit,
@@ -88,6 +89,7 @@ class Settings:
     tracking_table_max_keys: int = option(
         1_000_000, "maximum number of keys tracked for client-side caching; 0 means no limit"
     )
+    thresholds: Thresholds = DEFAULTS  # each of its fields is an option too
 
     @property
     def version(self) -> Version:
@@ -105,6 +107,17 @@ class Settings:
         )
 
     @property
+    def takeover_ms(self) -> int:
+        """The longest that a replica waits before it campaigns, under an ordinary workload."""
+        if self.thresholds.has_frequent_long_leases:
+            return self.backoff_for_lease(self.thresholds.longest_lease_ms)
+        return self.backoff_ms
+
+    def option_values(self) -> dict[str, int | str]:
+        """Return the settings other than thresholds, by field name."""
+        return {f.name: getattr(self, f.name) for f in fields(self) if f.metadata}
+
+    @property
     def output_limits(self) -> Mapping[str, OutputLimit]:
         """How many bytes of replies a client may leave unread, by its class."""
         return parse_output_limits(self.client_output_buffer_limit)
@@ -117,19 +130,20 @@ class Settings:
     @classmethod
     def parse(cls, options: Mapping[str, str]) -> Settings:
         """Parse options given as text. Raises ValueError that names an invalid option."""
-        known = {f.name.replace("_", "-"): f for f in fields(cls)}
+        known = {f.name.replace("_", "-"): f for f in fields(cls) if f.metadata}
         given: dict[str, int | str] = {}
         for name, text in options.items():
+            if name in DEFINITIONS:
+                continue
             if name not in known:
-                raise ValueError(
-                    f"{name}: unknown option for a memorydb node; {choices_hint(name, known)}"
-                )
+                hint = choices_hint(name, known, DEFINITIONS)
+                raise ValueError(f"{name}: unknown option for a memorydb node; {hint}")
             given[known[name].name] = (
                 text if name in _STRING_OPTIONS else _parse_integer_option(name, text)
             )
         settings = cls(**given)  # type: ignore[arg-type]
         settings.check()
-        return settings
+        return replace(settings, thresholds=Thresholds.parse(options, settings.lease_ms))
 
     def check(self) -> None:
         """Raise ValueError if a setting is invalid or two leases could overlap.
@@ -178,7 +192,4 @@ def _parse_integer_option(name: str, text: str) -> int:
             return parse_byte_size(text.lower())
         except ValueError as e:
             raise ValueError(f"maxmemory: {e}") from e
-    low, high = _OPTION_BOUNDS.get(name, (1, 2**40))
-    if not text.removeprefix("-").isdecimal() or len(text) > 20 or not low <= int(text) <= high:
-        raise ValueError(f"{name}={text}: expected a whole number between {low} and {high}")
-    return int(text)
+    return parse_integer(name, text, *_OPTION_BOUNDS.get(name, (1, 2**40)))

@@ -30,9 +30,6 @@ from targets.memorydb_py.snapshots.object_store import ObjectStore
 from targets.servers.engine_queue import EngineWorkQueue
 
 ROLE_CHECK_INTERVAL_S = 0.02
-LEADERSHIP_TRANSFER_TIMEOUT_S = 5.0
-# With more bytes in flight, renewals are slow to commit, so the primary requests a longer lease.
-LONG_LEASE_BACKLOG_BYTES = 8 << 20
 
 Role = Literal["replica", "primary", "releasing"]
 
@@ -84,11 +81,19 @@ class Shard:
         self.moves = MigrationState(engine)
         self._first_slots = slots
         self._host = host
+        self._thresholds = settings.thresholds
         self._listener = owner
         self.election = PrimaryElection(host, log, self.progress, settings)
         self.lease = Lease(host, settings, self._append_renewal)
         self.appends = AppendPipeline(
-            host, log, self.progress, tracker, settings.renew_ms, owner.on_commit, self.demote
+            host,
+            log,
+            self.progress,
+            tracker,
+            settings.renew_ms,
+            owner.on_commit,
+            self.demote,
+            settings.thresholds,
         )
         self.follower = Follower(host, engine, log, self.progress, tracker, self.moves,
                                  self.election, settings, lane, owner, objects)  # fmt: skip
@@ -149,7 +154,9 @@ class Shard:
             self._host.log("role: the lease ended long ago and can't be renewed")
             self.demote()
         else:
-            self.lease.renew_if_due(long=self.appends.under_way > LONG_LEASE_BACKLOG_BYTES)
+            # Renewals are slow to commit behind a large backlog.
+            has_backlog = self.appends.under_way > self._thresholds.long_lease_backlog_bytes
+            self.lease.renew_if_due(long=has_backlog)
 
     async def _append_renewal(self, lease_ms: int) -> bool:
         """Append a renewal of the lease; return whether it was committed."""
@@ -189,7 +196,7 @@ class Shard:
         sometimes("a primary handed over")
         self._host.log(f"role: hands over to {successor or 'any node'}")
         try:
-            async with asyncio.timeout(LEADERSHIP_TRANSFER_TIMEOUT_S):
+            async with asyncio.timeout(self._thresholds.handover_timeout_ms / 1000):
                 done = await self.appends.append_leadership_entry(
                     lambda _: entries.Release(successor)
                 )

@@ -8,7 +8,6 @@ from typing import Any, Protocol
 from harness.host import Host
 from harness.points import sometimes
 from harness.redis.resp import NIL_ARRAY, OK, Command
-from targets.engine.lua.scripts import PAUSE_NS
 from targets.engine.protocol import NEVER_MS, Engine, Outcome
 from targets.engine.table import CommandSpec, find
 from targets.memorydb_py.node.access.enforcement import AclEnforcer
@@ -116,7 +115,9 @@ class TransactionExecutor:
                 continue
             began = node.host.spent_ns()
             # Many scripts that are each too short to pause would together block lease renewals.
-            pause_first = spec.nested and began - last_pause_ns > PAUSE_NS
+            pause_first = (
+                spec.nested and began - last_pause_ns > node.settings.thresholds.script_pause_ns
+            )
             if pause_first:
                 last_pause_ns = began
             outcome = yield node.execution.run_in_engine(

@@ -21,13 +21,13 @@ from targets.engine.serialization import rdb_file
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.slots.migrations import ENCODED_ALL_SLOTS_OWNED
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
 POSITION, LOG_CHECKSUM, DATA_CHECKSUM, LEADER, VERSION, MOVES, FORMAT = (
     b"memorydb-position", b"memorydb-log-checksum", b"memorydb-data-checksum", b"memorydb-leader",
     b"memorydb-version", b"memorydb-moves", b"memorydb-format",
 )  # fmt: skip
 NEWEST_FORMAT = 3
-KEYS_PER_RESTORE_STEP = 2000
 
 
 class NewerSnapshotFormat(Malformed):
@@ -128,13 +128,16 @@ def parse_snapshot(file: bytes) -> Snapshot:
 
 
 async def load_into_engine(
-    engine: RdbLoadingEngine, snapshot: Snapshot, go_on: Callable[[], bool] = lambda: True
+    engine: RdbLoadingEngine,
+    snapshot: Snapshot,
+    go_on: Callable[[], bool] = lambda: True,
+    thresholds: Thresholds = DEFAULTS,
 ) -> None:
     """Load a snapshot into an empty engine in steps, stopping early if `go_on` returns false.
 
     Other tasks run between steps. Raises `Malformed`.
     """
-    for _ in engine.load(snapshot.file, KEYS_PER_RESTORE_STEP):
+    for _ in engine.load(snapshot.file, thresholds.restore_step_keys):
         await asyncio.sleep(0)
         if not go_on():
             return

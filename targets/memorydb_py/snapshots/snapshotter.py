@@ -39,6 +39,7 @@ from targets.memorydb_py.snapshots.snapshot import (
     snapshot_name,
     snapshots_newest_first,
 )
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
 RETAINED_SNAPSHOTS = 2
 POLL_INTERVAL_S = 0.2
@@ -60,6 +61,7 @@ class SnapshotSettings:
 
     every: int
     version: int
+    thresholds: Thresholds = DEFAULTS
 
 
 async def serve_snapshotters(
@@ -92,6 +94,7 @@ class Snapshotter:
         self._objects = objects
         self._every = settings.every
         self._version = settings.version
+        self._thresholds = settings.thresholds
         self._new_engine = engine
         self._error_logger = DeduplicatingLogger(host)  # for errors that repeat on every attempt
         self._outage_logger = DeduplicatingLogger(host)
@@ -192,7 +195,7 @@ class Snapshotter:
                 "snapshots: this storage engine does not support snapshots; run the shard "
                 "without snapshots"
             )
-        return ShadowReplica(self._host, engine, self._version)
+        return ShadowReplica(self._host, engine, self._version, self._thresholds)
 
 
 class ShadowReplica:
@@ -203,7 +206,9 @@ class ShadowReplica:
         contradicted: Whether its initial snapshot is malformed or disagrees with the log.
     """
 
-    def __init__(self, host: Host, engine: StorableEngine, version: int) -> None:
+    def __init__(
+        self, host: Host, engine: StorableEngine, version: int, thresholds: Thresholds = DEFAULTS
+    ) -> None:
         self.engine = engine
         self.id = ZERO
         self.checksum = 0
@@ -217,6 +222,7 @@ class ShadowReplica:
         self._checksum_confirmed = True
         self._host = host
         self._version = version
+        self._thresholds = thresholds
         self._upto: int | None = None
         self._done = asyncio.Event()
 
@@ -227,7 +233,7 @@ class ShadowReplica:
         self.id, self.checksum, self.leader = start.id, start.checksum, start.leader
         self._checksum_confirmed = False
         try:
-            await load_into_engine(self.engine, start)
+            await load_into_engine(self.engine, start, thresholds=self._thresholds)
             self.moves.restore(start.moves)
         except Malformed as e:
             self.wrong, self.contradicted = str(e), True

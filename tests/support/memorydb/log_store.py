@@ -6,12 +6,10 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-import pytest
-
-from targets.memorydb_py.log import store as stores
 from targets.memorydb_py.log.messages import ENTRIES, Record
 from targets.memorydb_py.log.storage.index import RecordCache
 from targets.memorydb_py.log.store import Store
+from targets.memorydb_py.thresholds import Thresholds
 from tests.targets.memorydb_py.logs import AZS, Logs
 
 
@@ -19,17 +17,14 @@ def record(index: int, term: int) -> Record:
     return Record(index, term, ENTRIES, 1, index, index, b"%d of term %d" % (index, term))
 
 
-def run_with_store(
-    seed: int, scenario: Callable[[Logs, Store], Awaitable[None]], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def run_with_store(seed: int, scenario: Callable[[Logs, Store], Awaitable[None]]) -> None:
     """Run a scenario on a log replica's storage alone, with many small segment files."""
-    monkeypatch.setattr(stores, "SEGMENT_BYTES", 100)
 
     async def start_and_wait(logs: Logs) -> None:
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         async def main(host: Any) -> None:
-            store = Store(host, AZS, lambda: None)
+            store = Store(host, AZS, lambda: None, Thresholds(segment_bytes=100))
             await store.open(create=True)
             syncing = asyncio.ensure_future(store.fsync_forever())
             try:

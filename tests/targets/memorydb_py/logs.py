@@ -13,6 +13,7 @@ from harness.simulation.world import World
 from targets.memorydb_py.log.client import LogClient
 from targets.memorydb_py.log.interface import ZERO, Batch, Id
 from targets.memorydb_py.log.service import AzSettings, serve_az
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
 AZS = ("az1", "az2", "az3")
 MS = 1_000_000
@@ -26,7 +27,10 @@ class Logs:
 
     names_of_logs: Sequence[str] = ("s1",)
 
-    def __init__(self, seed: object, users: int = 2, **world_options: Any) -> None:
+    def __init__(
+        self, seed: object, users: int = 2, thresholds: Thresholds = DEFAULTS, **world_options: Any
+    ) -> None:
+        self.thresholds = thresholds
         self.world = World(seed, delays=world_options.pop("delays", Delays()), **world_options)
         self.azs: dict[str, Process] = {}
         self.clients: dict[str, LogClient] = {}
@@ -57,7 +61,10 @@ class Logs:
 
     def start(self, az: str, *, create: bool = False) -> None:
         async def main(host: Any) -> None:
-            await serve_az(host, AzSettings(azs=AZS, logs=self.names_of_logs, create=create))
+            settings = AzSettings(
+                azs=AZS, logs=self.names_of_logs, create=create, thresholds=self.thresholds
+            )
+            await serve_az(host, settings)
 
         machine = self.world.machines[f"m{az[2:]}"]
         self.azs[az] = self.world.start(az, machine, main)

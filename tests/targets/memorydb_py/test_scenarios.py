@@ -192,9 +192,7 @@ def test_az_responds_while_installing_log_base() -> None:
 
 
 @pytest.mark.parametrize("other", ["trim", "base"])
-def test_overlapping_trims_each_log_their_own_position(
-    monkeypatch: pytest.MonkeyPatch, other: str
-) -> None:
+def test_overlapping_trims_each_log_their_own_position(other: str) -> None:
     """While a trim is being synced, the start of the log advances further.
 
     The cause is another trim, or the installation of the leader's trim point (base).
@@ -226,13 +224,13 @@ def test_overlapping_trims_each_log_their_own_position(
         assert len(reports) == 2
         assert all(any(begin in line for line in reports) for begin in begins), reports
 
-    run_with_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario)
 
 
 # --- a last segment that is emptied
 
 
-def test_emptied_last_segment_is_reused_and_can_be_trimmed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_emptied_last_segment_is_reused_and_can_be_trimmed() -> None:
     """A trim closes the last segment, whose uncommitted records are then all truncated.
 
     The log replica must reuse the empty segment, because the next segment would have the same name.
@@ -258,7 +256,7 @@ def test_emptied_last_segment_is_reused_and_can_be_trimmed(monkeypatch: pytest.M
             store, dict.fromkeys(range(store.base.index + 1, before + 11), 2)
         )
 
-    run_with_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario)
 
 
 # --- a log that is trimmed while one AZ does not respond to the audit

@@ -13,8 +13,9 @@ from contextlib import ExitStack
 import pytest
 
 from harness.redis.resp import Simple, pack
+from targets.memorydb_py.thresholds import DEFAULTS
 from targets.servers.fast_path import AVAILABLE, NativeFastPath
-from targets.servers.session import SLICE_NS, Session, SessionScheduler
+from targets.servers.session import Session, SessionScheduler
 from targets.servers.statistics import Statistics
 from tests.support.conditions import TIMEOUT_S
 
@@ -39,7 +40,7 @@ class StubServer:
     def handle(self, session, todo):
         name = todo.popleft()[0]
         if name == b"LOOK":
-            self.now_ns += SLICE_NS
+            self.now_ns += DEFAULTS.slice_ns
             for each in self.sessions:
                 each.update_idle_state()
         session.reply(Simple(name))

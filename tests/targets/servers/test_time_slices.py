@@ -7,7 +7,8 @@ from collections.abc import Callable
 
 import pytest
 
-from targets.servers.session import QUANTUM_NS, SLICE_NS, SessionScheduler
+from targets.memorydb_py.thresholds import DEFAULTS
+from targets.servers.session import SessionScheduler
 
 
 class Workers:
@@ -48,10 +49,10 @@ def test_workers_share_one_time_slice_per_loop_iteration() -> None:
     async def main() -> None:
         workers = Workers()
         for name in "abc":
-            workers.turns.run_or_enqueue(workers.worker(name, 40, QUANTUM_NS // 2))
+            workers.turns.run_or_enqueue(workers.worker(name, 40, DEFAULTS.quantum_ns // 2))
         await workers.finish(120)
         per_turn = [sum(turn == each for _, turn in workers.done) for each in range(workers.turn)]
-        assert max(per_turn) <= SLICE_NS // (QUANTUM_NS // 2)
+        assert max(per_turn) <= DEFAULTS.slice_ns // (DEFAULTS.quantum_ns // 2)
         early = [name for name, _ in workers.done[:60]]
         assert all(early.count(name) == 20 for name in "abc")
 
@@ -63,7 +64,7 @@ def test_other_workers_wait_for_the_next_iteration_after_a_long_command() -> Non
         workers = Workers()
         workers.turns.run_or_enqueue(workers.worker("first", 1, 1))
         await workers.finish(1)
-        workers.turns.run_or_enqueue(workers.worker("long", 1, SLICE_NS))
+        workers.turns.run_or_enqueue(workers.worker("long", 1, DEFAULTS.slice_ns))
         workers.turns.run_or_enqueue(workers.worker("next", 1, 1))
         assert workers.done[-1][0] == "long"
         await workers.finish(3)

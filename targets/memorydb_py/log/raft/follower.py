@@ -17,9 +17,6 @@ from targets.memorydb_py.log.raft.election import ElectionState
 from targets.memorydb_py.log.raft.membership import CommitIndex, SendReply
 from targets.memorydb_py.log.store import Store
 
-# The most by which a leader may extend its followers' election timeout.
-MAX_TIMEOUT_EXTENSION_MS = 1000
-
 
 class _PendingAppendReply(NamedTuple):
     """An append whose reply waits for fsync. `match` is the index of its last record."""
@@ -132,7 +129,9 @@ class RaftFollower:
     def _follow_sender(self, append: Append) -> None:
         self._terms.on_leader_message()
         self.leader = append.name
-        self._terms.patience_s = min(append.patience_ms, MAX_TIMEOUT_EXTENSION_MS) / 1000
+        self._terms.patience_s = (
+            min(append.patience_ms, self._store.thresholds.timeout_extension_ms) / 1000
+        )
 
     def _store_records(
         self, append: Append, records: list[Record], match: int, reply: SendReply

@@ -18,7 +18,6 @@ from targets.memorydb_py.log.messages import ENTRIES, MEMBERS, NOOP, AppendReply
 from targets.memorydb_py.log.raft.election import CONTACT_TIMEOUT_S, ElectionState
 from targets.memorydb_py.log.raft.membership import CommitIndex, Membership
 from targets.memorydb_py.log.raft.replication import (
-    LARGE_RECORD_BYTES,
     UNKNOWN_INCARNATION,
     FollowerProgress,
     Replication,
@@ -26,8 +25,6 @@ from targets.memorydb_py.log.raft.replication import (
 from targets.memorydb_py.log.store import Store
 
 HEARTBEAT_INTERVAL_S = 0.03
-# How far an AZ that lost its disk may lag and still become a voter again.
-MAX_READMISSION_LAG_RECORDS = 64
 
 
 class Leader:
@@ -111,7 +108,7 @@ class Leader:
         epoch = epoch if batch is None else batch.epoch
         term = self._terms.current_term
         record = Record(index.last + 1, term, kind, epoch, first, last, payload)
-        replication.is_busy = len(payload) > LARGE_RECORD_BYTES
+        replication.is_busy = len(payload) > self._store.thresholds.large_record_bytes
         if replication.is_busy:
             replication.broadcast()  # extends the followers' election timeout before the slow write
         try:
@@ -184,7 +181,9 @@ class Leader:
             return
         last = self._store.index.last
         if progress.match >= max(
-            self._term_start_index, self._commit.index, last - MAX_READMISSION_LAG_RECORDS
+            self._term_start_index,
+            self._commit.index,
+            last - self._store.thresholds.readmission_lag_records,
         ):
             members = self._members.readmission_payload(name, progress.incarnation)
             if members is not None:

@@ -17,21 +17,14 @@ import asyncio
 from collections.abc import Iterable
 
 from harness.points import sometimes
-from targets.memorydb_py.log.interface import APPEND_BYTES_MAX
 from targets.memorydb_py.log.messages import Append, AppendReply, InstallBase, Record
 from targets.memorydb_py.log.raft.election import ElectionState
-from targets.memorydb_py.log.raft.follower import MAX_TIMEOUT_EXTENSION_MS
 from targets.memorydb_py.log.raft.membership import CommitIndex, PeerTransport
 from targets.memorydb_py.log.store import Store
+from targets.memorydb_py.thresholds import DEFAULTS
 
-MAX_IN_FLIGHT_BYTES = 8 << 20
-# Records above this size can take longer to replicate than a heartbeat interval.
-LARGE_RECORD_BYTES = 1 << 20
-LONG_MESSAGE_BYTES = 32 << 10  # larger messages can delay heartbeats on a slow link
 COMMIT_PIGGYBACK_DELAY_S = 0.001  # how long a new commit index waits to piggyback on a record
-# A record of at least this size indicates heavy write load. A new commit index then waits for this
-# longer delay for a record to piggyback on.
-HEAVY_LOAD_RECORD_BYTES, HEAVY_LOAD_DELAY_S = 4 << 10, 0.008
+HEAVY_LOAD_DELAY_S = 0.008  # the same delay under heavy write load
 MAX_SINGLE_FOLLOWER_S = 0.03  # how long only the fastest follower gets records under load
 UNKNOWN_INCARNATION = -1  # a follower's store id until it first replies to this leader
 
@@ -53,8 +46,8 @@ class FollowerProgress:
         self.round = 0
         self.heard = now
         self.bytes_in_flight = 0  # reset by every reply, so only an estimate
-        self.last_large_index = 0  # end of the latest message above LARGE_RECORD_BYTES
-        self.last_long_index = 0  # end of the latest message above LONG_MESSAGE_BYTES
+        self.last_large_index = 0  # end of the latest message above `large-record-bytes`
+        self.last_long_index = 0  # end of the latest message above `long-message-bytes`
 
 
 class Replication:
@@ -76,7 +69,7 @@ class Replication:
         commit: CommitIndex,
         terms: ElectionState,
         peers: PeerTransport,
-        append_bytes: int = APPEND_BYTES_MAX,
+        append_bytes: int = DEFAULTS.append_bytes,
     ) -> None:
         self.progress: dict[str, FollowerProgress] = {}
         self.round = 0
@@ -86,6 +79,7 @@ class Replication:
         self._name = name
         self._others = list(others)
         self._store = store
+        self._thresholds = store.thresholds
         self._commit = commit
         self._terms = terms
         self._peers = peers
@@ -111,7 +105,11 @@ class Replication:
 
     def replicate_new_record(self, record: Record) -> None:
         """Send a new record to all followers, or under heavy load to the fastest one first."""
-        heavy_load = HEAVY_LOAD_RECORD_BYTES <= len(record.payload) <= LARGE_RECORD_BYTES
+        heavy_load = (
+            self._thresholds.heavy_load_record_bytes
+            <= len(record.payload)
+            <= self._thresholds.large_record_bytes
+        )
         now = self._record_sent_at = self._loop.time()
         if not heavy_load or self.quickest is None or now - self.sent_at >= MAX_SINGLE_FOLLOWER_S:
             self.broadcast()
@@ -131,7 +129,9 @@ class Replication:
     def schedule_commit_broadcast(self) -> None:
         """Send the new commit index after a short delay, unless an append carries it sooner."""
         commit = self._commit.index
-        heavy_load = len(self._store.read_record(commit).payload) >= HEAVY_LOAD_RECORD_BYTES
+        heavy_load = (
+            len(self._store.read_record(commit).payload) >= self._thresholds.heavy_load_record_bytes
+        )
         # No commit depends on the slower follower any more, so the delay starts again. With a slow
         # disk it would otherwise end before the next record, and that follower would sync each one.
         if heavy_load and commit == self._store.index.last:
@@ -186,16 +186,16 @@ class Replication:
         size = 0
         at, last = progress.next, index.last
         while at <= last and size < self._append_bytes:
-            if progress.bytes_in_flight + size > MAX_IN_FLIGHT_BYTES:
+            if progress.bytes_in_flight + size > self._thresholds.replication_window_bytes:
                 break
             record = store.read_record(at)
             records.append(record)
             size += len(record.payload) + 64
             at += 1
         previous = progress.next - 1
-        if size > LARGE_RECORD_BYTES:
+        if size > self._thresholds.large_record_bytes:
             progress.last_large_index = records[-1].index
-        if size > LONG_MESSAGE_BYTES:
+        if size > self._thresholds.long_message_bytes:
             progress.last_long_index = records[-1].index
         # Pipelining: advance without waiting for the reply. A rejection moves `next` back.
         progress.next = at
@@ -234,14 +234,14 @@ class Replication:
         if progress.match < progress.last_large_index:
             return max(progress.heard, self._peers.last_receive_time(name))
         if progress.match < progress.last_long_index:
-            latest = progress.heard + MAX_TIMEOUT_EXTENSION_MS / 1000
+            latest = progress.heard + self._thresholds.timeout_extension_ms / 1000
             return max(progress.heard, min(self._peers.last_receive_time(name), latest))
         return progress.heard
 
     def timeout_extension_ms(self, progress: FollowerProgress) -> int:
         """Return by how much the leader and a follower extend their timeouts for each other."""
         return (
-            MAX_TIMEOUT_EXTENSION_MS
+            self._thresholds.timeout_extension_ms
             if self.is_busy or progress.match < progress.last_large_index
             else 0
         )

@@ -11,8 +11,6 @@ from targets.memorydb_py.log.raft.membership import CommitIndex
 from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.log.wire import Connection
 
-ENTRIES_BYTES_MAX = 1 << 20
-
 
 class EntryFeed:
     """The stream to one node.
@@ -82,7 +80,7 @@ class EntryFeeds:
                 continue
             records: list[Record] = []
             size = 0
-            while feed.next <= commit and size < ENTRIES_BYTES_MAX:
+            while feed.next <= commit and size < store.thresholds.feed_bytes:
                 record = store.read_record(feed.next)
                 feed.next += 1
                 if record.kind == ENTRIES and record.last > feed.after:

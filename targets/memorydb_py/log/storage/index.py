@@ -15,8 +15,7 @@ from typing import NamedTuple
 from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.log.messages import MEMBERS, LogBase, Record
 from targets.memorydb_py.log.storage.records import OVERHEAD_BYTES, decode_members
-
-CACHE_BYTES = 32 << 20
+from targets.memorydb_py.thresholds import DEFAULTS
 
 
 class RecordLocation(NamedTuple):
@@ -28,9 +27,10 @@ class RecordLocation(NamedTuple):
 
 
 class RecordCache:
-    """A cache of the newest consecutive records, limited to `CACHE_BYTES`."""
+    """A cache of the newest consecutive records, limited to `max_bytes`."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_bytes: int = DEFAULTS.record_cache_bytes) -> None:
+        self.max_bytes = max_bytes
         self.records: dict[int, Record] = {}
         self._first = 0
         self._bytes = 0
@@ -40,7 +40,7 @@ class RecordCache:
             self._first = record.index
         self.records[record.index] = record
         self._bytes += size
-        while self._bytes > CACHE_BYTES:
+        while self._bytes > self.max_bytes:
             self._evict(self._first)
             self._first += 1
 
@@ -67,7 +67,7 @@ class LogIndex:
             the log was trimmed, the first item comes from `base`.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, cache_bytes: int = DEFAULTS.record_cache_bytes) -> None:
         self.base = LogBase()
         self.last = 0
         self.members: list[tuple[int, dict[str, int]]] = []
@@ -77,7 +77,7 @@ class LogIndex:
         self._segments = array("L")
         self._offsets = array("Q")
         self._sizes = array("L")
-        self._cache = RecordCache()
+        self._cache = RecordCache(cache_bytes)
 
     def _columns(self) -> tuple[array[int], ...]:
         return (self._terms, self._epochs, self._last_positions, self._segments, self._offsets,
@@ -169,6 +169,6 @@ class LogIndex:
         """Drop all records and restart the index after `base`."""
         for column in self._columns():
             del column[:]
-        self._cache = RecordCache()
+        self._cache = RecordCache(self._cache.max_bytes)
         self.members = [(base.named, base.members)] if base.index else []
         self.base, self.last = base, base.index

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import asdict
+from dataclasses import replace
 
 from harness.redis.globs import matches_glob
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map
@@ -58,7 +58,7 @@ def parameters(node: Node) -> dict[str, str]:
     port = node.cluster.addresses.get(node.host.name, ("", 0))[1]
     found = {**FIXED, **WITHOUT_EFFECT, **node.unheeded, "port": str(port)}
     found |= _fields_as_parameters(node.encodings._asdict()) | _fields_as_parameters(
-        asdict(node.settings)
+        node.settings.option_values()
     )
     found[EVENTS] = normalize_event_flags(found[EVENTS])
     return found | {alias: found[name] for alias, name in _ALIASES.items()}
@@ -126,7 +126,7 @@ def _parse_config_changes(node: Node, arguments: Command) -> dict[str, str]:
 
 
 def _updated_settings(before: Settings, changes: Mapping[str, str]) -> Settings:
-    values = _fields_as_parameters(asdict(before))
+    values = _fields_as_parameters(before.option_values())
     for name, text in changes.items():
         if name in CHANGEABLE:
             try:
@@ -139,7 +139,7 @@ def _updated_settings(before: Settings, changes: Mapping[str, str]) -> Settings:
                 if name != LIMITS
                 else format_output_limits(parse_output_limits(text, values[name]))
             )
-    return Settings.parse(values)
+    return replace(Settings.parse(values), thresholds=before.thresholds)
 
 
 def _updated_encodings(before: Encodings, changes: Mapping[str, str]) -> Encodings:

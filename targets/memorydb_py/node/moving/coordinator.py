@@ -62,7 +62,7 @@ class MigrationCoordinator:
             logs: Opens another shard's log, given that shard's name and the migration's name. None
                 disables slot migration.
         """
-        self.jobs = Jobs(node.time_ms, node.host.log)
+        self.jobs = Jobs(node.time_ms, node.host.log, node.settings.thresholds)
         self._node = node
         self._tasks = MigrationTasks(node)
         self.exports = Exports(node, self._tasks, self.jobs)

@@ -35,10 +35,9 @@ from targets.engine.parsing import quote_for_error
 from targets.engine.protocol import Engine, KeyMigrationEngine
 from targets.memorydb_py import entries
 from targets.memorydb_py.node.client_tracking import TrackingTable
-from targets.memorydb_py.node.cluster import NEW_OWNER_TIMEOUT_S, ClusterView
+from targets.memorydb_py.node.cluster import ClusterView
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.key_sizes import estimate_elements
-from targets.memorydb_py.node.lease import LONG_WORK_ELEMENTS
 from targets.memorydb_py.node.moving.jobs import Job, Jobs, MigrationTasks, State
 from targets.memorydb_py.node.moving.routing import NodeAnnouncer, Routing
 from targets.memorydb_py.node.settings import Settings
@@ -49,13 +48,10 @@ from targets.memorydb_py.slots.migrations import (
     split_migrating_effects,
 )
 from targets.memorydb_py.slots.ownership import Range, format_slot_ranges
+from targets.memorydb_py.thresholds import DEFAULTS
 
 MIGRATION_MIN_VERSION = 3  # the first engine version that supports slot migration
 POLL_INTERVAL_S = 0.02
-KEYS_PER_SCAN = 64  # keys scanned before yielding to clients
-COPIED_ENTRY_MAX_BYTES = 1 << 18  # approximate size limit of a `Copied` entry
-TARGET_TIMEOUT_S = 10.0  # abort if the target takes longer to receive an entry
-CAUGHT_UP_LAG_S = 0.02  # replication lag at which the target counts as caught up
 
 
 class KeyTooLarge(Exception):
@@ -86,6 +82,7 @@ class Exports:
     def __init__(self, node: ExportNode, work: MigrationTasks, jobs: Jobs) -> None:
         self.under_way: dict[str, None] = {}
         self._node = node
+        self._thresholds = node.settings.thresholds
         self._tasks = work
         self._jobs = jobs
         self._moves = node.shard.moves
@@ -184,7 +181,7 @@ class Exports:
         self._moves.apply(n, commit)
         node.news.announce_change()
         # Keep the clients waiting until the new owner is known, so that MOVED can name it.
-        await self._tasks.wait_for_new_owner(slots, NEW_OWNER_TIMEOUT_S)
+        await self._tasks.wait_for_new_owner(slots, self._thresholds.new_owner_wait_ms / 1000)
         node.news.announce_change()
         node.routing.frozen = [each for each in node.routing.frozen if each not in slots]
         node.routing.retry_postponed_commands()
@@ -195,7 +192,8 @@ class Exports:
         job = self._jobs.find_by_name(move) or self._jobs.add_job(
             move, "EXPORT", out.slots, self._node.context.shard, out.target
         )
-        while not await self._tasks.wait_for_new_owner(out.slots, NEW_OWNER_TIMEOUT_S):  # noqa: ASYNC110
+        wait_s = self._thresholds.new_owner_wait_ms / 1000
+        while not await self._tasks.wait_for_new_owner(out.slots, wait_s):  # noqa: ASYNC110
             await asyncio.sleep(POLL_INTERVAL_S)
         self._tasks.append_and_apply(entries.Closed(move))
         self._jobs.set_state(job, "success")
@@ -204,11 +202,11 @@ class Exports:
 
     def wrote(self, effects: Sequence[Sequence[bytes]]) -> None:
         """After a write, copy the keys whose new values the target cannot derive from it."""
-        engine = self._node.engine
+        engine, big = self._node.engine, self._thresholds.long_work_elements
         for move in list(self.under_way):
             out = self._moves.outgoing[move]
             _, missing = split_migrating_effects(effects, out.slots, out.copied, engine.commands)
-            for key in [k for k in missing if estimate_elements(engine, k) >= LONG_WORK_ELEMENTS]:
+            for key in [k for k in missing if estimate_elements(engine, k) >= big]:
                 if key not in out.copied:  # defer the copy until the lease outlasts it
                     self._deferred_big_keys[key] = move
                     del missing[key]
@@ -235,7 +233,9 @@ class Exports:
     async def _copy_all_keys(self, move: str, slots: Sequence[Range]) -> int:
         """Copy all keys in the slots that are not copied yet; return their number of elements."""
         total = 0
-        for keys in scan_batches(list(self._node.engine.keys)):
+        for keys in scan_batches(
+            list(self._node.engine.keys), self._thresholds.migration_scan_keys
+        ):
             await self._tasks.wait_for_backpressure()
             total += await self._copy_uncopied_keys(
                 move, [k for k in keys if slot_in_ranges(slot_of(k), slots)]
@@ -276,7 +276,7 @@ class Exports:
                 )
             commands.append(command)
             size += length
-            if size > COPIED_ENTRY_MAX_BYTES:
+            if size > self._thresholds.migration_entry_bytes:
                 self._tasks.append_and_apply(
                     entries.Copied(move, entries.encode_commands(commands))
                 )
@@ -291,14 +291,15 @@ class Exports:
 
         The lag stops shrinking when the log is slow or the load is high.
         """
-        loop, previous_lag_s, stalled_rounds = asyncio.get_running_loop(), TARGET_TIMEOUT_S, 0
+        timeout_s = self._thresholds.migration_timeout_ms / 1000
+        loop, previous_lag_s, stalled_rounds = asyncio.get_running_loop(), timeout_s, 0
         while True:
             began = loop.time()
-            async with asyncio.timeout(TARGET_TIMEOUT_S):
+            async with asyncio.timeout(timeout_s):
                 await self._wait_until_received(move, self._node.shard.progress.n)
             lag_s = loop.time() - began
             stalled_rounds += lag_s > 0.8 * previous_lag_s
-            if lag_s <= CAUGHT_UP_LAG_S or stalled_rounds == 2:
+            if lag_s <= self._thresholds.migration_lag_ms / 1000 or stalled_rounds == 2:
                 return
             previous_lag_s = lag_s
 
@@ -310,5 +311,7 @@ class Exports:
             await self._positions_changed.wait()
 
 
-def scan_batches(keys: Sequence[bytes]) -> Iterable[Sequence[bytes]]:
-    return (keys[i : i + KEYS_PER_SCAN] for i in range(0, len(keys), KEYS_PER_SCAN))
+def scan_batches(
+    keys: Sequence[bytes], size: int = DEFAULTS.migration_scan_keys
+) -> Iterable[Sequence[bytes]]:
+    return (keys[i : i + size] for i in range(0, len(keys), size))

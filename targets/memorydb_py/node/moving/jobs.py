@@ -16,12 +16,12 @@ from harness.points import sometimes
 from targets.memorydb_py import entries
 from targets.memorydb_py.entries import InapplicableEntry
 from targets.memorydb_py.node.cluster import ClusterView
-from targets.memorydb_py.node.lease import LONG_WORK_ELEMENTS
 from targets.memorydb_py.node.scripts import ScriptRunner
+from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import Range
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
-MAX_FINISHED_JOBS = 20  # finished jobs retained
 FINAL_STATES = ("success", "failed", "cancelled")
 Operation = Literal["EXPORT", "IMPORT"]
 State = Literal["snapshotting", "replicating", "failover-paused", "success", "failed", "cancelled"]
@@ -49,17 +49,24 @@ class Jobs:
         all: The jobs, newest first.
     """
 
-    def __init__(self, now_ms: Callable[[], int], log: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        now_ms: Callable[[], int],
+        log: Callable[[str], None],
+        thresholds: Thresholds = DEFAULTS,
+    ) -> None:
         self.all: list[Job] = []
         self._now_ms = now_ms
         self._log = log
+        self._thresholds = thresholds
 
     def add_job(
         self, name: str, operation: Operation, slots: Sequence[Range], source: str, target: str
     ) -> Job:
         now = self._now_ms()
         job = Job(name, operation, slots, source, target, now, now)
-        forgotten = [each for each in self.all if each.state in FINAL_STATES][MAX_FINISHED_JOBS:]
+        finished = [each for each in self.all if each.state in FINAL_STATES]
+        forgotten = finished[self._thresholds.finished_migrations :]
         self.all = [job, *(each for each in self.all if each not in forgotten)]
         return job
 
@@ -88,6 +95,7 @@ class MigrationTaskNode(Protocol):
     """The part of a node that `MigrationTasks` uses."""
 
     host: Host
+    settings: Settings
     shard: Shard
     cluster: ClusterView
     scripts: ScriptRunner
@@ -167,9 +175,8 @@ class MigrationTasks:
         """
         renewed = asyncio.Event()
         await self._node.scripts.wait_until_finished()
-        while size >= LONG_WORK_ELEMENTS and not self._node.shard.lease.covers_work_or_extend(
-            size, renewed.set
-        ):
+        is_slow = size >= self._node.settings.thresholds.long_work_elements
+        while is_slow and not self._node.shard.lease.covers_work_or_extend(size, renewed.set):
             await renewed.wait()
             renewed.clear()
             await self._node.scripts.wait_until_finished()

@@ -18,12 +18,12 @@ from typing import Any
 import pytest
 
 from targets.memorydb_py.log import inspect
-from targets.memorydb_py.log import store as stores
 from targets.memorydb_py.log.interface import Batch
 from targets.memorydb_py.log.messages import LogBase
 from targets.memorydb_py.log.service import AzSettings, serve_az
 from targets.memorydb_py.log.storage.segments import Segments
 from targets.memorydb_py.log.store import Store
+from targets.memorydb_py.thresholds import Thresholds
 from tests.support.exploration import seeds, soak
 from tests.support.memorydb.log_operations import become_log_writer
 from tests.support.memorydb.log_store import record
@@ -161,12 +161,12 @@ def check_recovery_after_disk_failure(
 
     async def scenario(_: Logs) -> None:
         async def create_store(host: Any) -> None:
-            await Store(host, AZS, lambda: None).open(create=True)
+            await Store(host, AZS, lambda: None, Thresholds(segment_bytes=100)).open(create=True)
 
         async def run_workload(host: Any) -> None:
             disk.append(FailingDisk(host.disk, first, count, error))
             host.disk = disk[0]
-            store = Store(host, AZS, lambda: None)
+            store = Store(host, AZS, lambda: None, Thresholds(segment_bytes=100))
             syncing = asyncio.ensure_future(store.fsync_forever())
             try:
                 await store.open(create=False)
@@ -177,7 +177,7 @@ def check_recovery_after_disk_failure(
             syncing.cancel()
 
         async def reopen_and_check(host: Any) -> None:
-            store = Store(host, AZS, lambda: None)
+            store = Store(host, AZS, lambda: None, Thresholds(segment_bytes=100))
             await store.open(create=False)
             assert store.meta.incarnation == 0, "the store must not be set aside"
             durable_state.check(store)
@@ -219,10 +219,9 @@ def check_recovery_after_disk_failure(
     ],
 )
 def test_transient_disk_failure_at_any_step_loses_no_durable_state(
-    monkeypatch: pytest.MonkeyPatch, error: int, count: int, power: tuple[bool, bool]
+    error: int, count: int, power: tuple[bool, bool]
 ) -> None:
     """For every n, `count` consecutive disk calls fail, starting with the n-th."""
-    monkeypatch.setattr(stores, "SEGMENT_BYTES", 100)
     steps = itertools.takewhile(
         lambda n: check_recovery_after_disk_failure(n, count, error, power), itertools.count(1)
     )

@@ -10,15 +10,15 @@ from collections import Counter
 import pytest
 
 from harness.simulation.link import Delays
-from targets.memorydb_py.log.raft.replication import HEAVY_LOAD_RECORD_BYTES
 from targets.memorydb_py.log.store import Store
+from targets.memorydb_py.thresholds import DEFAULTS
 from tests.support.memorydb.log_operations import append_one_entry, become_log_writer
 from tests.targets.memorydb_py.logs import AZS, Logs
 
 pytestmark = pytest.mark.system
 
 STEADY_DELAYS = Delays(low_ns=100_000, high_ns=200_000, slow_per_1024=0)
-LARGE_PAYLOAD = b"x" * HEAVY_LOAD_RECORD_BYTES
+LARGE_PAYLOAD = b"x" * DEFAULTS.heavy_load_record_bytes
 
 
 async def measure_appends(logs, last, count, payload=LARGE_PAYLOAD):

@@ -236,7 +236,7 @@ def test_trim_beyond_commit_index_violates_invariant(monkeypatch: pytest.MonkeyP
         ):
             await store.trim(12, 5)
 
-    run_with_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario)
 
 
 @pytest.mark.system

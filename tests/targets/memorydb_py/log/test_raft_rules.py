@@ -65,8 +65,8 @@ class Az:
 
 
 @pytest.fixture
-def run(monkeypatch):
-    return lambda scenario: run_with_store(0, lambda _, store: scenario(Az(store)), monkeypatch)
+def run():
+    return lambda scenario: run_with_store(0, lambda _, store: scenario(Az(store)))
 
 
 @pytest.mark.parametrize("order", [("leader", "follower"), ("follower", "leader")])

@@ -19,6 +19,7 @@ from targets.memorydb_py.log.interface import Id
 from targets.memorydb_py.log.messages import ENTRIES, Record
 from targets.memorydb_py.log.storage.records import HEADER_BYTES, OVERHEAD_BYTES, TRAILER_BYTES
 from targets.memorydb_py.log.store import Store, encode
+from targets.memorydb_py.thresholds import Thresholds
 from tests.support.memorydb.crashing_disk import Crash, CrashingDisk, write_files_durably
 from tests.support.memorydb.log_operations import append_one_entry, become_log_writer, read_az_log
 from tests.support.memorydb.old_log_formats import (
@@ -274,13 +275,12 @@ async def check_recovered(logs: Logs, last: Id, *payloads: bytes) -> None:
 @pytest.mark.parametrize("segment_bytes", [1, 1 << 20])
 @pytest.mark.parametrize(("damaged", "intact"), list(itertools.permutations(AZS, 2)))
 def test_the_log_waits_for_the_intact_copy_of_a_damaged_record(
-    monkeypatch: pytest.MonkeyPatch, damaged: str, intact: str, segment_bytes: int
+    damaged: str, intact: str, segment_bytes: int
 ) -> None:
     """The damaged and the lagging log replica form a majority, but must not elect a leader.
 
     The same holds after the damaged replica restarts a second time.
     """
-    monkeypatch.setattr(stores, "SEGMENT_BYTES", segment_bytes)
     (behind,) = (az for az in AZS if az not in (damaged, intact))
 
     async def scenario(logs: Logs) -> None:
@@ -297,7 +297,7 @@ def test_the_log_waits_for_the_intact_copy_of_a_damaged_record(
         logs.start(intact)
         await check_recovered(logs, last, b"paid")
 
-    Logs(0).run(scenario)
+    Logs(0, thresholds=Thresholds(segment_bytes=segment_bytes)).run(scenario)
 
 
 @pytest.mark.system

@@ -21,9 +21,7 @@ from tests.targets.memorydb_py.logs import AZS, Logs
 
 
 @pytest.mark.parametrize("seed", seeds(20))
-def test_truncation_concurrent_with_trims_leaves_the_store_consistent(
-    monkeypatch: pytest.MonkeyPatch, seed: int
-) -> None:
+def test_truncation_concurrent_with_trims_leaves_the_store_consistent(seed: int) -> None:
     async def scenario(logs: Logs, store: Store) -> None:
         rng = random.Random(seed)
         await append_up_to(store, 21)
@@ -42,12 +40,10 @@ def test_truncation_concurrent_with_trims_leaves_the_store_consistent(
         await append_up_to(store, 24, term=2)
         await check_stored_records(store, {i: 1 if i <= last else 2 for i in range(1, 25)})
 
-    run_with_store(seed, scenario, monkeypatch)
+    run_with_store(seed, scenario)
 
 
-def test_installing_a_base_right_after_an_append_leaves_the_store_consistent(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_installing_a_base_right_after_an_append_leaves_the_store_consistent() -> None:
     async def scenario(logs: Logs, store: Store) -> None:
         await append_up_to(store, 5)
         store.append([record(6, 1)])
@@ -57,13 +53,11 @@ def test_installing_a_base_right_after_an_append_leaves_the_store_consistent(
         await append_up_to(store, 33, term=3)
         await check_stored_records(store, {30: 2, 31: 3, 32: 3, 33: 3})
 
-    run_with_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario)
 
 
 @pytest.mark.parametrize("which", range(5))
-def test_a_missing_segment_is_detected_as_damage(
-    monkeypatch: pytest.MonkeyPatch, which: int
-) -> None:
+def test_a_missing_segment_is_detected_as_damage(which: int) -> None:
     """A missing second-to-last segment must not be mistaken for a torn write.
 
     That mistake is possible if the last segment has a single record.
@@ -80,12 +74,10 @@ def test_a_missing_segment_is_detected_as_damage(
         assert reopened.meta.incarnation != 0, "the store must count as wiped"
         assert any("missing" in line and "set aside" in line for line in logs.lines)
 
-    run_with_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario)
 
 
-def test_segment_is_listed_once_after_its_creation_fails_on_a_full_disk(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
+def test_segment_is_listed_once_after_its_creation_fails_on_a_full_disk() -> None:
     """Regression test: the segment was listed twice.
 
     One trim then removed its file, and the next trim crashed the AZ.
@@ -109,4 +101,4 @@ def test_segment_is_listed_once_after_its_creation_fails_on_a_full_disk(
         await check_stored_records(store, dict.fromkeys(range(store.base.index + 1, 25), 1))
         assert store.base.index > 20
 
-    run_with_store(0, scenario, monkeypatch)
+    run_with_store(0, scenario)

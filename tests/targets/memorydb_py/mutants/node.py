@@ -232,13 +232,13 @@ MUTANTS = {
     ),
     "comes-back": Mutant(
         "ExpiryCron._next_expired_keys",
-        "node.engine.keys.due(node.time_ms(), MAX_EXPIRED_KEYS_PER_ENTRY)",
+        "node.engine.keys.due(node.time_ms(), self._thresholds.expiry_entry_keys)",
         "()",
         f"{REPLICAS}::test_primary_deletes_expired_keys_in_background",
     ),
     "late": Mutant(
-        "election.MAX_BACKOFF_JITTER_MS",
-        "60",
+        "PrimaryElection._random_jitter",
+        "self._settings.thresholds.backoff_jitter_ms",
         "600",
         f"{LEASES}::test_writes_resume",
     ),

@@ -62,7 +62,7 @@ MUTANTS = {
     ),
     "unread-without-bound": Mutant(
         "Session.is_output_full",
-        "self._writing_paused or self.out_bytes >= WRITE_BATCH_BYTES or self._parked_bytes > UNSENT_BYTES_MAX",
+        "self._writing_paused or self.out_bytes >= self._thresholds.reply_batch_bytes or self._parked_bytes > self._thresholds.unsent_bytes",
         "False",
         f"{BAD_INPUT}::test_commands_are_paused_while_a_client_reads_no_replies",
     ),

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from harness.redis.resp import RequestParser, pack
 from harness.simulation.link import Delays
+from targets.memorydb_py.thresholds import DEFAULTS
 from targets.servers import session
-from targets.servers.session import UNSENT_BYTES_MAX
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.logs import AZS
 from tests.targets.memorydb_py.shards import CLOSED, LONG, TIMED_OUT, Shards
@@ -238,7 +238,7 @@ def test_commands_are_paused_while_a_client_reads_no_replies() -> None:
             stalled.send(*["GET {t}big"] * 10)
         await asyncio.sleep(20)
         sessions = shards.nodes[await shards.primary()].sessions.values()
-        assert max(session.unsent_bytes for session in sessions) < UNSENT_BYTES_MAX + 2_000_000
+        assert max(session.unsent_bytes for session in sessions) < DEFAULTS.unsent_bytes + 2_000_000
         assert await client.ask("STRLEN {t}big") == 1_000_000
         stalled.resume()
         for _ in range(400):
@@ -330,7 +330,6 @@ def test_a_bulk_load_that_is_faster_than_the_log_is_slowed_down(
 
     It then closed the connection when the buffered requests reached their size limit.
     """
-    monkeypatch.setattr(session, "UNPARSED_BYTES_MAX", 1 << 20)
     monkeypatch.setattr(session, "REQUEST_BYTES_MAX", 4 << 20)
 
     async def scenario(shards: Shards) -> None:
@@ -342,4 +341,4 @@ def test_a_bulk_load_that_is_faster_than_the_log_is_slowed_down(
         assert {await client.reply() for _ in range(1000)} == {b"OK"}
 
     fast = Delays(low_ns=100_000, high_ns=100_001, slow_per_1024=0, bytes_per_s=20_000_000)
-    Shards("bulk", options=LONG, delays=fast).run(scenario)
+    Shards("bulk", options=LONG | {"unparsed-bytes": str(1 << 20)}, delays=fast).run(scenario)

@@ -8,7 +8,8 @@ import random
 import pytest
 
 from harness.simulation.link import Delays
-from targets.memorydb_py.node.appends import COMMIT_DELAY_MIN_CLIENTS, MAX_COMMIT_DELAY_NS
+from targets.memorydb_py.node.appends import MAX_COMMIT_DELAY_NS
+from targets.memorydb_py.thresholds import DEFAULTS
 from tests.support.exploration import seeds
 from tests.targets.memorydb_py.shards import NodeConnection, Shards
 
@@ -41,7 +42,7 @@ async def write_latency_ms(shards: Shards, connection: NodeConnection) -> float:
 def test_many_clients_share_batches_and_a_later_single_client_waits_at_most_once(seed: int) -> None:
     async def scenario(shards: Shards) -> None:
         rng = random.Random(seed)
-        clients = rng.randint(2 * COMMIT_DELAY_MIN_CLIENTS, 100)
+        clients = rng.randint(2 * DEFAULTS.commit_delay_clients, 100)
         single = await shards.connect(await shards.primary())
         before = len(await shards.log())
         await write_concurrently(shards, clients, rng)
@@ -58,7 +59,7 @@ def test_many_clients_share_batches_and_a_later_single_client_waits_at_most_once
 def test_few_clients_and_long_pipelines_delay_no_later_write(seed: int) -> None:
     async def scenario(shards: Shards) -> None:
         connection = await shards.connect(await shards.primary())
-        await write_concurrently(shards, COMMIT_DELAY_MIN_CLIENTS - 1, random.Random(seed))
+        await write_concurrently(shards, DEFAULTS.commit_delay_clients - 1, random.Random(seed))
         assert await write_latency_ms(shards, connection) < MAX_UNDELAYED_WRITE_MS
         await connection.asks(*[("SET", key, 1) for key in range(200)])
         assert await write_latency_ms(shards, connection) < MAX_UNDELAYED_WRITE_MS

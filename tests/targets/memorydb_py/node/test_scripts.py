@@ -9,8 +9,8 @@ import pytest
 from targets.engine.lua.interpreter import Interpreter
 from targets.engine.lua.libraries import LARGE_ELEMENTS
 from targets.memorydb_py import entries
-from targets.memorydb_py.node.lease import MIN_LONG_WORK_MS
 from targets.memorydb_py.snapshots import snapshot
+from targets.memorydb_py.thresholds import DEFAULTS
 from tests.targets.memorydb_py.clusters import Cluster, keys_in_slots
 from tests.targets.memorydb_py.memory_store import MemoryStore
 from tests.targets.memorydb_py.shards import CLOSED, LONG, SHORT, TIMED_OUT, Shards
@@ -251,7 +251,7 @@ def test_slow_step_of_a_script_waits_for_a_long_lease(script):
         shards.release()
         reply = await client.reply()
         assert reply is None or len(reply) == 60_000
-        assert await longest_lease_ms(shards) > MIN_LONG_WORK_MS
+        assert await longest_lease_ms(shards) > DEFAULTS.long_work_min_ms
 
     Shards(11, options={"lease-ms": "2000", "backoff-ms": "3100"}).run(scenario)
 

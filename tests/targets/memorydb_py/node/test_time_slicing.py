@@ -9,16 +9,7 @@ import pytest
 
 from harness.simulation.link import Delays
 from targets.memorydb_py import entries
-from targets.memorydb_py.node.expiry import (
-    MAX_EXPIRED_ELEMENTS_PER_ENTRY,
-    MAX_EXPIRED_KEY_BYTES_PER_ENTRY,
-    MAX_EXPIRED_KEYS_PER_ENTRY,
-)
-from targets.memorydb_py.node.lease import (
-    LONG_LEASE_MARGIN_MS,
-    LONG_WORK_ELEMENTS,
-    MIN_LONG_WORK_MS,
-)
+from targets.memorydb_py.thresholds import DEFAULTS
 from tests.support.exploration import amount, soak
 from tests.support.memorydb.shard_operations import assert_single_primary_forever
 from tests.targets.memorydb_py.logs import AZS
@@ -109,12 +100,12 @@ def test_a_very_long_command_lengthens_only_its_own_lease() -> None:
             await asyncio.sleep(0.01)
         # keep requesting extended leases, but only of the minimum extended length
         for _ in range(20):
-            lease.covers_work_or_extend(LONG_WORK_ELEMENTS, lambda: None)
+            lease.covers_work_or_extend(DEFAULTS.long_work_elements, lambda: None)
             await asyncio.sleep(0.2)
         found = [e for b in await shards.log() for e in entries.decode(b.payload)]
         lengths = [e.lease_ms for e in found if isinstance(e, entries.Renew)]
-        assert max(lengths) > 4 * (MIN_LONG_WORK_MS + LONG_LEASE_MARGIN_MS)
-        assert lengths[-1] == MIN_LONG_WORK_MS + LONG_LEASE_MARGIN_MS
+        assert max(lengths) > 4 * (DEFAULTS.long_work_min_ms + DEFAULTS.long_lease_margin_ms)
+        assert lengths[-1] == DEFAULTS.long_work_min_ms + DEFAULTS.long_lease_margin_ms
 
     Shards("longest", options=SHORT).run(scenario)
 
@@ -136,7 +127,7 @@ def test_many_pipelining_clients_share_a_time_slice() -> None:
 def test_keys_that_expire_together_are_deleted_in_few_log_entries() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
-        count = 20 * MAX_EXPIRED_KEYS_PER_ENTRY
+        count = 20 * DEFAULTS.expiry_entry_keys
         await client.asks(*[f"SET {{t}}{i} 1 PX 2000" for i in range(count)])
         await asyncio.sleep(4)
         assert await client.ask("DBSIZE") == 0
@@ -169,10 +160,10 @@ def test_an_entry_of_expired_keys_is_bounded() -> None:
         assert len(names) == len(set(names)) == 24
         for entry in deletions:
             keys = [key for _, *keys in entry for key in keys]
-            assert sum(map(len, keys)) < 2 * MAX_EXPIRED_KEY_BYTES_PER_ENTRY
+            assert sum(map(len, keys)) < 2 * DEFAULTS.expiry_entry_bytes
             assert (
                 sum(4000 for key in keys if key.startswith(b"{t}s"))
-                < 2 * MAX_EXPIRED_ELEMENTS_PER_ENTRY
+                < 2 * DEFAULTS.long_work_elements
             )
         assert len(deletions) > 4
 
@@ -194,7 +185,7 @@ def test_the_lease_outlasts_the_expiry_of_a_big_key() -> None:
     Shards("big", options=SHORT, delays=CONSTANT_DELAYS).run(scenario)
 
 
-@pytest.mark.parametrize("work_ms", [1000, MIN_LONG_WORK_MS])
+@pytest.mark.parametrize("work_ms", [1000, DEFAULTS.long_work_min_ms])
 def test_the_lease_outlasts_an_atomic_command(work_ms: int) -> None:
     """A paused process stands in for a node that is busy with one long command."""
 
@@ -205,7 +196,10 @@ def test_the_lease_outlasts_an_atomic_command(work_ms: int) -> None:
         assert await client.ask(LONG_LEASE_SCRIPT) == 1
         began = shards.now_ms()
         client.send(LONG_LEASE_SCRIPT)
-        while shards.nodes[primary].shard.lease.until < host.lease_ns() + MIN_LONG_WORK_MS * 10**6:
+        while (
+            shards.nodes[primary].shard.lease.until
+            < host.lease_ns() + DEFAULTS.long_work_min_ms * 10**6
+        ):
             await asyncio.sleep(0.0001)
         shards.world.pause(process)
         other.send("SET {t}a 1")
@@ -251,9 +245,9 @@ def test_primary_that_hangs_under_a_long_lease_is_replaced_when_the_lease_ends()
         successor = await shards.primary(within=20)
         assert successor != primary
         assert (
-            (MIN_LONG_WORK_MS + LONG_LEASE_MARGIN_MS)
+            (DEFAULTS.long_work_min_ms + DEFAULTS.long_lease_margin_ms)
             < shards.now_ms() - began
-            < 1.6 * (MIN_LONG_WORK_MS + LONG_LEASE_MARGIN_MS)
+            < 1.6 * (DEFAULTS.long_work_min_ms + DEFAULTS.long_lease_margin_ms)
         )
         assert await (await shards.connect(successor)).ask("GET {t}a") == b"1"
 

@@ -10,9 +10,9 @@ import pytest
 
 from harness.simulation.link import Delays
 from targets.engine.serialization.rdb_file import Loader, assemble_file
-from targets.memorydb_py.log import store
 from targets.memorydb_py.log.interface import Batch, Refused
 from targets.memorydb_py.snapshots.snapshot import FORMAT, position_from_name
+from targets.memorydb_py.thresholds import Thresholds
 from tests.support.exploration import seeds
 from tests.support.memorydb.log_operations import (
     append_and_trim,
@@ -78,13 +78,12 @@ def test_whole_segments_are_removed_and_never_more_than_requested() -> None:
     Logs(70).run(scenario)
 
 
-def test_overlapping_trims_succeed(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_overlapping_trims_succeed() -> None:
     """A trim is requested before an earlier trim is durable.
 
     Regression test for a failure of workload `lock` with nemesis `all`, seed 60008; see also
     test_scenarios.
     """
-    monkeypatch.setattr(store, "SEGMENT_BYTES", 50)
 
     async def scenario(logs: Logs) -> None:
         last = await become_log_writer(logs.clients["u1"])
@@ -99,7 +98,7 @@ def test_overlapping_trims_succeed(monkeypatch: pytest.MonkeyPatch) -> None:
         assert not any("Traceback" in line for line in logs.lines)
         assert not logs.exits
 
-    Logs(78).run(scenario)
+    Logs(78, thresholds=Thresholds(segment_bytes=50)).run(scenario)
 
 
 def test_uncommitted_entries_are_not_trimmed() -> None:
@@ -189,15 +188,12 @@ def test_lagging_az_resumes_after_trim_point(how: str, power_losses: int, seed: 
 
 
 @pytest.mark.parametrize("seed", seeds(8, 40))
-def test_installed_log_base_replaces_conflicting_records(
-    monkeypatch: pytest.MonkeyPatch, seed: int
-) -> None:
+def test_installed_log_base_replaces_conflicting_records(seed: int) -> None:
     """A log replica discards conflicting records when it adopts the leader's trim point.
 
     This includes records after the trim point (the log's base), and must hold whenever the replica
     loses power.
     """
-    monkeypatch.setattr(store, "SEGMENT_BYTES", 50)
 
     async def scenario(logs: Logs) -> None:
         rng = random.Random(seed)
@@ -241,7 +237,7 @@ def test_installed_log_base_replaces_conflicting_records(
         assert after in trim_points
         assert [b.payload for b in copy] == [b"entry %d" % n for n in range(after + 1, last.n + 1)]
 
-    Logs(seed).run(scenario)
+    Logs(seed, thresholds=Thresholds(segment_bytes=50)).run(scenario)
 
 
 @pytest.mark.parametrize("seed", seeds(4, 24))

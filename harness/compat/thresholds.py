@@ -1,0 +1,52 @@
+"""The constants of earlier releases that became fields of the reference's `Thresholds`."""
+
+from targets.memorydb_py.thresholds import DEFAULTS
+
+APPEND_BYTES_MAX = DEFAULTS.append_bytes
+BATCH_BYTES_MAX = DEFAULTS.batch_bytes
+CACHE_BYTES = DEFAULTS.record_cache_bytes
+CAUGHT_UP_LAG_S = DEFAULTS.migration_lag_ms / 1000
+COMMANDS_PER_CLOCK_READ = DEFAULTS.commands_per_clock_read
+COMMIT_DELAY_MIN_CLIENTS = DEFAULTS.commit_delay_clients
+COPIED_ENTRY_MAX_BYTES = DEFAULTS.migration_entry_bytes
+CYCLE_BUDGET_NS = DEFAULTS.expiry_cycle_ns
+ELEMENTS_PER_MS = DEFAULTS.longer_work_elements // DEFAULTS.long_work_min_ms
+ENTRIES_BYTES_MAX = DEFAULTS.feed_bytes
+EVICTIONS_PER_CHECK = DEFAULTS.evictions_per_check
+GETS_PER_CLOCK_READ = DEFAULTS.gets_per_clock_read
+HEAVY_LOAD_RECORD_BYTES = DEFAULTS.heavy_load_record_bytes
+INITIAL_WINDOW_BYTES = DEFAULTS.window_bytes
+KEYS_PER_RESTORE_STEP = DEFAULTS.restore_step_keys
+KEYS_PER_SCAN = DEFAULTS.migration_scan_keys
+LARGE_RECORD_BYTES = DEFAULTS.large_record_bytes
+LARGE_REQUEST_BYTES = DEFAULTS.large_request_bytes
+LEADERSHIP_TRANSFER_TIMEOUT_S = DEFAULTS.handover_timeout_ms / 1000
+LONG_LEASE_BACKLOG_BYTES = DEFAULTS.long_lease_backlog_bytes
+LONG_LEASE_MARGIN_MS = DEFAULTS.long_lease_margin_ms
+LONG_MESSAGE_BYTES = DEFAULTS.long_message_bytes
+LONG_RENEWAL_PERIOD_MS = DEFAULTS.long_renewal_period_ms
+LONG_WORK_ELEMENTS = DEFAULTS.long_work_elements
+MAX_BACKOFF_JITTER_MS = DEFAULTS.backoff_jitter_ms
+MAX_BATCHES_IN_FLIGHT = DEFAULTS.batches_in_flight
+MAX_EXPIRED_ELEMENTS_PER_ENTRY = DEFAULTS.long_work_elements
+MAX_EXPIRED_KEYS_PER_ENTRY = DEFAULTS.expiry_entry_keys
+MAX_EXPIRED_KEY_BYTES_PER_ENTRY = DEFAULTS.expiry_entry_bytes
+MAX_FINISHED_JOBS = DEFAULTS.finished_migrations
+MAX_IN_FLIGHT_BYTES = DEFAULTS.replication_window_bytes
+MAX_LONG_WORK_MS = DEFAULTS.long_work_max_ms
+MAX_READMISSION_LAG_RECORDS = DEFAULTS.readmission_lag_records
+MAX_STALE_HEAP_ENTRIES = DEFAULTS.stale_expiry_entries
+MAX_TIMEOUT_EXTENSION_MS = DEFAULTS.timeout_extension_ms
+MAX_UNPAGED_SIZE = DEFAULTS.unpaged_scan_elements
+MIN_LONG_WORK_MS = DEFAULTS.long_work_min_ms
+MIN_WINDOW_BYTES = DEFAULTS.window_bytes // 4
+PAUSE_NS = DEFAULTS.script_pause_ns
+PAUSE_UNITS = DEFAULTS.script_pause_units
+QUANTUM_NS = DEFAULTS.quantum_ns
+SEGMENT_BYTES = DEFAULTS.segment_bytes
+SLICE_NS = DEFAULTS.slice_ns
+TAIL_READ_TIMEOUT_S = DEFAULTS.campaign_timeout_ms / 1000
+TARGET_TIMEOUT_S = DEFAULTS.migration_timeout_ms / 1000
+UNPARSED_BYTES_MAX = DEFAULTS.unparsed_bytes
+UNSENT_BYTES_MAX = DEFAULTS.unsent_bytes
+WRITE_BATCH_BYTES = DEFAULTS.reply_batch_bytes
