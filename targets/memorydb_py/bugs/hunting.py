@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from harness.hunting import Hunting, HuntScenario, TimeScale, UnsimulatedCode
+from harness.hunting import Hunting, HuntScenario, TimeScale, UnsimulatedCode, interleaved
 from targets.memorydb_py.bugs import native
+from targets.memorydb_py.thresholds import SMALL_VALUES
 from targets.servers.fast_path import AVAILABLE as HAS_NATIVE_PATH
 
 TWO_SHARDS, THREE_SHARDS = {"shards": "2"}, {"shards": "3"}
@@ -17,6 +18,7 @@ LONG_CYCLES = {"interval_s": 1.0, "rest_s": 0.3, "time_limit_s": 3.4}
 # Each fault starts before the log has recovered from the previous fault.
 BACK_TO_BACK_FAULTS = {"interval_s": 0.25, "rest_s": 0.0, "time_limit_s": 3.0}
 SHORT_CYCLES = {"interval_s": 0.35, "rest_s": 0.2, "time_limit_s": 5.0, "rate": 40.0}
+MANY_PAUSES = {"interval_s": 0.6, "rest_s": 0.15, "time_limit_s": 5.0}
 CONTINUOUS_FAULTS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
 # Faults that last longer than the permitted unavailability. Under a fault that the nodes do not
 # notice, the replicas must keep up too.
@@ -74,12 +76,275 @@ LOG_RECOVERY = (
 
 NATIVE_PATH = UnsimulatedCode(name="the native (C++) fast path", bugs=frozenset(native.BUGS))
 
+# The scenarios by topic, each with its broadest scenarios first. A hunt alternates between topics.
+REPLIES = (
+    # Slow commits widen the window in which a client could see uncommitted data.
+    HuntScenario(
+        nemesis="slow-disk",
+        paced=CONTINUOUS_FAULTS,
+        workloads=(*DIALOGUES, "keyspace", *DIALOGUES * 2, "list-append", "messages"),
+    ),
+    # No failover happens, so the final audit finds any change on the primary that is not in the
+    # log.
+    HuntScenario(nemesis="slow", workloads=("commands",), paced={"rate": 700.0}),
+    HuntScenario(
+        nemesis="slow-disk,reset",
+        options=LONG_LEASES,
+        workloads=REGISTER * 2,
+        paced={**CONTINUOUS_FAULTS, "interval_s": 0.6, "time_limit_s": 4.0},
+    ),
+    HuntScenario(
+        nemesis="slow-disk",
+        options={"max-waiting": "3"},
+        workloads=("list-append",),
+        paced=CONTINUOUS_FAULTS,
+    ),
+)
+
+LEASES = (
+    # A primary is deposed while clients use it.
+    HuntScenario(
+        nemesis="partition-log,partition-one,pause",
+        storm=True,
+        workloads=REGISTER * 2,
+        paced={**STORM_PACE, "interval_s": 0.8},
+    ),
+    HuntScenario(
+        nemesis="partition-log",
+        options=TIGHT_BACKOFF,
+        workloads=DIALOGUES_AND_REGISTER,
+        paced=LONG_CYCLES,
+    ),
+    HuntScenario(
+        nemesis="partition-acks,partition-one-way,failover",
+        options=TIGHT_BACKOFF,
+        storm=True,
+        workloads=REGISTER,
+        paced=STORM_PACE,
+    ),
+    # A primary resumes with work that it accepted under a lease which has ended since.
+    HuntScenario(
+        nemesis="pause:victim=primary",
+        workloads=(*REGISTER, "list-append", *DIALOGUES),
+        paced=MANY_PAUSES,
+    ),
+    HuntScenario(nemesis="partition-log", workloads=("replica-reads", "messages")),
+    HuntScenario(
+        nemesis="ambush,failover,kill",
+        options=TIGHT_BACKOFF,
+        storm=True,
+        workloads=COUNTER * 2,
+        paced={**STORM_PACE, "interval_s": 0.9, "time_limit_s": 10.0},
+    ),
+    HuntScenario(
+        nemesis="failover,reset",
+        options={"snapshots": "400"},
+        storm=True,
+        workloads=("messages", *DIALOGUES),
+        paced={"interval_s": 0.4, "time_limit_s": 3.0},
+    ),
+    HuntScenario(nemesis="clock-jump,partition-log", workloads=("ttl",)),
+    HuntScenario(nemesis="partition-acks", workloads=REGISTER),
+    HuntScenario(
+        nemesis="partition-turn",
+        options=TIGHT_BACKOFF,
+        workloads=COUNTER,
+        paced={**FEW_CLIENTS, **LONG_CYCLES, "time_limit_s": 6.0},
+    ),
+    HuntScenario(nemesis="partition-log", workloads=DIALOGUES, paced=SPARSE_DIALOGUES),
+    HuntScenario(
+        nemesis="failover,kill,restart",
+        options=NO_SNAPSHOTS,
+        storm=True,
+        workloads=COUNTER * 3,
+        paced=STORM_PACE,
+    ),
+    HuntScenario(
+        nemesis="partition-log,clock-jump",
+        options=TIGHT_BACKOFF,
+        workloads=COUNTER,
+        paced=SHORT_CYCLES,
+    ),
+    HuntScenario(nemesis="pause-and-kill", workloads=REGISTER),
+    HuntScenario(nemesis="ambush,failover", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
+    HuntScenario(nemesis="partition-acks", workloads=DIALOGUES, paced=SPARSE_DIALOGUES),
+    HuntScenario(nemesis="pause", workloads=REGISTER, paced={"rest_s": 0.2, "time_limit_s": 4.0}),
+)
+
+REPLICAS = (
+    # Data of every type passes through snapshots, and the restored nodes become the primary.
+    HuntScenario(
+        nemesis="restart,failover,terminate",
+        options=FREQUENT_SNAPSHOTS,
+        storm=True,
+        workloads=("commands", "list-append", "stream"),
+        paced={"interval_s": 0.45, "time_limit_s": 4.0},
+    ),
+    # A replica falls behind, or rebuilds its data.
+    HuntScenario(
+        nemesis="restart",
+        options=FREQUENT_SNAPSHOTS,
+        workloads=("replica-reads", *DIALOGUES),
+        paced={"interval_s": 0.3, "time_limit_s": 3.0},
+    ),
+    HuntScenario(
+        nemesis="partition-one",
+        options=FREQUENT_SNAPSHOTS,
+        workloads=("wait", "messages", "sessions"),
+    ),
+    HuntScenario(
+        nemesis="damage-snapshot,restart",
+        options=FREQUENT_SNAPSHOTS,
+        storm=True,
+        workloads=COUNTER,
+        paced=STORM_PACE,
+    ),
+    HuntScenario(
+        nemesis="slow-disk,slow,partition-one",
+        storm=True,
+        workloads=("wait", "sessions"),
+        paced={"interval_s": 0.3, "time_limit_s": 3.5},
+    ),
+    HuntScenario(
+        nemesis="pause",
+        options=FREQUENT_SNAPSHOTS,
+        workloads=COUNTER,  # the pause lasts until the log has been trimmed
+        paced={"rate": 80.0, "interval_s": 1.2, "rest_s": 0.2, "time_limit_s": 6.0},
+    ),
+    HuntScenario(
+        nemesis="damage-snapshot",
+        workloads=("set",),
+        paced={"interval_s": 0.1, "rest_s": 1.2, "time_limit_s": 3.0},
+    ),
+)
+
+LOG = (
+    # The log elects a new leader, which may lack records.
+    HuntScenario(
+        nemesis="partition-azs,partition-az,slow-disk,restart",
+        storm=True,
+        workloads=COUNTER * 4,
+        paced=STORM_BEYOND_TOLERANCE,
+    ),
+    HuntScenario(
+        nemesis="slow-disk,power-all",
+        options=FREQUENT_SNAPSHOTS,
+        workloads=("set", "replica-reads"),
+    ),
+    *LOG_RECOVERY,
+    HuntScenario(
+        nemesis="damage-behind", workloads=COUNTER, paced={**FEW_CLIENTS, "time_limit_s": 4.5}
+    ),
+    HuntScenario(
+        nemesis="wipe-behind", workloads=COUNTER, paced={**FEW_CLIENTS, "time_limit_s": 4.5}
+    ),
+    HuntScenario(nemesis="partition-azs", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
+    HuntScenario(nemesis="slow-disk,partition-az", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
+    HuntScenario(nemesis="partition-az,wipe", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
+    HuntScenario(nemesis="split-and-kill", workloads=REGISTER),
+    HuntScenario(
+        nemesis="slow-disk,power-all",
+        options=NO_SNAPSHOTS,
+        workloads=("replica-reads",) * 2,
+        paced={"interval_s": 0.3, "rest_s": 0.5, "time_limit_s": 4.0},
+    ),
+    # Without `workloads`, a hunt does not start with a scenario and only picks it at random later.
+    HuntScenario(nemesis="partition-azs,power-all"),
+    HuntScenario(nemesis="damage"),
+)
+
+MIGRATIONS = (
+    HuntScenario(
+        nemesis="move-slots",
+        nodes=4,
+        options=TWO_SHARDS,
+        workloads=(*DIALOGUES_AND_REGISTER, "messages", "queue", "wait", *DIALOGUES),
+        paced={"interval_s": 1.5, "rest_s": 0.1, "time_limit_s": 3.0},
+    ),
+    HuntScenario(
+        nemesis="move-slots,failover,restart",
+        nodes=4,
+        options=TWO_SHARDS | FREQUENT_SNAPSHOTS,
+        storm=True,
+        workloads=("counter", "list-append", "register"),
+        paced={**STORM_PACE, "interval_s": 0.6, "rate": 80.0},
+    ),
+    HuntScenario(
+        nemesis="move-and-kill", nodes=4, options=TWO_SHARDS, workloads=("ttl", *DIALOGUES)
+    ),
+    HuntScenario(
+        nemesis="move-and-kill",
+        nodes=4,
+        options=TWO_SHARDS,
+        workloads=COUNTER * 2,
+        paced={**FEW_CLIENTS, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0},
+    ),
+    HuntScenario(
+        nemesis="slow-disk,move-slots", nodes=4, options=TWO_SHARDS, workloads=("list-append",)
+    ),
+    HuntScenario(
+        nemesis="slow-disk,move-slots,failover,restart",
+        nodes=4,
+        options=TWO_SHARDS | FREQUENT_SNAPSHOTS,
+        storm=True,
+        workloads=REGISTER,
+        paced={**STORM_PACE, "time_limit_s": 10.0},
+    ),
+    HuntScenario(
+        nemesis="move-slots,restart",
+        nodes=4,
+        options=TWO_SHARDS | FREQUENT_SNAPSHOTS,
+        workloads=("ttl",),
+    ),
+    HuntScenario(
+        nemesis="slow-disk,move-and-kill", nodes=4, options=TWO_SHARDS, workloads=REGISTER
+    ),
+    HuntScenario(nemesis="ambush,move-slots", nodes=4, options=TWO_SHARDS, workloads=REGISTER),
+    HuntScenario(
+        nemesis="move-slots,partition-log", nodes=4, options=TWO_SHARDS, workloads=REGISTER
+    ),
+    HuntScenario(
+        nemesis="move-slots,membership", nodes=6, options=THREE_SHARDS, workloads=REGISTER
+    ),
+)
+
+# A tolerated fault must not make the shard unavailable for long.
+AVAILABILITY = (
+    HuntScenario(
+        nemesis="partition-azs",
+        workloads=COUNTER,
+        paced=LONG_FAULTS,
+        bounds=REPLICAS_STAY_AVAILABLE,
+    ),
+    HuntScenario(
+        nemesis="partition-az",
+        workloads=COUNTER,
+        paced=LONG_FAULTS,
+        bounds=REPLICAS_STAY_AVAILABLE,
+    ),
+    HuntScenario(nemesis="pause", workloads=COUNTER, paced=LONG_FAULTS, bounds=STAYS_AVAILABLE),
+    HuntScenario(
+        nemesis="slow-disk",
+        options={"lease-ms": "600", "backoff-ms": "1000"},
+        workloads=COUNTER,
+        paced={**CONTINUOUS_FAULTS, "timeout_s": 2.0},
+        bounds={"max_p99_s": 1.0},
+    ),
+    HuntScenario(
+        nemesis="slow-disk,reset",
+        options={"lease-ms": "1000", "backoff-ms": "2500"},
+        workloads=COUNTER,
+        paced={**CONTINUOUS_FAULTS, "interval_s": 0.6, "time_limit_s": 5.0, "timeout_s": 2.0},
+        bounds=STAYS_AVAILABLE,
+    ),
+)
+
 HUNTING = Hunting(
     # Register reads reveal the most bugs. Multi-key reads reveal bugs that single-key reads cannot.
     workloads=(
         "register",
-        "dialogues",
         "list-append",
+        "dialogues",
         "rw-register",
         "set",
         "queue",
@@ -92,242 +357,8 @@ HUNTING = Hunting(
     ),
     trials=(
         HuntScenario(nemesis="cut-and-kill"),
-        *LOG_RECOVERY,
-        # Slow commits widen the window in which a client could see uncommitted data.
-        HuntScenario(
-            nemesis="slow-disk",
-            paced=CONTINUOUS_FAULTS,
-            workloads=(*DIALOGUES, "keyspace", *DIALOGUES * 2, "list-append", "messages"),
-        ),
-        HuntScenario(
-            nemesis="slow-disk,reset",
-            options=LONG_LEASES,
-            workloads=REGISTER * 2,
-            paced={**CONTINUOUS_FAULTS, "interval_s": 0.6, "time_limit_s": 4.0},
-        ),
-        HuntScenario(
-            nemesis="slow-disk",
-            options={"max-waiting": "3"},
-            workloads=("list-append",),
-            paced=CONTINUOUS_FAULTS,
-        ),
-        # No failover happens, so the final audit finds any change on the primary that is not in the
-        # log.
-        HuntScenario(nemesis="slow", workloads=("commands",), paced={"rate": 700.0}),
-        HuntScenario(
-            nemesis="move-slots",
-            nodes=4,
-            options=TWO_SHARDS,
-            workloads=(*DIALOGUES_AND_REGISTER, "messages", "queue", "wait", *DIALOGUES),
-            paced={"interval_s": 1.5, "rest_s": 0.1, "time_limit_s": 3.0},
-        ),
-        # A primary is deposed while clients use it.
-        HuntScenario(nemesis="partition-log", workloads=("replica-reads", "messages")),
-        HuntScenario(
-            nemesis="partition-log",
-            options=TIGHT_BACKOFF,
-            workloads=DIALOGUES_AND_REGISTER,
-            paced=LONG_CYCLES,
-        ),
-        HuntScenario(nemesis="partition-acks", workloads=REGISTER),
-        HuntScenario(nemesis="partition-log", workloads=DIALOGUES, paced=SPARSE_DIALOGUES),
-        HuntScenario(nemesis="partition-acks", workloads=DIALOGUES, paced=SPARSE_DIALOGUES),
-        HuntScenario(
-            nemesis="partition-turn",
-            options=TIGHT_BACKOFF,
-            workloads=COUNTER,
-            paced={**FEW_CLIENTS, **LONG_CYCLES, "time_limit_s": 6.0},
-        ),
-        HuntScenario(
-            nemesis="partition-acks,partition-one-way,failover",
-            options=TIGHT_BACKOFF,
-            storm=True,
-            workloads=REGISTER,
-            paced=STORM_PACE,
-        ),
-        HuntScenario(
-            nemesis="partition-log,partition-one,pause",
-            storm=True,
-            workloads=REGISTER * 2,
-            paced={**STORM_PACE, "interval_s": 0.8},
-        ),
-        HuntScenario(
-            nemesis="failover,reset",
-            options={"snapshots": "400"},
-            storm=True,
-            workloads=("messages", *DIALOGUES),
-            paced={"interval_s": 0.4, "time_limit_s": 3.0},
-        ),
-        HuntScenario(nemesis="clock-jump,partition-log", workloads=("ttl",)),
-        HuntScenario(
-            nemesis="partition-log,clock-jump",
-            options=TIGHT_BACKOFF,
-            workloads=COUNTER,
-            paced=SHORT_CYCLES,
-        ),
-        HuntScenario(nemesis="pause-and-kill", workloads=REGISTER),
-        HuntScenario(
-            nemesis="pause", workloads=REGISTER, paced={"rest_s": 0.2, "time_limit_s": 4.0}
-        ),
-        HuntScenario(
-            nemesis="failover,kill,restart",
-            options=NO_SNAPSHOTS,
-            storm=True,
-            workloads=COUNTER * 3,
-            paced=STORM_PACE,
-        ),
-        HuntScenario(nemesis="ambush,failover", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
-        HuntScenario(
-            nemesis="ambush,failover,kill",
-            options=TIGHT_BACKOFF,
-            storm=True,
-            workloads=COUNTER * 2,
-            paced={**STORM_PACE, "interval_s": 0.9, "time_limit_s": 10.0},
-        ),
-        # A replica falls behind, or rebuilds its data.
-        HuntScenario(
-            nemesis="partition-one",
-            options=FREQUENT_SNAPSHOTS,
-            workloads=("wait", "messages", "sessions"),
-        ),
-        HuntScenario(
-            nemesis="restart",
-            options=FREQUENT_SNAPSHOTS,
-            workloads=("replica-reads", *DIALOGUES),
-            paced={"interval_s": 0.3, "time_limit_s": 3.0},
-        ),
-        HuntScenario(
-            nemesis="slow-disk,slow,partition-one",
-            storm=True,
-            workloads=("wait", "sessions"),
-            paced={"interval_s": 0.3, "time_limit_s": 3.5},
-        ),
-        HuntScenario(
-            nemesis="pause",
-            options=FREQUENT_SNAPSHOTS,
-            workloads=COUNTER,  # the pause lasts until the log has been trimmed
-            paced={"rate": 80.0, "interval_s": 1.2, "rest_s": 0.2, "time_limit_s": 6.0},
-        ),
-        HuntScenario(
-            nemesis="damage-snapshot,restart",
-            options=FREQUENT_SNAPSHOTS,
-            storm=True,
-            workloads=COUNTER,
-            paced=STORM_PACE,
-        ),
-        HuntScenario(
-            nemesis="damage-snapshot",
-            workloads=("set",),
-            paced={"interval_s": 0.1, "rest_s": 1.2, "time_limit_s": 3.0},
-        ),
-        # The log elects a new leader, which may lack records.
-        HuntScenario(nemesis="partition-azs", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
-        HuntScenario(
-            nemesis="slow-disk,partition-az", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS
-        ),
-        HuntScenario(nemesis="partition-az,wipe", workloads=REGISTER, paced=BACK_TO_BACK_FAULTS),
-        HuntScenario(
-            nemesis="wipe-behind", workloads=COUNTER, paced={**FEW_CLIENTS, "time_limit_s": 4.5}
-        ),
-        HuntScenario(
-            nemesis="partition-azs,partition-az,slow-disk,restart",
-            storm=True,
-            workloads=COUNTER * 4,
-            paced=STORM_BEYOND_TOLERANCE,
-        ),
-        HuntScenario(nemesis="split-and-kill", workloads=REGISTER),
-        HuntScenario(
-            nemesis="slow-disk,power-all",
-            options=FREQUENT_SNAPSHOTS,
-            workloads=("set", "replica-reads"),
-        ),
-        HuntScenario(
-            nemesis="slow-disk,power-all",
-            options=NO_SNAPSHOTS,
-            workloads=("replica-reads",) * 2,
-            paced={"interval_s": 0.3, "rest_s": 0.5, "time_limit_s": 4.0},
-        ),
-        HuntScenario(nemesis="partition-azs,power-all"),
-        HuntScenario(
-            nemesis="damage-behind", workloads=COUNTER, paced={**FEW_CLIENTS, "time_limit_s": 4.5}
-        ),
-        # A tolerated fault must not make the shard unavailable for long.
-        HuntScenario(
-            nemesis="partition-azs",
-            workloads=COUNTER,
-            paced=LONG_FAULTS,
-            bounds=REPLICAS_STAY_AVAILABLE,
-        ),
-        HuntScenario(
-            nemesis="partition-az",
-            workloads=COUNTER,
-            paced=LONG_FAULTS,
-            bounds=REPLICAS_STAY_AVAILABLE,
-        ),
-        HuntScenario(nemesis="pause", workloads=COUNTER, paced=LONG_FAULTS, bounds=STAYS_AVAILABLE),
-        HuntScenario(
-            nemesis="slow-disk",
-            options={"lease-ms": "600", "backoff-ms": "1000"},
-            workloads=COUNTER,
-            paced={**CONTINUOUS_FAULTS, "timeout_s": 2.0},
-            bounds={"max_p99_s": 1.0},
-        ),
-        HuntScenario(
-            nemesis="slow-disk,reset",
-            options={"lease-ms": "1000", "backoff-ms": "2500"},
-            workloads=COUNTER,
-            paced={**CONTINUOUS_FAULTS, "interval_s": 0.6, "time_limit_s": 5.0, "timeout_s": 2.0},
-            bounds=STAYS_AVAILABLE,
-        ),
-        # Faults hit a slot migration.
-        HuntScenario(
-            nemesis="move-and-kill", nodes=4, options=TWO_SHARDS, workloads=("ttl", *DIALOGUES)
-        ),
-        HuntScenario(
-            nemesis="slow-disk,move-and-kill", nodes=4, options=TWO_SHARDS, workloads=REGISTER
-        ),
-        HuntScenario(
-            nemesis="move-slots,restart",
-            nodes=4,
-            options=TWO_SHARDS | FREQUENT_SNAPSHOTS,
-            workloads=("ttl",),
-        ),
-        HuntScenario(
-            nemesis="slow-disk,move-slots", nodes=4, options=TWO_SHARDS, workloads=("list-append",)
-        ),
-        HuntScenario(
-            nemesis="move-slots,membership", nodes=6, options=THREE_SHARDS, workloads=REGISTER
-        ),
-        HuntScenario(
-            nemesis="move-slots,partition-log", nodes=4, options=TWO_SHARDS, workloads=REGISTER
-        ),
-        HuntScenario(nemesis="ambush,move-slots", nodes=4, options=TWO_SHARDS, workloads=REGISTER),
-        HuntScenario(
-            nemesis="move-slots,failover,restart",
-            nodes=4,
-            options=TWO_SHARDS | FREQUENT_SNAPSHOTS,
-            storm=True,
-            workloads=("counter", "list-append", "register"),
-            paced={**STORM_PACE, "interval_s": 0.6, "rate": 80.0},
-        ),
-        HuntScenario(
-            nemesis="slow-disk,move-slots,failover,restart",
-            nodes=4,
-            options=TWO_SHARDS | FREQUENT_SNAPSHOTS,
-            storm=True,
-            workloads=REGISTER,
-            paced={**STORM_PACE, "time_limit_s": 10.0},
-        ),
-        HuntScenario(
-            nemesis="move-and-kill",
-            nodes=4,
-            options=TWO_SHARDS,
-            workloads=COUNTER * 2,
-            paced={**FEW_CLIENTS, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0},
-        ),
-        # Without `workloads`, a hunt does not start with this scenario and only picks it at random
-        # later. The first runs cover disk damage with the fault `damage-behind`.
-        HuntScenario(nemesis="damage"),
+        *interleaved(REPLIES, MIGRATIONS, LEASES, LOG, REPLICAS),
+        *AVAILABILITY,
     ),
     options={"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"},
     lacks=frozenset({"blocking", "differential"}),  # they need DEBUG and several databases
@@ -336,6 +367,7 @@ HUNTING = Hunting(
     partners={"chase": ("slow", "slow-disk")},
     # Leases guarantee nothing while the primary's clock is frozen, so such a run proves nothing.
     fault_parameters={"clock-freeze": {"victim": "replica 1"}},
+    thresholds=SMALL_VALUES,
     unsimulated=NATIVE_PATH if HAS_NATIVE_PATH else None,
     pace=TimeScale(interval_s=0.65, options={"lease-ms": "200", "backoff-ms": "350"}),
     # `max-record-bytes` is omitted, because the model of the `commands` workload cannot predict
