@@ -57,6 +57,12 @@ class ServerThresholds:
     script_pause_ns: int = threshold(
         10_000_000, "time after which a script, or a transaction of scripts, pauses", small=(1000,)
     )
+    script_reply_elements: int = threshold(
+        50_000, "elements at which a script's reply waits for a long lease", small=(1, 3)
+    )
+    snapshot_chunk_bytes: int = threshold(
+        1 << 20, "size of the chunks in which a snapshot is encoded", small=(1, 100)
+    )
     stale_expiry_entries: int = threshold(
         1000, "surplus entries at which the heap of expiry times is rebuilt", small=(0,), minimum=0
     )

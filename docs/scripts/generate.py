@@ -27,6 +27,7 @@ from harness.running.resolution.resolving import workload_class
 from harness.violations import TYPES, ViolationType
 from harness.violations.checks import CHECKS, ROLE_HEADINGS
 from harness.workloads.base import WorkloadOptions
+from targets.memorydb_py.thresholds import DEFINITIONS
 
 DOCS = Path(__file__).resolve().parents[1]
 ROOT = DOCS.parent
@@ -143,6 +144,14 @@ def target_options_table() -> str:
     return markdown_table(("target", "--option", "description"), _merged_option_rows(settings))
 
 
+def thresholds_table() -> str:
+    rows = [
+        [f"`{name}`", each.description, str(each.default), ", ".join(map(str, each.small))]
+        for name, each in DEFINITIONS.items()
+    ]
+    return markdown_table(("--option", "description", "default", "in hunts"), rows)
+
+
 def environment_options_table() -> str:
     found = {name: environment_option_help(name) for name in names("harness.environments")}
     return markdown_table(("environment", "option", "description"), _merged_option_rows(found))
@@ -173,6 +182,7 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "levels of isolation": isolation_levels_table,
     "targets": targets,
     "target options": target_options_table,
+    "thresholds": thresholds_table,
     "environment options": environment_options_table,
     "anomalies of transactions": anomalies.section(anomalies.TRANSACTIONS),
     "anomalies of objects": anomalies.section(anomalies.OBJECTS),

@@ -126,7 +126,7 @@ def role_coroutine(
     if given.snapshots is not None:
         objects = DirectoryObjectStore(given.snapshots)
     elif given.objects is not None:
-        objects = RemoteObjectStore(lambda: given.objects, parts.secret)
+        objects = RemoteObjectStore(lambda: given.objects, parts.secret, parts.thresholds)
     if given.role == "node":
         return run_node(given, parts, host, objects)
     assert objects is not None

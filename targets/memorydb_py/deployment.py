@@ -230,7 +230,7 @@ class ProcessSpecs:
         if not self._snapshot_interval:
             return None
         address = partial(self._env.address, OBJECTS, seen_from=process)
-        return RemoteObjectStore(address, self._parts.secret)
+        return RemoteObjectStore(address, self._parts.secret, self.settings.thresholds)
 
     def _secret_env(self) -> dict[str, str]:
         """Return the log's secret as an environment variable, because command lines are public."""

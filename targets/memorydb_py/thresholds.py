@@ -95,6 +95,9 @@ class Thresholds(ServerThresholds):
     restore_step_keys: int = threshold(
         2000, "keys loaded from a snapshot before other tasks run", small=(1, 3)
     )
+    object_timeout_ms: int = threshold(
+        5000, "time after which a request to the object store has failed", small=(700,)
+    )
     migration_scan_keys: int = threshold(
         64, "keys that a slot migration scans before clients run", small=(1, 3)
     )
@@ -109,6 +112,9 @@ class Thresholds(ServerThresholds):
     )
     new_owner_wait_ms: int = threshold(
         2000, "time that migrated slots stay frozen while their owner is unknown", small=(1,)
+    )
+    orphaned_slot_ms: int = threshold(
+        2000, "time without an owner after which a slot's clients get CLUSTERDOWN", small=(1, 100)
     )
     finished_migrations: int = threshold(
         20, "finished migrations whose status a node retains", small=(1,)
@@ -145,6 +151,9 @@ class Thresholds(ServerThresholds):
     record_cache_bytes: int = threshold(
         32 << 20, "newest records that are read from memory instead of disk", small=(1, 500)
     )
+    copied_message_bytes: int = threshold(
+        1 << 16, "size above which the log writes a reply without copying it", small=(50,)
+    )
     feed_bytes: int = threshold(
         1 << 20, "size at which the log stops adding entries to a message to a node", small=(1, 100)
     )
@@ -171,6 +180,7 @@ class Thresholds(ServerThresholds):
         return (
             self.long_work_elements < DEFAULTS.long_work_elements
             or self.longer_work_elements < DEFAULTS.longer_work_elements
+            or self.script_reply_elements < DEFAULTS.script_reply_elements
             or self.long_lease_backlog_bytes < DEFAULTS.long_lease_backlog_bytes
         )
 

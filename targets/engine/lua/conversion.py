@@ -22,7 +22,7 @@ from harness.redis.resp import (
     Verbatim,
 )
 from targets.engine.lua.interpreter import Interpreter
-from targets.engine.lua.libraries import SizeLimiter
+from targets.engine.lua.libraries import LARGE_ELEMENTS, SizeLimiter
 from targets.engine.parsing import INT64
 
 MAX_DEPTH = 100  # of nested tables in a reply
@@ -58,11 +58,15 @@ class ReplyConverter:
     """
 
     def __init__(
-        self, interpreter: Interpreter, protocol: int, on_large: Callable[[], None] | None = None
+        self,
+        interpreter: Interpreter,
+        protocol: int,
+        on_large: Callable[[], None] | None = None,
+        large_elements: int = LARGE_ELEMENTS,
     ) -> None:
         self._field, self._tables = interpreter.field, interpreter.tables
         self._protocol = protocol
-        self._size = SizeLimiter("ERR reply", on_large)
+        self._size = SizeLimiter("ERR reply", on_large, large_elements)
 
     def convert(self, value: Any, depth: int = MAX_DEPTH) -> Any:
         """Convert a Lua value to a reply. Raises `Error` if it is too large."""

@@ -45,11 +45,17 @@ _UNESCAPED_BYTES = bytes(code for code in range(256) if bytes([code]) not in _ES
 class SizeLimiter:
     """Tracks and limits the size of a result. A table that occurs twice counts twice.
 
-    `on_large` is called once, when the result reaches LARGE_ELEMENTS or LARGE_BYTES.
+    `on_large` is called once, when the result reaches `large_elements` or LARGE_BYTES.
     """
 
-    def __init__(self, what: str, on_large: Callable[[], None] | None = None) -> None:
+    def __init__(
+        self,
+        what: str,
+        on_large: Callable[[], None] | None = None,
+        large_elements: int = LARGE_ELEMENTS,
+    ) -> None:
         self._what = what
+        self._large_elements = large_elements
         self._on_large = on_large
         self._elements = self._bytes = 0
 
@@ -61,7 +67,7 @@ class SizeLimiter:
     def add_bytes(self, length: int) -> None:
         """Count `length` bytes. Raises `Error` if the result is too large."""
         self._bytes += length
-        if self._elements < LARGE_ELEMENTS and self._bytes < LARGE_BYTES:
+        if self._elements < self._large_elements and self._bytes < LARGE_BYTES:
             return
         if self._elements > MAX_ELEMENTS or self._bytes > MAX_BYTES:
             raise Error(f"{self._what} too big")

@@ -100,7 +100,12 @@ class Run:
             )
             if not done or self._abort_error is not None:
                 raise self._failure_error(result)
-            converter = ReplyConverter(self._interpreter, self._protocol, self.before_long_call)
+            converter = ReplyConverter(
+                self._interpreter,
+                self._protocol,
+                self.before_long_call,
+                call.state.thresholds.script_reply_elements,
+            )
             reply = converter.convert(result)
             if self._abort_error is not None:  # killed during the conversion
                 raise self._abort_error

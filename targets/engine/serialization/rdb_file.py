@@ -15,11 +15,10 @@ from targets.engine.state import State
 _MAGIC: Final = b"REDIS"
 _AUX, _RESIZE, _EXPIRES_MS, _EXPIRES_S, _SELECT, _END = 0xFA, 0xFB, 0xFC, 0xFD, 0xFE, 0xFF
 _FREQUENCY, _IDLE = 0xF9, 0xF8
-_CHUNK_BYTES: Final = 1 << 20
 
 
 def body_chunks(state: State) -> Iterator[bytes]:
-    """Yield functions, keys and the end marker in chunks of about a megabyte."""
+    """Yield functions, keys and the end marker in chunks of about `snapshot-chunk-bytes`."""
     chunk = bytearray(functions.encode_libraries(state.libraries))
     if state.values:
         chunk += bytes([_SELECT, 0, _RESIZE])
@@ -32,7 +31,7 @@ def body_chunks(state: State) -> Iterator[bytes]:
         chunk.append(kind)
         chunk += rdb.encode_string(key)
         chunk += data
-        if len(chunk) >= _CHUNK_BYTES:
+        if len(chunk) >= state.thresholds.snapshot_chunk_bytes:
             yield bytes(chunk)
             chunk.clear()
     chunk.append(_END)

@@ -88,8 +88,15 @@ async def serve_az(host: Host, settings: AzSettings) -> None:
 
         def accept() -> Connection:
             nonce, secret = new_nonce(host), settings.secret
-            return Connection(logs, lambda connection: None, name=host.name, accepts=True,
-                              nonce=nonce, secret=secret)  # fmt: skip
+            return Connection(
+                logs,
+                lambda connection: None,
+                name=host.name,
+                accepts=True,
+                nonce=nonce,
+                secret=secret,
+                thresholds=settings.thresholds,
+            )
 
         await host.serve(accept)
         logs.run()

@@ -16,9 +16,8 @@ import msgspec
 
 from harness.host import Host
 from targets.memorydb_py.log.messages import Challenge, Message, Proof
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
-# Longer messages are written separately from their length prefix, to avoid a copy.
-MAX_COPIED_MESSAGE_BYTES = 1 << 16
 FRAME_BYTES_MAX = 1 << 30
 MAX_UNAUTHENTICATED_BYTES = 1 << 10  # frame limit before authentication
 AUTH_TIMEOUT_S = 1.0
@@ -64,6 +63,7 @@ class Connection(asyncio.Protocol):
         accepts: bool,
         nonce: bytes,
         secret: bytes = b"",
+        thresholds: Thresholds = DEFAULTS,
     ) -> None:
         """Create one end of a connection.
 
@@ -74,6 +74,7 @@ class Connection(asyncio.Protocol):
             accepts: Whether this is the accepting end.
             nonce: This end's authentication nonce.
         """
+        self._thresholds = thresholds
         self.writable = True
         self.open = False
         self.heard = 0.0  # loop time when data last arrived
@@ -204,7 +205,7 @@ class Connection(asyncio.Protocol):
             self.idle = False
             body = _encoder.encode(message)
             head = len(body).to_bytes(4, "big")
-            if len(body) <= MAX_COPIED_MESSAGE_BYTES:
+            if len(body) <= self._thresholds.copied_message_bytes:
                 self._transport.write(head + body)
             else:
                 self._transport.writelines((head, body))

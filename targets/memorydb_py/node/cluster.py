@@ -23,8 +23,8 @@ from harness.topology import SLOTS
 from targets.memorydb_py.log.interface import NodeInfo
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.slots.ownership import NEVER_SEEN, Range, SlotMap, equal_value_runs
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
-NEW_OWNER_TIMEOUT_S = 2.0  # how long clients wait for the new owner of a slot
 NOT_SERVED = Error("CLUSTERDOWN Hash slot not served")
 
 
@@ -41,8 +41,8 @@ class _SlotSpan(NamedTuple):
     last_owner: str | None
     unowned_since: float | None
 
-    def is_orphaned(self, now: float) -> bool:
-        return self.unowned_since is not None and self.unowned_since < now - NEW_OWNER_TIMEOUT_S
+    def is_orphaned(self, now: float, after_s: float) -> bool:
+        return self.unowned_since is not None and self.unowned_since < now - after_s
 
 
 class ClusterView:
@@ -54,11 +54,12 @@ class ClusterView:
         unowned: Whether some slots have no known owner, as happens during a migration.
     """
 
-    def __init__(self, context: NodeContext, own: str) -> None:
+    def __init__(self, context: NodeContext, own: str, thresholds: Thresholds = DEFAULTS) -> None:
         """Create the view from the configuration. `own` is the name of this node."""
         self.addresses: dict[str, Address] = dict(context.nodes)
         self.shards: dict[str, NodeInfo] = {}
         self._own_name = own
+        self._orphaned_s = thresholds.orphaned_slot_ms / 1000
         self._shard_of = dict.fromkeys(context.nodes, context.shard)
         # The names of the nodes that are connected to the log; None if unknown.
         self._connected: Collection[str] | None = None
@@ -137,9 +138,9 @@ class ClusterView:
         self.unowned = any(span.unowned_since is not None for span in self._spans)
 
     def orphaned_slots(self) -> list[int]:
-        """Return the slots that have had no owner for longer than `NEW_OWNER_TIMEOUT_S`."""
+        """Return the slots that have had no owner for longer than `orphaned-slot-ms`."""
         now = asyncio.get_running_loop().time()
-        spans = [span for span in self._spans if span.is_orphaned(now)]
+        spans = [span for span in self._spans if span.is_orphaned(now, self._orphaned_s)]
         return [slot for span in spans for slot in range(span.first, span.last + 1)]
 
     def nodes_of(self, shard: str) -> list[str]:
@@ -158,7 +159,7 @@ class ClusterView:
         """
         now, spans = asyncio.get_running_loop().time(), self._spans
         owners = equal_value_runs(
-            None if span.is_orphaned(now) else span.last_owner for span in spans
+            None if span.is_orphaned(now, self._orphaned_s) else span.last_owner for span in spans
         )
         return [(spans[a].first, spans[b].last, shard) for a, b, shard in owners if shard]
 

@@ -121,7 +121,7 @@ class Node:
         directory = log if isinstance(log, Directory) else None
         self.statistics = Statistics()
         self.turns = SessionScheduler(host.spent_ns, settings.thresholds)
-        self.cluster = ClusterView(context, host.name)
+        self.cluster = ClusterView(context, host.name, settings.thresholds)
         self.shard = Shard(host, engine, log, tracker, settings, self, lane, context.objects,
                            context.slots)  # fmt: skip
         # ACL rules may name commands that `restricted-commands` hides, so one file suits all nodes.

@@ -15,6 +15,7 @@ import msgspec
 from harness.host import Address, Disk, Host
 from targets.memorydb_py.log.interface import FIRST_SHARD
 from targets.memorydb_py.snapshots.snapshot import position_from_name
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
 PARTIAL_SUFFIX = ".part"  # suffix of objects that are still being written
 ABANDONED_AFTER_S = 3600
@@ -180,7 +181,6 @@ class DiskObjectStore:
 # request, `[method, name, data]`, gets the reply `[ok, value]`. All messages are MessagePack with a
 # four-byte length prefix.
 
-CALL_TIMEOUT_S = 5.0
 MAX_MESSAGE_BYTES = 1 << 30
 _encoder, _decoder = msgspec.msgpack.Encoder(), msgspec.msgpack.Decoder(list[Any])
 
@@ -215,7 +215,7 @@ async def serve_objects(host: Host, store: ObjectStore, secret: bytes) -> None:
         with contextlib.suppress(OSError, TimeoutError):
             challenge = host.rng.getrandbits(128).to_bytes(16, "big")
             await _send_message(writer, [challenge])
-            async with asyncio.timeout(CALL_TIMEOUT_S):
+            async with asyncio.timeout(DEFAULTS.object_timeout_ms / 1000):
                 # The client is not authenticated yet, so accept only a small message.
                 proof = await _receive_message(reader, 200)
             while proof == [_challenge_response(secret, challenge)]:
@@ -248,7 +248,10 @@ async def _execute_request(store: ObjectStore, request: list[Any]) -> list[Any]:
 class RemoteObjectStore:
     """The client of an object store server. Each call opens a new connection."""
 
-    def __init__(self, address: Callable[[], Address], secret: bytes) -> None:
+    def __init__(
+        self, address: Callable[[], Address], secret: bytes, thresholds: Thresholds = DEFAULTS
+    ) -> None:
+        self._timeout_s = thresholds.object_timeout_ms / 1000
         self._address = address
         self._secret = secret
 
@@ -268,7 +271,7 @@ class RemoteObjectStore:
         """Send a request and return the value in the server's reply. Raises OSError."""
         writer: asyncio.StreamWriter | None = None
         try:
-            async with asyncio.timeout(CALL_TIMEOUT_S):
+            async with asyncio.timeout(self._timeout_s):
                 reader, writer = await asyncio.open_connection(*self._address())
                 challenge = (await _receive_message(reader))[0]
                 await _send_message(writer, [_challenge_response(self._secret, challenge)])

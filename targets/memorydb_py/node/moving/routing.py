@@ -70,7 +70,7 @@ class Routing:
         """Return MOVED for another shard's slot, otherwise None.
 
         A slot without a known owner gives None at first, and CLUSTERDOWN after
-        `NEW_OWNER_TIMEOUT_S`.
+        `orphaned-slot-ms`.
         """
         if not self.is_foreign(slot):
             return None
