@@ -81,7 +81,7 @@ def native_reads_not_held(
 
 @BUGS.replaces(NativeFastPath, "_poll")
 def native_lease_not_checked(right: OriginalMethod, hit: Hit, front: Any) -> bool:
-    """The native fast path of a primary serves GETs after its lease has expired."""
+    """The native fast path serves GETs on a node that holds no lease."""
     core, server = front.core, front._server
     node, ignores_lease = server._node, False
 
@@ -90,7 +90,7 @@ def native_lease_not_checked(right: OriginalMethod, hit: Hit, front: Any) -> boo
         if server.may_answer():
             return True
         is_free = not server._engine_queue.busy and node.allows_fast_paths
-        ignores_lease = is_free and node.admission.whole and node.shard.role == "primary"
+        ignores_lease = is_free and node.admission.whole
         return ignores_lease
 
     def counts() -> Sequence[int]:
