@@ -70,9 +70,11 @@ class RedisWorker(Worker):
         self._apply: Apply = workload.apply
         if isinstance(options.concern, WriteConcern):
             self._apply = with_write_concern(self._apply, options.concern, workload.reads)
-        self._framer = options.framing and Framer(
-            options.framing, needs_role=self._needs_role(), simulated=database.env.simulated
-        )
+        self._framer: Framer | None = None
+        if options.framing is not None:
+            self._framer = Framer(
+                options.framing, needs_role=self._needs_role(), simulated=database.env.simulated
+            )
 
     def _needs_role(self) -> bool:
         """Return whether a replica may legally serve stale data to an operation for the primary."""
