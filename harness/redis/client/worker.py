@@ -15,7 +15,7 @@ import redis.exceptions as rx
 
 from harness.client import Client, ConnectFailed, WrongReply
 from harness.db import ChangesMembers
-from harness.environments.protocol import CanStart
+from harness.environments.protocol import CanStart, Environment
 from harness.history.operations import Op
 from harness.redis.client.connection import RedisConnection, configured_for, state_created_by
 from harness.redis.client.discovery import ConnectingDiscovery, supports_discovery
@@ -72,16 +72,19 @@ class RedisWorker(Worker):
             self._apply = with_write_concern(self._apply, options.concern, workload.reads)
         self._framer: Framer | None = None
         if options.framing is not None:
+            env = getattr(database, "env", None)  # a target of an earlier release need not store it
             self._framer = Framer(
-                options.framing, needs_role=self._needs_role(), simulated=database.env.simulated
+                options.framing,
+                needs_role=self._needs_role(env),
+                simulated=env is not None and env.simulated,
             )
 
-    def _needs_role(self) -> bool:
+    def _needs_role(self, env: Environment | None) -> bool:
         """Return whether a replica may legally serve stale data to an operation for the primary."""
         database = self._database
         if self._replicas_must_be_current or "fenced" in database.features.promises:
             return False
-        is_alone = len(database.env.nodes) == 1 and isinstance(database.env, CanStart)
+        is_alone = env is not None and len(env.nodes) == 1 and isinstance(env, CanStart)
         return not is_alone or isinstance(database, ChangesMembers)
 
     async def connect(self) -> None:
