@@ -83,6 +83,8 @@ class LocalProcesses(RealTimeEnvironment, Preloading):
         await self.proxy.refuse(spec.name, refuse=False)
 
     async def _kill_tree(self, process: str) -> None:
+        if self.admits:  # an application may reconnect before the harness has seen the exit
+            await self.proxy.refuse(process, refuse=True)
         await self.proxy.guard(process, await self._process_manager.kill(process), guard=False)
 
     async def terminate(self, process: str) -> None:
@@ -239,6 +241,7 @@ class LocalEnvironment(LocalProcesses):
         if await accepts_connections(self._ports[process, CLIENT]):
             # The server is no descendant of the killed process: a service manager started it.
             self._survivors[process] = None
+            await self.proxy.refuse(process, refuse=False)
             return
         await self.proxy.handle_killed(process, drop_held=drop_held)
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from harness.history.faults import has_tag
+from harness.history.faults import DIED_AFTER_MS, has_tag
 from harness.history.sentences import describe_fault_action
 from harness.history.shadowed_faults import kind_of
 
@@ -64,6 +64,8 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
         """The end of the fault as reports show it; None if it lasted beyond the history."""
         if not self.happened or (has_tag(self.kind, "momentary") and not self.interrupted):
             return self.injected + self.lingers
+        if self.healed is not None and DIED_AFTER_MS in self.effect:
+            return min(self.healed, self.injected + int(self.effect[DIED_AFTER_MS]) * 10**6)
         return self.healed
 
     @property
@@ -82,6 +84,8 @@ class FaultSpan(msgspec.Struct, frozen=True, kw_only=True):
     def certain(self) -> tuple[int, int] | None:
         """The interval in which the fault was provably active, if there is one."""
         if self.healing is None or not (self.effective and self.confirmed):
+            return None
+        if DIED_AFTER_MS in self.effect:  # a death is noticed after an unknown delay
             return None
         lasts = has_tag(self.kind, "lasting") or has_tag(self.kind, "down")
         return (self.injected, self.healing) if lasts and self.injected <= self.healing else None

@@ -63,6 +63,8 @@ def may_stop_processes(fault: str) -> bool:
 REPLIED: Final = "replied"
 # Key in `FaultEnded.effect` that marks a fault whose wait for an election used up its duration.
 HEALED_IMMEDIATELY: Final = "healed_immediately"
+# Key in `FaultEnded.effect`: how long a fault had lasted when the death of its server ended it.
+DIED_AFTER_MS: Final = "died_after_ms"
 
 
 def refute_pauses(events: Events, get_pairs: Callable[[], Sequence[Pair]]) -> Events:

@@ -10,7 +10,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from harness.history.faults import HEALED_IMMEDIATELY, definition
+from harness.history.faults import DIED_AFTER_MS, HEALED_IMMEDIATELY, definition
 from harness.history.shadowed_faults import kind_of
 from harness.history.wording import format_details
 
@@ -229,6 +229,7 @@ _ALREADY_DESCRIBED: Final = (
 )
 _EFFECT_FORMATTERS: Final[Mapping[str, Callable[[Any], str]]] = {
     HEALED_IMMEDIATELY: lambda _: "it was healed immediately after waiting for an election",
+    DIED_AFTER_MS: lambda ms: f"it ended after {format_duration_ms(ms)}, because the server exited",
     "bytes_held": lambda count: (
         f"it blocked {f'{format_byte_size(count)} of' if count else 'no'} traffic"
     ),

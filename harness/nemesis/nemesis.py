@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Sequence
 from typing import Any
 
+from harness.environments.application_faults import ProxiesApplications
 from harness.errors import EnvironmentFailed, error_reason
 from harness.history import events
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.faults import HEALED_IMMEDIATELY, has_tag
 from harness.history.operations import Op
+from harness.nemesis.in_memory import InMemoryFault
 from harness.nemesis.partition import Partition
 from harness.nemesis.protocol import Effect, Fault, Injected, NoPrimary, Skipped
 from harness.nemesis.system import System
@@ -45,6 +48,8 @@ class Nemesis:
         self._system = system
         self.last_error = ""
         self._injected: dict[int, tuple[str, Injected]] = {}
+        # The last fault on each resource, even if healed: any restart may load it from a file.
+        self._in_memory: dict[str, InMemoryFault] = {}
         self._too_short_until: dict[int, float] = {}  # event loop times, by fault number
 
     def add(self, fault: Fault) -> None:
@@ -67,9 +72,28 @@ class Nemesis:
         except (EnvironmentFailed, OSError, TimeoutError) as e:
             self.last_error = error_reason(e)[:1000]
             return op.completed("info", error=self.last_error[:300])
+        await self.follow_restarts()
         return op.completed("info", value=events.encode_completion(what))
 
+    async def follow_restarts(self) -> None:
+        """Clear restarted servers of earlier faults, and let applications connect to them."""
+        await self._follow_in_memory_faults()
+        env = self._system.env
+        if isinstance(env, ProxiesApplications) and env.admits:
+            with contextlib.suppress(EnvironmentFailed):  # the run reports a lost proxy
+                await env.proxy.reopen()
+
+    async def _follow_in_memory_faults(self) -> None:
+        for fault in list(self._in_memory.values()):
+            with contextlib.suppress(EnvironmentFailed):  # the next call retries
+                await fault.follow_restart()
+
+    def faults_left_behind(self) -> list[str]:
+        """Return the faults that a restarted server is known to have loaded, and still has."""
+        return [name for name, fault in self._in_memory.items() if fault.is_left_behind]
+
     async def _start_fault(self, name: str, number: int, arguments: dict[str, Any]) -> FaultBegan:
+        await self._follow_in_memory_faults()  # a supervisor may have restarted a server
         try:
             injected, waited = await self._inject_after_election(name, arguments)
         except Skipped as e:
@@ -78,6 +102,8 @@ class Nemesis:
         if self._injected:
             _mark_overlap(self._system, len(self._injected) + 1)
         self._injected[number] = name, injected
+        if isinstance(injected, InMemoryFault):
+            self._in_memory[injected.resource] = injected
         # The wait can use up a fault's duration. A real partition that is healed immediately may
         # still hold a heartbeat, which tests nothing. A simulated seed must keep its history.
         needs_time = isinstance(self._faults[name], Partition) or has_tag(name, "paused")

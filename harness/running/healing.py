@@ -193,6 +193,7 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
     timeout_s = recovery_limit(run).seconds
     if isinstance(run.env, ManagesPods):  # a target would not wait for a process that is down
         await run.env.await_processes(timeout_s)
+    await run.nemesis.follow_restarts()
     settled, error = await await_recovery(run, began_at, timeout_s, run.tried)
     if error is not None and (left := _left_unhealed(run)):
         settled = msgspec.structs.replace(settled, unfinished=True)
@@ -202,7 +203,8 @@ async def _recover(run: RunContext) -> tuple[Settled, str | None]:
 
 def _left_unhealed(run: RunContext) -> str:
     """Describe what the harness did not undo, which excuses a failed recovery; "" if nothing."""
-    if faults := [ended.fault for ended in run.nemesis.faults_to_heal()]:
+    active = [ended.fault for ended in run.nemesis.faults_to_heal()]
+    if faults := [*active, *run.nemesis.faults_left_behind()]:
         return f"{', '.join(faults)} could not be healed"
     # A container outside the selection may have taken the address of one that was down.
     moved = [
@@ -226,6 +228,7 @@ async def await_recovery(
     error, unfinished = None, False
     try:
         await run.target.settle(timeout_s)
+        await run.nemesis.follow_restarts()  # a restart need not wait until the server listens
         deadline = since + int(timeout_s * 1e9)
         await run.probes.await_writes(deadline, Counter() if sent is None else sent)
     except EnvironmentFailed as e:

@@ -198,6 +198,7 @@ class FaultController:
         healed = await self._run_locked(self._heal(number))
         if healed and (self._always_settle or not self._active):
             await self._run.target.settle(SETTLE_S)
+            await self._run_locked(self._run.nemesis.follow_restarts())
         return healed
 
     async def ensure_healed(self, number: int) -> HealedFault:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -72,3 +73,19 @@ def test_the_memory_limit_is_reached_at_once(database: Database) -> None:
     limited = database.fault("config-set", victim="n1", setting="maxmemory")
     with limited, pytest.raises(redis.OutOfMemoryError):
         send(database, "n1", "SET", "large", "x" * 200_000)
+
+
+@pytest.mark.parametrize("death", ["kill", "shutdown"])
+def test_a_dead_server_refuses_connections_and_loses_its_faults(
+    database: Database, death: str
+) -> None:
+    setting = "min-replicas-to-write"
+    endpoint = database.variables["REDIS_HOST"], int(database.variables["REDIS_PORT"])
+    changed = database.fault("config-set", victim="n1", setting=setting)
+    with changed as fault, database.fault(death, victim="n1"):
+        for address in endpoint, database.address("n1"):
+            with pytest.raises(ConnectionRefusedError):
+                socket.create_connection(address).close()
+    assert "died_after_ms" in fault["effect"]
+    socket.create_connection(endpoint).close()
+    assert send(database, "n1", "SET", "after the restart", 1)

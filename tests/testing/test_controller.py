@@ -31,6 +31,8 @@ class SlowNemesis:
 
     def add(self, fault: Any) -> None: ...
 
+    async def follow_restarts(self) -> None: ...
+
     async def invoke(self, op: Op) -> Op:
         await asyncio.sleep(self._rng.random() / 500)
         found = fault_of(op)

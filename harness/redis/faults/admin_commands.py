@@ -29,6 +29,7 @@ from harness.environments.protocol import (
     peer_address,
 )
 from harness.errors import EnvironmentFailed
+from harness.history.faults import DIED_AFTER_MS
 from harness.history.sentences import FaultSentence
 from harness.host import Address
 from harness.inputs.search_path import python_command
@@ -39,10 +40,10 @@ from harness.nemesis.definition import (
     ANY_NODE,
     CompletedFault,
     Definition,
-    Injection,
     Parameter,
     integer,
 )
+from harness.nemesis.in_memory import InMemoryFault
 from harness.nemesis.process import PAUSE_TRAITS
 from harness.nemesis.protocol import (
     Arguments,
@@ -299,31 +300,47 @@ class ClientPause(Definition):
     tags = frozenset({"lasting", "holds-writes"})
     requires = (ADMIN_COMMANDS,)
     parameters = {"victim": ANY_NODE}
-    records = measures = ("node",)
+    records, measures = ("node",), ("node", DIED_AFTER_MS)
     effective_if = "a write was delayed"
     sentence = "{node} paused all client writes"
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
-    ) -> Injection:
+    ) -> InMemoryFault:
         node = victims.resolve(arguments["victim"], system)
-
-        async def heal() -> Effect:
-            channel = "harness" if system.env.simulated else options_of(system.target).probe_prefix
-            try:  # PUBLISH is paused like a write, but changes no data
-                await system.target.ask(
-                    node, "PUBLISH", channel, "probe", timeout_s=PAUSE_PROBE_TIMEOUT_S
-                )
-                held = False
-            except EnvironmentFailed as e:
-                held = not isinstance(e.__cause__, rx.NoPermissionError)
-            await system.target.ask(node, "CLIENT", "UNPAUSE")
-            return Effect(held, {"node": node})
-
-        paused = Injection({"node": node}, heal)
+        paused = _PausedWrites(system, f"{self.name} {node}", {"node": node})
         async with rolled_back_on_failure(paused):
-            await send_admin_command(system, node, "CLIENT", "PAUSE", MAX_PAUSE_MS, "WRITE")
+            await paused.apply()
         return paused
+
+
+class _PausedWrites(InMemoryFault):
+    _first_probe: asyncio.Task[bool] | None = None
+
+    async def apply(self) -> None:
+        await send_admin_command(self.system, self.node, "CLIENT", "PAUSE", MAX_PAUSE_MS, "WRITE")
+        self._first_probe = asyncio.create_task(self._holds_a_write())
+
+    async def _holds_a_write(self) -> bool:
+        target = self.system.target
+        channel = "harness" if self.system.env.simulated else options_of(target).probe_prefix
+        try:  # PUBLISH is paused like a write, but changes no data
+            await target.ask(
+                self.node, "PUBLISH", channel, "probe", timeout_s=PAUSE_PROBE_TIMEOUT_S
+            )
+        except EnvironmentFailed as e:
+            return not isinstance(e.__cause__, rx.NoPermissionError | ConnectFailed)
+        return False
+
+    async def initial_effect(self) -> Effect:
+        held = self._first_probe is not None and await asyncio.shield(self._first_probe)
+        return Effect(held, {"node": self.node})
+
+    async def undo(self) -> Effect:
+        held = await self._holds_a_write()
+        await self.initial_effect()  # no probe may outlast the fault
+        await self.system.target.ask(self.node, "CLIENT", "UNPAUSE")
+        return Effect(held, {"node": self.node})
 
 
 class DebugSleep(Definition):
@@ -419,42 +436,84 @@ class ConfigSet(Definition):
         "victim": ANY_NODE,
     }
     records = ("node", "setting", "to", "from")
-    measures = ("node", "was")
-    effective_if = "the changed value was still in effect when the fault was healed"
+    measures = ("node", "was", DIED_AFTER_MS)
+    effective_if = "the changed value was in effect until the fault was healed or the server exited"
     sentence, detail = "{setting} of {node} was set to {to}", "from {from}"
 
     async def inject(
         self, system: System[Environment, TakesCommands], arguments: Arguments
-    ) -> Injection:
+    ) -> InMemoryFault:
         node, setting = victims.resolve(arguments["victim"], system), arguments["setting"]
         found = await send_admin_command(system, node, "CONFIG", "GET", setting)
         if len(found) != 2:
             raise Skipped(f"the server has no configuration parameter {setting!r}")
-        env, before, key = system.env, str(found[1]), f"config-set {node} {setting}"
+        before, key = str(found[1]), f"config-set {node} {setting}"
         value = await _new_value(system, node, setting, before)
         if key in system.borrowed:
             raise Skipped(f"another active fault has already changed {setting} on {node}")
-        system.borrowed.add(key)
+        details = {"node": node, "setting": setting, "to": value, "from": before}
+        changed = _ChangedSetting(system, key, details)
+        try:
+            async with rolled_back_on_failure(changed):
+                await changed.apply()
+        except EnvironmentFailed:
+            if changed.has_died:  # nothing follows up on a failed injection
+                system.borrowed.discard(key)
+            raise
+        return changed
+
+
+class _ChangedSetting(InMemoryFault):
+    """A setting, which outlives its server after CONFIG REWRITE, as in a Sentinel failover."""
+
+    def __init__(self, system: System[Any, Any], resource: str, did: dict[str, Any]) -> None:
+        super().__init__(system, resource, did)
+        self._setting: str = did["setting"]
+        self._before: str = did["from"]
+        self._applied: str = self._before  # the fault's value, as the server formats it
         # A separate guard process restores the setting if the harness is killed. Servers that the
         # harness started stop with the run, so they need none.
-        guard = env.guard if isinstance(env, Guarded) and not isinstance(env, CanStart) else None
+        env = system.env
+        self._guard = (
+            env.guard if isinstance(env, Guarded) and not isinstance(env, CanStart) else None
+        )
 
-        async def heal() -> Effect:
-            _, current = await system.target.ask(node, "CONFIG", "GET", setting)
-            if str(current) != before:
-                await system.target.ask(node, "CONFIG", "SET", setting, before)
-            if guard is not None:
-                await guard.withdraw(key)
-            system.borrowed.discard(key)
-            return Effect(str(current) != before, {"node": node, "was": str(current)})
+    async def apply(self) -> None:
+        system, node, setting = self.system, self.node, self._setting
+        system.borrowed.add(self.resource)
+        if self._guard is not None:
+            command = await _restore_command(system, node, setting, self._before)
+            await self._guard.register(self.resource, command)
+        await send_admin_command(system, node, "CONFIG", "SET", setting, self.did["to"])
+        self._applied = await self._read()
 
-        details = {"node": node, "setting": setting, "to": value, "from": before}
-        configured = Injection(details, heal)
-        async with rolled_back_on_failure(configured):
-            if guard is not None:
-                await guard.register(key, await _restore_command(system, node, setting, before))
-            await send_admin_command(system, node, "CONFIG", "SET", setting, value)
-        return configured
+    async def _read(self) -> str:
+        _, value = await self.system.target.ask(self.node, "CONFIG", "GET", self._setting)
+        return str(value)
+
+    def _effect_of(self, value: str) -> Effect:
+        return Effect(value != self._before, {"node": self.node, "was": value})
+
+    async def initial_effect(self) -> Effect:
+        return self._effect_of(self._applied)
+
+    async def undo(self) -> Effect:
+        effect = self._effect_of(await self._read())
+        await self._release(restore=effect.effective)
+        return effect
+
+    async def undo_persisted(self) -> bool:
+        self.is_left_behind = found = await self._read() == self._applied != self._before
+        await self._release(restore=found)
+        self.is_left_behind = False
+        return found
+
+    async def _release(self, *, restore: bool) -> None:
+        if restore:
+            await self.system.target.ask(self.node, "CONFIG", "SET", self._setting, self._before)
+        if self._guard is not None and self.resource in self.system.borrowed:
+            await self._guard.withdraw(self.resource)
+        self.system.borrowed.discard(self.resource)
 
 
 async def _restore_command(
