@@ -15,6 +15,7 @@ from harness.history.events import (
     FinalBegan,
     Healed,
     InvariantBroken,
+    PrimariesAtStart,
     ProcessEnded,
     ReplicasCompared,
     RunEventPayload,
@@ -83,6 +84,9 @@ def _describe_process_event(what: RunEventPayload) -> str:
             return (
                 f"{what.node} evicted {format_count(what.keys, 'key')} because its memory was full"
             )
+        case PrimariesAtStart():
+            reads = ", then ".join(f"{read.node} in term {read.term}" for read in what.reads)
+            return f"reads were served as the primary of {what.shard} by {reads}"
         case SlotsSeen():
             return f"{format_count(len(what.owners), 'node')} reported the owners of the hash slots"
         case SlotsRepaired():

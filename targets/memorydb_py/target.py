@@ -57,6 +57,7 @@ from targets.memorydb_py.log.interface import LogCopies
 from targets.memorydb_py.node.commands.information import VERSION
 from targets.memorydb_py.operator import OperatorCommands
 from targets.memorydb_py.processes import SECRET_ENV_VAR, Parts
+from targets.memorydb_py.split_brain import require_one_primary
 from targets.memorydb_py.topology import ShardRoles, TopologyMonitor, query_log_leader
 
 AZS: Sequence[str] = ("az1", "az2", "az3")
@@ -103,6 +104,7 @@ class MemoryDB(OperatorCommands):
     hunting = HUNTING
     parts = Parts()
     module = SERVER_MODULE
+    _is_starting = False
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
         if options.binary:
@@ -198,7 +200,10 @@ class MemoryDB(OperatorCommands):
         await self.deployment.begin()
         if self.deployment.trims:
             self.auditor.start_collecting()
+        # Nodes that were already running may belong to different clusters.
+        self._is_starting = self.starter is not None
         await self.settle(START_TIMEOUT_S)
+        self._is_starting = False
 
     async def settle(self, timeout_s: float) -> None:
         """Wait until the database is healthy.
@@ -217,6 +222,8 @@ class MemoryDB(OperatorCommands):
         for node in self.env.nodes:
             await self.control.wait(node, self.control.is_responsive, "is not ready", timeout_s)
         while not await self._is_healthy():
+            for roles in self.shards.by_name.values() if self._is_starting else ():
+                await require_one_primary(roles.as_shard(), self.control, self.env.now)
             for process in self.env.processes:
                 if await self.env.state(process) == "dead":
                     raise EnvironmentFailed(f"{process} exited: {await self.env.log_tail(process)}")
