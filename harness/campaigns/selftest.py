@@ -122,6 +122,7 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
     bug = None if search.bug == NO_BUG else search.bug
     environment = "local" if hunt_config_of(search.target).needs_real_processes(bug) else SIMULATED
     generator = SpecGenerator(search.target, search.seed, {"bug": bug, "environment": environment})
+    suspected: set[str] = set()
     while result.cpu_s < search.budget_s and not result.claims:
         spec = generator.next()
         run = plan_run(folder / search.bug, spec.directory_name)
@@ -136,7 +137,9 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
         result.unknown += outcome.verdict == UNKNOWN
         result.error = outcome.error or result.error
         result.hits += outcome.bug_hits or 0
-        found = (bug is None or _is_caused_by_bug(outcome)) if outcome.violations else None
+        found = None
+        if outcome.violations:
+            found = bug is None or _is_caused_by_bug(outcome, suspected)
         if found is not None:
             result.claims = list(dict.fromkeys(claim for claim, _ in outcome.violations))
             result.command = spec.command()
@@ -151,11 +154,14 @@ def find_bug(search: BugSearch, folder: Path) -> SearchResult:
     return result
 
 
-def _is_caused_by_bug(outcome: Outcome) -> bool | None:
+def _is_caused_by_bug(outcome: Outcome, suspected: set[str]) -> bool | None:
     """Return whether a run triggered the bug, and its failure disappears with the bug disabled.
 
     On real processes, a failure that a busy machine caused would disappear too. So the run without
-    the bug must be conclusive, and a check must fail again with the bug. Otherwise returns None.
+    the bug must be conclusive, and a check must fail twice with the bug. Otherwise returns None.
+
+    Args:
+        suspected: The checks that have failed once in this search. The call adds to them.
     """
     if not outcome.bug_hits:
         return False
@@ -168,8 +174,11 @@ def _is_caused_by_bug(outcome: Outcome) -> bool | None:
     if control.violations:
         return False
     failed = {claim for claim, _ in outcome.violations}
+    if failed & suspected:
+        return True
+    suspected |= failed
     for again in _repetitions(outcome.spec):
-        if again.bug_hits and any(claim in failed for claim, _ in again.violations):
+        if again.bug_hits and any(claim in suspected for claim, _ in again.violations):
             return True
     return None
 
