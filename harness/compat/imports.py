@@ -26,11 +26,22 @@ def install() -> None:
 
 
 class _Finder:
-    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
-        if name not in MODULES and name not in _MODULES_WITH_OLD_NAMES:
-            return None
+    def __init__(self) -> None:
+        # Another import hook, such as that of a coverage tool, may in turn delegate to this one.
+        self._delegated: set[str] = set()
+
+    def _find_elsewhere(self, name: str, path: Any, target: Any) -> ModuleSpec | None:
         finders = (each for each in sys.meta_path if not isinstance(each, _Finder))
-        spec = next(filter(None, (each.find_spec(name, path, target) for each in finders)), None)
+        self._delegated.add(name)
+        try:
+            return next(filter(None, (f.find_spec(name, path, target) for f in finders)), None)
+        finally:
+            self._delegated.discard(name)
+
+    def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
+        if name in self._delegated or (name not in MODULES and name not in _MODULES_WITH_OLD_NAMES):
+            return None
+        spec = self._find_elsewhere(name, path, target)
         if name not in MODULES:
             if spec is not None:
                 spec.loader = _ExtendingLoader(spec.loader)  # type: ignore[assignment]
