@@ -1,38 +1,34 @@
 """List the branches of the reference's node, log and snapshots that a default hunt never executes.
 
-    python benchmarks/reach.py [--runs 150] [--seed 0] [--data FILE]
+    python benchmarks/reach.py [--runs 150] [--seed 0]
 
-It executes the first runs of `harness hunt --target memorydb --seed N` in this process, under
-coverage.py (in the extra `test`). The limit is a number of runs, because tracing slows them down.
-A bug on a listed branch cannot be found by those runs. A bug elsewhere may still be missed, since
-executing a branch does not mean that a check observes its effect.
+It executes the first runs of `harness hunt --target memorydb --seed N` in this process. A bug on a
+listed branch cannot be found by those runs. A bug elsewhere may still be missed, since executing a
+branch does not mean that a check observes its effect.
 
 A function that was never called is listed once. In other functions, `12 -> 15` means that line 12
 was executed, but never followed by line 15. An exception handler that never ran is listed too.
 
-`--data FILE` keeps the measurement, for `coverage html --data-file FILE`.
+It needs SlipCover, from the extra `test`. Tracing with coverage.py makes runs several times slower.
 """
 
 from __future__ import annotations
 
 import argparse
+import ast
 import importlib.util
-import json
 import sys
-import tempfile
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
-import coverage
-
 PARTS = ("node", "log", "snapshots", "slots")
-FileReport = Mapping[str, Any]  # an entry of `files` in coverage.py's JSON report
+FileReport = Mapping[str, Any]  # an entry of `files` in SlipCover's report
 
 
 def reference_folder() -> Path:
-    """Find the reference without importing it, so that its imports can be traced."""
+    """Find the reference without importing it, so that its modules can still be instrumented."""
     package = importlib.util.find_spec("targets")
     if package is None or package.origin is None:
         raise SystemExit("harness is not installed; run `pip install -e '.[test]'`")
@@ -58,17 +54,23 @@ def hunt(runs: int, seed: int) -> Counter[str]:
 
 def gaps(path: Path, report: FileReport) -> Iterator[str]:
     """Describe where execution never went, omitting the code that lies behind another gap."""
-    source = dict(enumerate(map(str.strip, path.read_text().splitlines()), 1))
-    for name, function in report["functions"].items():
-        if function["missing_lines"] and not function["executed_lines"]:
-            yield f"{name}: never called"
+    text = path.read_text()
+    source = dict(enumerate(map(str.strip, text.splitlines()), 1))
+    executed, missing = set(report["executed_lines"]), set(report["missing_lines"])
+    for node in ast.walk(ast.parse(text)):
+        if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             continue
-        for line, following in function["missing_branches"]:
-            if line in function["executed_lines"]:
-                yield f"{name}: {line} -> {following if following > 0 else 'exit'}  {source[line]}"
-        for line in function["missing_lines"]:
-            if source[line].startswith("except"):
-                yield f"{name}: {line}  {source[line]}"
+        body = range(node.body[0].lineno, (node.end_lineno or 0) + 1)
+        if executed.isdisjoint(body):
+            if any(source[line] != "..." for line in missing.intersection(body)):
+                yield f"{node.name}: never called"
+            continue
+        for line, following in report["missing_branches"]:
+            if line in body and line in executed:
+                yield f"{node.name}: {line} -> {following or 'exit'}  {source[line]}"
+        for handler in ast.walk(node):
+            if isinstance(handler, ast.ExceptHandler) and handler.body[0].lineno in missing:
+                yield f"{node.name}: {handler.lineno}  {source[handler.lineno]}"
 
 
 def print_report(files: Mapping[Path, FileReport], reference: Path) -> None:
@@ -77,9 +79,9 @@ def print_report(files: Mapping[Path, FileReport], reference: Path) -> None:
             print(path.relative_to(reference), *found, sep="\n  ")
     print(f"\n{'':10}{'branches':>10}{'executed':>10}")
     for part in PARTS:
-        counts = [each["summary"] for p, each in files.items() if reference / part in p.parents]
-        total = sum(each["num_branches"] for each in counts)
-        executed = sum(each["covered_branches"] for each in counts)
+        reports = [report for path, report in files.items() if reference / part in path.parents]
+        executed = sum(len(report["executed_branches"]) for report in reports)
+        total = executed + sum(len(report["missing_branches"]) for report in reports)
         print(f"{part:10}{total:10,}{executed:10,}{executed / total:6.0%}")
 
 
@@ -87,22 +89,15 @@ def main() -> None:
     parser = argparse.ArgumentParser()
     parser.add_argument("--runs", type=int, default=150)
     parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--data", help="the file in which to keep the measurement")
     args = parser.parse_args()
+    from slipcover import FileMatcher, ImportManager, Slipcover
+
     reference = reference_folder()
-    tracer = coverage.Coverage(
-        data_file=args.data,
-        config_file=False,
-        branch=True,
-        source=[str(reference / part) for part in PARTS],
-        concurrency=["greenlet"],  # scripts pause in greenlets
-    )
-    with tracer.collect():
+    folders = [str(reference / part) for part in PARTS]
+    coverage = Slipcover(branch=True, source=folders)
+    with ImportManager(coverage, FileMatcher(sources=folders)):
         verdicts = hunt(args.runs, args.seed)
-    tracer.save()
-    with tempfile.NamedTemporaryFile() as file:
-        tracer.json_report(outfile=file.name)
-        files = json.load(file)["files"]
+    files = coverage.get_coverage()["files"]
     print_report({Path(name).resolve(): report for name, report in files.items()}, reference)
     print(", ".join(f"{count} {verdict}" for verdict, count in verdicts.most_common()))
 
