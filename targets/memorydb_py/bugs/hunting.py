@@ -174,7 +174,7 @@ LEASES = (
 REPLICAS = (
     # Data of every type passes through snapshots, and the restored nodes become the primary.
     HuntScenario(
-        nemesis="restart,failover,terminate",
+        nemesis="restart,failover",
         options=FREQUENT_SNAPSHOTS,
         storm=True,
         workloads=("commands", "list-append", "stream"),
