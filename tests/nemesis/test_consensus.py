@@ -195,6 +195,12 @@ def test_overlapping_faults_leave_a_whole_cluster(seed: int, storm: bool, tmp_pa
         assert results.claims[check].valid is True, results.claims[check].why
 
 
+def test_long_random_waits_do_not_crowd_out_a_named_fault(tmp_path: Path) -> None:
+    for seed in seeds(10):
+        spec = make_spec(nemesis="kill,partition", seed=seed, time_limit_s=20, interval_s=8.0)
+        assert not assemble(spec, tmp_path).plan.no_room
+
+
 def test_plans_include_every_fault_and_heal_membership_last(tmp_path: Path) -> None:
     victims = set()
     for seed in range(30):

@@ -47,6 +47,7 @@ from harness.running.building.timing import (
 from harness.spec import ALL, Spec
 
 MAX_ATTEMPTS = 100  # limits the attempts to generate a plan with a fault that can affect the target
+MAX_FIT_ATTEMPTS = 20  # limits the attempts to fit every named fault into the time limit
 ONE_CYCLE_S = 8.0  # a shorter run has time for only one cycle of injecting and healing faults
 MIN_FAULT_S, MAX_END_S = 0.001, 1e6  # the shortest duration and the latest end of a fault
 MAX_KINDS_PER_CYCLE = 3  # with `--nemesis all`
@@ -98,7 +99,7 @@ def generate_plan(
     names = {f.name for f in harmful}
     share_victims = sum(f.traits.destroys_files for f in faults) > 1  # so they must take turns
     in_rounds = (system.is_consensus_group or share_victims) and spec.nemesis != ALL
-    generate = _generate_rounds if in_rounds else _generate_cycles
+    generate = _generate_complete_rounds if in_rounds else _generate_cycles
     for _ in range(MAX_ATTEMPTS):
         plan = (generate_storm_plan if spec.storm else generate)(spec, system, faults, rng)
         if names.intersection(plan.kinds):
@@ -173,6 +174,15 @@ def _generate_cycles(
         if one_cycle:
             break
     return _to_plan(planned, kinds)
+
+
+def _generate_complete_rounds(
+    spec: Spec, system: System[Any, Any], faults: Sequence[Fault], rng: random.Random
+) -> Plan:
+    """Generate rounds whose random waits leave time for every named fault, if that is possible."""
+    plans = (_generate_rounds(spec, system, faults, rng) for _ in range(MAX_FIT_ATTEMPTS))
+    first = next(plans)
+    return next((plan for plan in plans if not plan.no_room), first) if first.no_room else first
 
 
 def _generate_rounds(
