@@ -53,6 +53,8 @@ class RegisterOps(msgspec.Struct, frozen=True):
         node: The node that last replied to a writer.
         is_due: Whether the next write goes to a quiet key.
         fresh: The quiet key that was written last.
+        read_variants: See `Register.read_variants`.
+        busy_reads: The number of reads of the busy key so far, if there are variants.
     """
 
     key: int
@@ -64,6 +66,8 @@ class RegisterOps(msgspec.Struct, frozen=True):
     node: str | None = None
     is_due: bool = False
     fresh: int | None = None
+    read_variants: tuple[str, ...] = ()
+    busy_reads: int = 0
 
     def next(self, ctx: Context, /) -> Step:
         randrange, reader = ctx.rng.randrange, is_read_only(ctx.worker)
@@ -80,7 +84,14 @@ class RegisterOps(msgspec.Struct, frozen=True):
         if reader and self.fresh is not None and key_roll < FRESH_PERCENT:
             key = self.fresh
         if reader or (read_roll < self.reads_percent and not self.is_due):
-            return invocation(ctx, "read", [key, None]), self
+            if quiet or not self.read_variants:
+                return invocation(ctx, "read", [key, None]), self
+            # Few reads begin between a partition and the moment when all writers are blocked, so
+            # the variants take turns. Every second read is plain.
+            turn, is_plain = divmod(self.busy_reads, 2)
+            how = None if is_plain else self.read_variants[turn % len(self.read_variants)]
+            op = invocation(ctx, "read", [key, None], how=how)
+            return op, replace(self, busy_reads=self.busy_reads + 1)
         value = self.count + 1
         after = replace(self, count=value, is_due=False)
         if kind_roll < 2 or quiet:
@@ -120,6 +131,8 @@ class Register(Workload):
     # The operation name for a third of the compare-and-sets. A protocol-specific subclass may
     # override it to test a second implementation.
     other_cas = "cas"
+    # Other ways to send a read (`Op.how`), which a protocol-specific subclass may implement.
+    read_variants: tuple[str, ...] = ()
 
     def generator(self) -> Generator:
         options = self.options
@@ -127,7 +140,9 @@ class Register(Workload):
         return in_worker_groups(
             options.concurrency,
             WORKERS_PER_KEY,
-            lambda key: RegisterOps(key, reads, self.other_cas, options.leaderless),
+            lambda key: RegisterOps(
+                key, reads, self.other_cas, options.leaderless, read_variants=self.read_variants
+            ),
             OPERATIONS_PER_KEY,
         )
 
