@@ -6,7 +6,6 @@ import itertools
 import re
 from collections.abc import Callable
 
-from harness.checkers.replication.split_brain import concurrent_primaries
 from harness.db import ViolationAtStart
 from harness.errors import EnvironmentFailed
 from harness.history.events import PrimariesAtStart, PrimaryRead
@@ -32,7 +31,7 @@ async def require_one_primary(shard: Shard, control: ControlPath, now: Callable[
         if (term := _term(before)) is None or term != _term(after):
             return
         reads.append(PrimaryRead(node=node, term=term, sent=sent, replied=now()))
-    if concurrent_primaries(reads):
+    if reads[0].term == reads[-1].term:
         raise ViolationAtStart(
             f"{shard.rival} and {shard.primary} both served as the primary of {shard.name} during "
             "start-up (split brain)",
