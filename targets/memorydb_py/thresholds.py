@@ -216,5 +216,6 @@ DEFINITIONS: Mapping[str, Threshold] = {
 SMALL_VALUES: Mapping[str, Sequence[str]] = {
     **{name: tuple(map(str, each.small)) for name, each in DEFINITIONS.items() if each.small},
     # Redis has these thresholds too, so they are ordinary `Settings`.
+    "busy-reply-threshold": ("0", "5"),
     "tracking-table-max-keys": ("1",),
 }
