@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import errno
 import random
 from pathlib import Path
 
@@ -12,11 +14,14 @@ from harness.environments.protocol import ProcessSpec
 from harness.spec import Spec
 from targets.memorydb_py.arguments import parse_arguments
 from targets.memorydb_py.configuration import OPTION_DESCRIPTIONS
+from targets.memorydb_py.log.store import Store
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.target import MemoryDB
 from targets.memorydb_py.thresholds import DEFAULTS, DEFINITIONS, SMALL_VALUES, Thresholds
 from tests.support.exploration import random_for, seeds
+from tests.support.memorydb.log_operations import become_log_writer
+from tests.targets.memorydb_py.logs import Logs, entries
 from tests.targets.memorydb_py.shards import SHORT, Shards
 
 LEASES = ({"lease-ms": "200", "backoff-ms": "350"}, {"lease-ms": "500", "backoff-ms": "800"})
@@ -145,3 +150,33 @@ def test_config_set_retains_the_thresholds() -> None:
         assert shards.nodes[primary].settings.thresholds.batch_bytes == 1
 
     Shards(0, options=SHORT | {"batch-bytes": "1"}).run(scenario)
+
+
+@pytest.mark.system
+def test_a_backlog_is_not_resent_in_a_loop_to_a_full_disk(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Regression test: each reply prompted another message, although nothing had been stored."""
+
+    async def scenario(logs: Logs) -> None:
+        last = await become_log_writer(logs.clients["u1"])
+        full = next(az for az in logs.azs if az != logs.leader())
+        refusals: list[Store] = []
+        append = Store.append
+
+        def append_unless_full(store: Store, records: list) -> None:
+            if records and store._host.name == full:
+                refusals.append(store)
+                raise OSError(errno.ENOSPC, "No space left on device")
+            append(store, records)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(Store, "append", append_unless_full)
+            for _ in range(5):
+                batch = entries(last, 1)
+                await logs.clients["u1"].append(last, batch)
+                last = batch.id
+            await asyncio.sleep(0.5)
+        assert 0 < len(refusals) < 50  # about one per entry, commit and heartbeat
+        await asyncio.sleep(0.2)
+        assert refusals[0].index.last_id == last
+
+    Logs(0, thresholds=Thresholds(append_bytes=1)).run(scenario)

@@ -131,14 +131,18 @@ class Leader:
             return
         if not self._terms.is_leader or answer.term != term:
             return
+        progress = self._replication.progress[name]
+        previous_match = progress.match
         if not self._replication.on_append_reply(name, answer):
             return
         self._advance_commit_index()
-        progress = self._replication.progress[name]
         is_voter = self._is_voter(name, progress)
         if is_voter and progress.match > self._highest_match:
             self._highest_match, self._replication.quickest = progress.match, name
-        self._replication.send_backlog(name)
+        # A follower with a full disk replies without storing anything. It waits for the next
+        # heartbeat, because sending more at once would repeat that exchange in a tight loop.
+        if progress.match != previous_match:
+            self._replication.send_backlog(name)
         if not is_voter:
             self._readmit_if_caught_up(name, progress)
         self._changed()

@@ -193,4 +193,10 @@ MUTANTS = {
         "True",
         f"{ACCESS}::test_az_cannot_impersonate_another_az",
     ),
+    "backlog-resent-in-a-loop": Mutant(
+        "Leader.on_append_reply",
+        "progress.match != previous_match",
+        "True",
+        "test_thresholds.py::test_a_backlog_is_not_resent_in_a_loop_to_a_full_disk",
+    ),
 }
