@@ -18,7 +18,7 @@ LONG_CYCLES = {"interval_s": 1.0, "rest_s": 0.3, "time_limit_s": 3.4}
 # Each fault starts before the log has recovered from the previous fault.
 BACK_TO_BACK_FAULTS = {"interval_s": 0.25, "rest_s": 0.0, "time_limit_s": 3.0}
 SHORT_CYCLES = {"interval_s": 0.35, "rest_s": 0.2, "time_limit_s": 5.0, "rate": 40.0}
-MANY_PAUSES = {"interval_s": 0.6, "rest_s": 0.15, "time_limit_s": 5.0}
+MANY_PAUSES = {"interval_s": 0.1, "rest_s": 0.1, "time_limit_s": 6.0}
 CONTINUOUS_FAULTS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
 # Faults that last longer than the permitted unavailability. Under a fault that the nodes do not
 # notice, the replicas must keep up too.
@@ -124,7 +124,8 @@ LEASES = (
     ),
     # A primary resumes with work that it accepted under a lease which has ended since.
     HuntScenario(
-        nemesis="pause:victim=primary",
+        nemesis="pause-lease",
+        options=TIGHT_BACKOFF | {"lease-ms": "200", "backoff-ms": "220"},
         workloads=(*REGISTER, "list-append", *DIALOGUES),
         paced=MANY_PAUSES,
     ),
