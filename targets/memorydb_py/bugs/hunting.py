@@ -193,6 +193,14 @@ REPLICAS = (
         options=FREQUENT_SNAPSHOTS,
         workloads=("wait", "messages", "sessions"),
     ),
+    # Nodes meet entries and snapshots of a newer version, and messages that arrive in parts.
+    HuntScenario(
+        nemesis="throttle,upgrade,failover",
+        options=FREQUENT_SNAPSHOTS,
+        storm=True,
+        workloads=("list-append",),
+        paced=STORM_PACE,
+    ),
     HuntScenario(
         nemesis="damage-snapshot,restart",
         options=FREQUENT_SNAPSHOTS,
@@ -233,6 +241,17 @@ LOG = (
         workloads=("set", "replica-reads"),
     ),
     *LOG_RECOVERY,
+    # A write or a sync fails, and the process then recovers from what its disk retained.
+    HuntScenario(
+        nemesis="full-disk,failing-sync,restart",
+        nodes=1,
+        storm=True,
+        workloads=COUNTER * 2,
+        paced={**STORM_PACE, "time_limit_s": 12.0},
+    ),
+    HuntScenario(
+        nemesis="partition:kind=log-minority", workloads=("replica-reads",), paced=LONG_CYCLES
+    ),
     HuntScenario(
         nemesis="damage-behind", workloads=COUNTER, paced={**FEW_CLIENTS, "time_limit_s": 4.5}
     ),
@@ -249,9 +268,9 @@ LOG = (
         workloads=("replica-reads",) * 2,
         paced={"interval_s": 0.3, "rest_s": 0.5, "time_limit_s": 4.0},
     ),
+    HuntScenario(nemesis="damage", nodes=1, workloads=COUNTER, paced=SHORT_CYCLES),
     # Without `workloads`, a hunt does not start with a scenario and only picks it at random later.
     HuntScenario(nemesis="partition-azs,power-all"),
-    HuntScenario(nemesis="damage"),
 )
 
 MIGRATIONS = (
@@ -279,6 +298,14 @@ MIGRATIONS = (
         options=TWO_SHARDS,
         workloads=COUNTER * 2,
         paced={**FEW_CLIENTS, "interval_s": 0.5, "rest_s": 0.15, "time_limit_s": 7.0},
+    ),
+    # A primary is interrupted while the ownership of slots changes.
+    HuntScenario(
+        nemesis='move-slots,chase:isolate_at=["over slots"]:restart_at=["committed a move"]',
+        nodes=4,
+        options=TWO_SHARDS | FREQUENT_SNAPSHOTS,
+        workloads=(*COUNTER, *REGISTER),
+        paced={**FEW_CLIENTS, "interval_s": 3.0, "rest_s": 0.1, "time_limit_s": 8.0},
     ),
     HuntScenario(
         nemesis="slow-disk,move-slots", nodes=4, options=TWO_SHARDS, workloads=("list-append",)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+from collections import Counter
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +13,7 @@ from harness import Client, Database
 from harness.campaigns.hunt.generator import RANDOM_RUN_PERIOD, SpecGenerator
 from harness.environments.protocol import ProcessSpec
 from harness.errors import UsageError
-from harness.hunting import hunt_config_of
+from harness.hunting import hunt_config_of, interleaved
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.nemesis import catalogue
 from harness.registry import names
@@ -21,7 +22,7 @@ from harness.spec import APPLICATION, Spec
 
 SAMPLE_SIZE = 400
 # Enough run specs to include the predefined fault scenarios that a hunt tries before random ones.
-INITIAL_SPEC_COUNT = 160
+INITIAL_SPEC_COUNT = 180
 WORKLOADS = {name for name in names("harness.workloads") if name != APPLICATION}
 
 
@@ -70,19 +71,41 @@ def test_generated_specs_are_valid_and_cover_all_workloads_and_faults(
 
 
 @pytest.mark.slow
-def test_every_workload_is_first_run_under_cut_and_kill() -> None:
+def test_opening_runs_cover_every_scenario_and_workload() -> None:
     pairs = [
         (spec.workload, spec.nemesis) for spec in sample_specs("memorydb")[:INITIAL_SPEC_COUNT]
     ]
     del pairs[RANDOM_RUN_PERIOD - 1 :: RANDOM_RUN_PERIOD]
     supported = WORKLOADS - hunt_config_of("memorydb").lacks
-    assert set(pairs[: len(supported)]) == {(w, "cut-and-kill") for w in supported}
+    assert set(pairs) >= {(w, "cut-and-kill") for w in supported}
     suited = {
         (w, parse_nemesis(trial.nemesis)[0])
         for trial in hunt_config_of("memorydb").trials
         for w in trial.workloads
     }
     assert suited <= set(pairs)
+
+
+@pytest.mark.slow
+def test_first_runs_vary_workloads_faults_and_thresholds_together() -> None:
+    specs, thresholds = sample_specs("memorydb")[:24], hunt_config_of("memorydb").thresholds
+    assert max(Counter(spec.nemesis for spec in specs).values()) <= 4
+    assert len({spec.workload for spec in specs}) >= 8
+    small = [thresholds.keys() & spec.options.keys() for spec in specs]
+    assert small[0]
+    assert set.union(*small) == set(thresholds)
+    assert not set.intersection(*small)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("given", [{"environment": "local"}, {"max_unavailable_s": 2.0}], ids=str)
+def test_thresholds_keep_their_defaults_where_timing_matters(given: dict[str, Any]) -> None:
+    for spec in generate_specs("memorydb", 6, **given):
+        assert hunt_config_of("memorydb").thresholds.keys().isdisjoint(spec.options)
+
+
+def test_interleaving_keeps_each_order_and_spreads_the_shorter_sequence() -> None:
+    assert "".join(interleaved("AB", "", "abcdef")) == "AabcBdef"
 
 
 @pytest.mark.slow
@@ -184,10 +207,11 @@ def test_only_declared_scenarios_exceed_the_fault_tolerance() -> None:
 
 @pytest.mark.slow
 def test_explicit_options_are_not_randomized() -> None:
-    given = {"workload": "queue", "time_limit_s": 5.0, "options": {"snapshots": "33"}}
+    options = {"snapshots": "33", "segment-bytes": "9999"}
+    given = {"workload": "queue", "time_limit_s": 5.0, "options": options}
     for spec in generate_specs("memorydb", 40, **given):
         assert (spec.workload, spec.time_limit_s) == ("queue", 5)
-        assert spec.options["snapshots"] == "33"
+        assert options.items() <= spec.options.items()
     for spec in generate_specs("memorydb", 40, nemesis="kill"):
         assert spec.nemesis == "kill"
 

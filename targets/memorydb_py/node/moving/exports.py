@@ -178,6 +178,7 @@ class Exports:
         commit = entries.Commit(move)
         n = self._tasks.append(commit)
         await self._tasks.wait_until_committed(n)
+        sometimes("a primary committed a move of slots")
         self._moves.apply(n, commit)
         node.news.announce_change()
         # Keep the clients waiting until the new owner is known, so that MOVED can name it.
