@@ -58,7 +58,7 @@ from targets.memorydb_py.node.commands.information import VERSION
 from targets.memorydb_py.operator import OperatorCommands
 from targets.memorydb_py.processes import SECRET_ENV_VAR, Parts
 from targets.memorydb_py.split_brain import require_one_primary
-from targets.memorydb_py.topology import ShardRoles, TopologyMonitor, query_log_leader
+from targets.memorydb_py.topology import POLL_TIMEOUT_S, ShardRoles, TopologyMonitor
 
 AZS: Sequence[str] = ("az1", "az2", "az3")
 START_TIMEOUT_S = 20.0
@@ -303,9 +303,9 @@ class MemoryDB(OperatorCommands):
 
     async def log_leader(self, shard: str) -> str | None:
         """Return the AZ that leads a shard's log. For a subclass's own log, the first stands in."""
-        if not isinstance(self.copies(shard), AzLogReplicas):
+        if not isinstance(copies := self.copies(shard), AzLogReplicas):
             return self.azs[0]
-        return await query_log_leader(self.env, self.azs, self.parts.secret, shard)
+        return await copies.leader(POLL_TIMEOUT_S)
 
     async def readmitted(self, process: str) -> bool:
         # An AZ that lost its disk needs both other AZs to become a voter again, so they must have

@@ -1,4 +1,4 @@
-"""The harness's view of the topology: the shards, their leaders, and slot ownership.
+"""The harness's view of the topology: the shards, their primaries, and slot ownership.
 
 The log decides which node is the primary; this module polls the nodes to find out. A deposed
 primary may still claim the role for a while. The node that most recently began to report itself as
@@ -8,7 +8,6 @@ primary is taken as the primary, because the other node's lease has expired by t
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
@@ -18,30 +17,10 @@ from harness.errors import EnvironmentFailed
 from harness.redis.client.replies import role as role_name
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, PolledValue
-from targets.memorydb_py.log.inspect import _connect_to_az, _query_status
 from targets.memorydb_py.slots.ownership import SlotMap
 
 POLL_INTERVAL_NS = 50_000_000
 POLL_TIMEOUT_S = 0.3
-
-
-async def query_log_leader(
-    env: Environment, azs: Sequence[str], secret: bytes, shard: str
-) -> str | None:
-    """Return the AZ that leads a shard's log in the latest term, or None if no AZ claims to."""
-    leaders_by_term: dict[int, str] = {}
-
-    async def query(az: str) -> None:
-        with contextlib.suppress(OSError, EOFError, EnvironmentFailed):  # the AZ is down or paused
-            async with (
-                asyncio.timeout(POLL_TIMEOUT_S),
-                _connect_to_az(az, env.control_address(az), secret) as connection,
-            ):
-                if (status := await _query_status(connection, shard)).leads:
-                    leaders_by_term[status.term] = az
-
-    await asyncio.gather(*map(query, azs))
-    return leaders_by_term[max(leaders_by_term)] if leaders_by_term else None
 
 
 class ShardRoles:

@@ -17,6 +17,7 @@ from harness.history.operations import Op, Pair
 from harness.history.routine_failures import WATCH_ABORT
 from harness.history.table import depends_only_on_key
 from harness.redis.bindings import cold_keys, log_claims
+from harness.redis.bindings.read_variants import VARIANT_COMMANDS, describe_read, send_read
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
 from harness.redis.requirements import WATCHING, UsesCommands
 from harness.workloads.base import WorkloadOptions
@@ -48,6 +49,10 @@ class RedisRegister(Register, UsesCommands):
         super().__init__(options)
         self._values = options.values
         self._cold_keys = cold_keys.ColdKeys(options)
+        if "log" in options.promises:  # other servers reply to every kind of read immediately
+            self.read_variants = tuple(
+                how for how, commands in VARIANT_COMMANDS.items() if self.has(commands)
+            )
 
     def generator(self) -> Generator:
         return self._cold_keys.mix_into(self.supported(super().generator()))
@@ -108,7 +113,7 @@ class RedisRegister(Register, UsesCommands):
             ]
         if f in ("read", "write"):
             return [
-                Exchange(f"GET {key}", value)
+                Exchange(describe_read(pair.invoke.how, key), value)
                 if f == "read"
                 else Exchange(f"SET {key} {value}", "OK")
             ]
@@ -130,7 +135,7 @@ class RedisRegister(Register, UsesCommands):
             replies.ok("SET", await connection.call("SET", name, values.stored(value)))
             return op.completed("ok")
         if op.f == "read":
-            reply, role = await with_role(connection, "GET", name)
+            reply, role = await send_read(connection, op.how, name)
             return op.completed("ok", value=[key, values.number("GET", reply)], role=role)
         if op.f == "cas":
             reply, role = await with_role(

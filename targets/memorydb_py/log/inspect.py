@@ -163,6 +163,22 @@ class AzLogReplicas:
         with _translate_connection_errors(name):
             return await is_member(name, self._address(name), self._secret, self._log)
 
+    async def leader(self, timeout_s: float) -> str | None:
+        """Return the AZ that leads the log in the latest term, or None if no AZ claims to."""
+        leaders_by_term: dict[int, str] = {}
+
+        async def query(name: str) -> None:
+            with contextlib.suppress(Unreachable), _translate_connection_errors(name):
+                async with (
+                    asyncio.timeout(timeout_s),
+                    _connect_to_az(name, self._address(name), self._secret) as connection,
+                ):
+                    if (status := await _query_status(connection, self._log)).leads:
+                        leaders_by_term[status.term] = name
+
+        await asyncio.gather(*map(query, self.names))
+        return leaders_by_term[max(leaders_by_term)] if leaders_by_term else None
+
     async def read(
         self,
         name: str,
