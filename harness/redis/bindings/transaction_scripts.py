@@ -11,6 +11,7 @@ from typing import Any, Final
 import redis.exceptions as rx
 
 from harness.redis.client import RedisConnection, WrongReply, replies
+from harness.redis.client.connection import error_of_exec
 
 STOPPED: Final = "STOPPED after its writes"
 WRONG_TYPE: Final = "WRONGTYPE"
@@ -78,11 +79,14 @@ class ScriptRunner:
         commands: Sequence[Sequence[Any]],
         how: str | None,
         loaded: list[str] | None = None,
+        *,
+        in_multi: bool = False,
     ) -> tuple[Sequence[Any] | None, str | None]:
         """Execute commands on the keys `names`; return their replies and the variant that was used.
 
         The replies are None if the script failed at its end as intended. Other errors are raised.
         If the function library was missing, it is loaded, and its name is appended to `loaded`.
+        With `in_multi`, EVAL is the only command of a transaction.
         """
         fails = how == FAILING_FUNCTION or how in FAILING_ENDINGS
         if how in (FUNCTION, FAILING_FUNCTION):
@@ -96,7 +100,8 @@ class ScriptRunner:
             how = "redis.call" if fails else None
         arguments = [argument for command in commands for argument in command]
         script = build_script(commands, how)
-        reply = await _reply_or_error(connection, "EVAL", script, len(names), *names, *arguments)
+        send = _reply_in_multi if in_multi else _reply_or_error
+        reply = await send(connection, "EVAL", script, len(names), *names, *arguments)
         if fails:
             _check_expected_error("EVAL", reply, FAILING_ENDINGS[how or ""][1])
             return None, how
@@ -136,6 +141,14 @@ async def _reply_or_error(connection: RedisConnection, *command: Any) -> Any:
     """Send a command and return its reply. An error reply is returned, not raised."""
     (reply,) = await connection.calls(command)
     return reply
+
+
+async def _reply_in_multi(connection: RedisConnection, *command: Any) -> Any:
+    """Like `_reply_or_error`, in a transaction. Raises if the whole transaction is refused."""
+    multi, queued, result = await connection.calls(("MULTI",), command, ("EXEC",))
+    if isinstance(result, Exception):
+        raise queued if isinstance(queued, Exception) else error_of_exec(multi, [queued], result)
+    return replies.array("EXEC", result, length=1)[0]
 
 
 def _check_expected_error(command: str, reply: Any, expected: str) -> None:

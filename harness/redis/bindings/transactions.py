@@ -55,6 +55,7 @@ WATCHED_PERCENT = 15  # share of write transactions that use WATCH
 WITH_ERROR = "with an error"
 EXEC_VARIANTS = (None, None, None, None, None, WITH_ERROR, DISCARDED, REFUSED, IN_PIPELINE)
 SLOW_ONE_IN = 6  # one in this many write transactions pauses before EXEC
+IN_MULTI_ONE_IN = 3  # one in this many scripts runs inside MULTI/EXEC
 PAUSE_S = 0.05
 VERSIONS_WITHOUT_COPY = re.compile(r"Redis ([0-5]|6\.0)\.")  # COPY and LMOVE were added in 6.2
 # The error recorded for a script that the client did not send, because the server may not support
@@ -217,7 +218,11 @@ class RedisTransactions(TransactionWorkload, UsesCommands):
                 return op.completed("fail", error=UNTRIED)
             names = list(dict.fromkeys([*self.keys_of(op), *(command[1] for command in commands)]))
             loaded = state_created_by(connection, op)
-            result, how = await self._scripts.run(connection, names, commands, how, loaded)
+            written = [value for kind, _, value in steps if kind != "r"]
+            in_multi = self._supports_all and sum(written) % IN_MULTI_ONE_IN == 0
+            result, how = await self._scripts.run(
+                connection, names, commands, how, loaded, in_multi=in_multi
+            )
             op = replace(op, created_state=tuple(loaded))
         elif op.f == "watched":
             reads = sum(kind == "r" for kind, _, _ in steps)
