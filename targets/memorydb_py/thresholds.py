@@ -87,6 +87,9 @@ class Thresholds(ServerThresholds):
     expiry_entry_bytes: int = threshold(
         1 << 20, "size of the names of expired keys in one log entry", small=(1,)
     )
+    expiry_cycle_percent: int = threshold(
+        100, "share of the expiry cycles that run; commands meet the keys that remain", small=(4,)
+    )
     expiry_cycle_ns: int = threshold(
         3_500_000, "time that one expiry cycle may spend deleting keys", small=(1,)
     )

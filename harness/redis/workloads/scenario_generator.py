@@ -222,14 +222,20 @@ class ScenarioGenerator:
                 if self._model.contents(filled_state, key, MODEL_TIME_MS)
                 else 100
             )
-            if share < 20:
+            if share < 35:
                 expired_keys.append(key)
                 self._apply_to_model(["DEL", key])
                 self._steps.append(Step(connection, [["PEXPIRE", key, "1"]]))
-            elif share < 75:
+            elif share < 80:
                 long = LONG_TTLS["milliseconds"][0]
                 self._steps.append(Step(connection, [self._apply_to_model(["PEXPIRE", key, long])]))
         self._set_delay(3 if expired_keys else 0)
+        if expired_keys and chance(rng, 60):  # a server with a backlog has not set the TTL yet
+            self._set_delay(AWAIT_REPLY)
+            self._steps.append(Step(PAUSE, [], 2))
+        if expired_keys and chance(rng, 40):  # a command that only blocks may delete the key too
+            blocked = ["BLPOP", expired_keys.pop(), str(BLOCK_TIMEOUTS_MS[0] / 1000)]
+            self._steps.append(Step(connection, [blocked], AWAIT_REPLY))
         writes = [
             self._apply_to_model(
                 self._generator.modifying_command(filled_state, key, MODEL_TIME_MS)

@@ -25,6 +25,16 @@ CONTINUOUS_FAULTS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
 LONG_FAULTS = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 9.0, "rate": 30.0}
 # With such long leases, a disk can be delayed for longer than a reconnect takes.
 LONG_LEASES = {"lease-ms": "4000", "backoff-ms": "7000"}
+# Ordinary commands take leases that are several times as long, and renewals soon shorten them again.
+CHANGING_LEASES = {
+    "long-work-elements": "1",
+    "large-request-bytes": "1",
+    "long-lease-backlog-bytes": "100000",
+    "long-work-min-ms": "200",
+    "long-lease-margin-ms": "1000",
+    "long-renewal-period-ms": "30",
+}
+BUSY_SCRIPTS = {"script-pause-units": "50", "busy-reply-threshold": "0"}
 # A rate so low that the multi-connection scenarios of the `dialogues` workload that run scripts
 # with loops span several fault cycles.
 SPARSE_DIALOGUES = {
@@ -87,6 +97,13 @@ REPLIES = (
     # No failover happens, so the final audit finds any change on the primary that is not in the
     # log.
     HuntScenario(nemesis="slow", workloads=("commands",), paced={"rate": 700.0}),
+    # Commands arrive while a script has made only some of its writes.
+    HuntScenario(
+        nemesis="failover",
+        options=BUSY_SCRIPTS,
+        workloads=("rw-register", *DIALOGUES),
+        paced={"rate": 700.0, "time_limit_s": 1.5},
+    ),
     HuntScenario(
         nemesis="slow-disk,reset",
         options=LONG_LEASES,
@@ -143,6 +160,13 @@ LEASES = (
         storm=True,
         workloads=("messages", *DIALOGUES),
         paced={"interval_s": 0.4, "time_limit_s": 3.0},
+    ),
+    HuntScenario(
+        nemesis="partition-acks",
+        nodes=2,
+        options=CHANGING_LEASES | NO_SNAPSHOTS,
+        workloads=("list-append", "set"),
+        paced={"rate": 10.0, "interval_s": 1.0, "rest_s": 0.6, "time_limit_s": 25.0},
     ),
     HuntScenario(nemesis="clock-jump,partition-log", workloads=("ttl",)),
     HuntScenario(nemesis="partition-acks", workloads=REGISTER),

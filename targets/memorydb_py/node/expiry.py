@@ -73,7 +73,7 @@ class ExpiryCron:
 
     async def run(self) -> None:
         """Run the expiry cycles and the checks of clients until the process exits."""
-        node = self._node
+        node, percent = self._node, 0
         while True:
             # A replica expires no keys, so it needs frequent cycles only for its tracking table.
             is_idle = node.shard.role == "replica" and not node.caches.clients
@@ -81,7 +81,9 @@ class ExpiryCron:
             for _ in range(cycles):
                 await asyncio.sleep(EXPIRY_INTERVAL_S * CYCLES_PER_CLIENT_CHECK / cycles)
                 node.caches.check()
-                await self._run_expiry_cycle()
+                is_due, percent = divmod(percent + self._thresholds.expiry_cycle_percent, 100)
+                if is_due:
+                    await self._run_expiry_cycle()
             node.statistics.sample_command_count(asyncio.get_running_loop().time())
             for session in list(node.sessions.values()):
                 if session.soft_since is not None:

@@ -259,7 +259,9 @@ class ScriptRunner:
         units = self._node.settings.thresholds.script_pause_units
         try:
             while True:
-                host.charge(max(1, COMMANDS_PER_PAUSE * units // DEFAULTS.script_pause_units))
+                commands = COMMANDS_PER_PAUSE * units // DEFAULTS.script_pause_units
+                # Even with a small threshold, other clients' requests must have time to arrive.
+                host.charge(max(COMMANDS_PER_PAUSE // 4, commands))
                 units = min(2 * units, DEFAULTS.script_pause_units)  # as the engine does
                 turn: asyncio.Future[None] = loop.create_future()
                 # Resume by a timer, as `SessionScheduler` does, so that other work runs first.
