@@ -34,6 +34,7 @@ CHANGING_LEASES = {
     "long-lease-margin-ms": "1000",
     "long-renewal-period-ms": "30",
 }
+LARGE_BATCHES = {"batches-in-flight": "1", "batch-bytes": "100000", "window-bytes": "100000"}
 BUSY_SCRIPTS = {"script-pause-units": "50", "busy-reply-threshold": "0"}
 # A rate so low that the multi-connection scenarios of the `dialogues` workload that run scripts
 # with loops span several fault cycles.
@@ -104,8 +105,9 @@ REPLIES = (
         workloads=("rw-register", *DIALOGUES),
         paced={"rate": 700.0, "time_limit_s": 1.5},
     ),
+    # The primary resends appends that the log has stored, but not yet committed.
     HuntScenario(
-        nemesis="slow-disk,reset",
+        nemesis="slow-disk:fsync_ms=100,reset:victim=primary",
         options=LONG_LEASES,
         workloads=REGISTER * 2,
         paced={**CONTINUOUS_FAULTS, "interval_s": 0.6, "time_limit_s": 4.0},
@@ -331,8 +333,13 @@ MIGRATIONS = (
         workloads=(*COUNTER, *REGISTER),
         paced={**FEW_CLIENTS, "interval_s": 3.0, "rest_s": 0.1, "time_limit_s": 8.0},
     ),
+    # Entries accumulate, so the copy of a key and later writes to that key share a batch.
     HuntScenario(
-        nemesis="slow-disk,move-slots", nodes=4, options=TWO_SHARDS, workloads=("list-append",)
+        nemesis="slow-disk:fsync_ms=12,move-slots",
+        nodes=2,
+        options=TWO_SHARDS | LARGE_BATCHES,
+        workloads=("list-append", *COUNTER),
+        paced={**CONTINUOUS_FAULTS, "rate": 250.0, "concurrency": 15, "interval_s": 2.0},
     ),
     HuntScenario(
         nemesis="slow-disk,move-slots,failover,restart",
