@@ -36,3 +36,15 @@ def test_the_workload_sends_every_variant(tmp_path: Path) -> None:
     reads = [p for p in checked.recorded.pairs if p.invoke.f == "read" and p.type == "ok"]
     assert {p.invoke.how for p in reads} == {None, MGET, EXEC, GETEX}
     assert checked.results.valid is True
+
+
+@pytest.mark.parametrize(("command", "how"), [("MGET", MGET), ("MULTI", EXEC), ("GETEX", GETEX)])
+def test_get_replaces_a_variant_whose_command_is_missing(
+    tmp_path: Path, command: str, how: str
+) -> None:
+    checked = simulate(tmp_path, time_limit_s=1.0, keys=0, seed=1, without=(command, "EVAL"))
+    reads = [p for p in checked.recorded.pairs if p.invoke.f == "read"]
+    assert {p.invoke.how for p in reads} == {None, MGET, EXEC, GETEX} - {how}
+    assert {p.type for p in reads} == {"ok"}
+    assert any(f"reads by {how}" in warning for warning in checked.results.warnings)
+    assert checked.results.valid is True

@@ -43,24 +43,25 @@ class RedisRegister(Register, UsesCommands):
     protected: frozenset[str] = frozenset()
     required_commands = "GET SET"
     optional_commands = {"compare-and-set by script": "EVAL", "compare-and-set by WATCH": WATCHING}
-    commands_by_kind = {"cas": "EVAL", "cas-watch": WATCHING}
+    commands_by_kind = {"cas": "EVAL", "cas-watch": WATCHING, **VARIANT_COMMANDS}
 
     def __init__(self, options: WorkloadOptions) -> None:
         super().__init__(options)
         self._values = options.values
         self._cold_keys = cold_keys.ColdKeys(options)
         if "log" in options.promises:  # other servers reply to every kind of read immediately
-            self.read_variants = tuple(
-                how for how, commands in VARIANT_COMMANDS.items() if self.has(commands)
-            )
+            self.read_variants = tuple(VARIANT_COMMANDS)
+            self.optional_commands = dict(self.optional_commands) | {
+                f"reads by {how}": commands for how, commands in VARIANT_COMMANDS.items()
+            }
 
     def generator(self) -> Generator:
         return self._cold_keys.mix_into(self.supported(super().generator()))
 
     def substitute(self, op: Op) -> Op:
         if self.can_send(op.f):
-            return op
-        for other in filter(self.can_send, self.commands_by_kind):
+            return super().substitute(op)
+        for other in filter(self.can_send, ("cas", "cas-watch")):
             return replace(op, f=other)
         key, (_, new) = op.value
         return replace(op, f="write", value=[key, new])
