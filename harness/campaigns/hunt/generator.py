@@ -28,7 +28,7 @@ from harness.campaigns.hunt.guidance import Corpus
 from harness.campaigns.hunt.parameters import vary_parameters
 from harness.campaigns.hunt.space import DRY_RUN_FOLDER as DRY_RUN_FOLDER
 from harness.campaigns.hunt.space import SIMULATED as SIMULATED
-from harness.campaigns.hunt.space import Fields, SearchSpace, scenario_setup
+from harness.campaigns.hunt.space import Fields, SearchSpace, pins_thresholds, scenario_setup
 from harness.db import TARGETS
 from harness.errors import UsageError
 from harness.hunting import HuntScenario, interleaved
@@ -217,9 +217,7 @@ class SpecGenerator:
 
     def _with_small_thresholds(self, fields: Fields) -> Fields:
         """Return the fields with small values for a random subset of the target's thresholds."""
-        run = fields | self._space.fixed
-        # A bound on outages or latency is a claim about the server as it is configured.
-        if run.get("max_unavailable_s") is not None or run.get("max_p99_s") is not None:
+        if pins_thresholds(fields):
             return fields
         rng = self._thresholds_rng
         percent = rng.choice(SMALL_THRESHOLD_PERCENTS)

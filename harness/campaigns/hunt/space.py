@@ -64,6 +64,11 @@ SIMULATED_FAULT_WAITS: Mapping[str, Sequence[Any]] = {
 REAL_FAULT_WAITS: Mapping[str, Sequence[Any]] = {"interval_s": (0.4, 2.4)}
 # The user may fix these spec fields without affecting the guarantees in `HuntScenario.bounds`.
 BOUND_PRESERVING_FIELDS = frozenset({"target", "environment", "bug"})
+# These spec fields make a claim about the server as the user configured it. Small thresholds would
+# break the claim, because they cause slow failovers and errors such as BUSY.
+FIELDS_PINNING_THRESHOLDS = (
+    "max_unavailable_s", "max_recovery_s", "max_p99_s", "application", "driver",
+)  # fmt: skip
 # The results folder for `assemble` calls that only validate a spec and write nothing.
 DRY_RUN_FOLDER = Path("/nonexistent")
 # values for the fields of a `Spec`, plus `cycles`, the number of fault cycles
@@ -112,7 +117,7 @@ class SearchSpace:
         if fixed.get("client_program"):  # each client is a process, so keep the usual number
             del self._defaults["concurrency"], self.settings["concurrency"]
         self._adapt_to_servers()
-        self.thresholds = self.hunting.thresholds if self.fixed["environment"] == SIMULATED else {}
+        self.thresholds = self._usable_thresholds()
         self.available_faults = self._find_faults()
         self.scenarios = self._usable_scenarios()
 
@@ -192,6 +197,8 @@ class SearchSpace:
         for field, pinned in self.hunting.pinned_by.items():
             if self.fixed.get(field) not in (None, NONE):
                 barred.update(pinned)
+        if pins_thresholds(self.fixed):
+            barred.update(self.hunting.thresholds)
         options = {name: v for name, v in fields.get("options", {}).items() if name not in barred}
         return {name: v for name, v in fields.items() if name not in barred} | {"options": options}
 
@@ -263,6 +270,28 @@ class SearchSpace:
                 errors.append(e)
         raise errors[0]
 
+    def _accepts(self, change: Fields) -> bool:
+        with contextlib.suppress(UsageError):
+            self._assemble_without_faults(change)
+            return True
+        return False
+
+    def _usable_thresholds(self) -> Mapping[str, Sequence[str]]:
+        """Return the thresholds that the target accepts together with the user's options.
+
+        Any other threshold would make the planner reject a random share of the opening runs.
+        """
+        if self.fixed["environment"] != SIMULATED or pins_thresholds(self.fixed):
+            return {}
+        given, declared = self.fixed.get("options", {}), self.hunting.thresholds
+        sample = {name: values[0] for name, values in declared.items() if name not in given}
+        accepts_all = self._accepts({"options": sample})
+        return {
+            name: declared[name]
+            for name, value in sample.items()
+            if accepts_all or self._accepts({"options": {name: value}})
+        }
+
     def _find_faults(self) -> Mapping[str, Sequence[Fields]]:
         """Return the available faults, each with the changes of settings that make it available.
 
@@ -291,7 +320,7 @@ class SearchSpace:
         """Return the target's predefined fault scenarios that fit the options and run length."""
         may_bound = self.time_scale is not None and self.fixed.keys() <= BOUND_PRESERVING_FIELDS
         scenarios = [
-            scenario
+            self._without_conflicting_timeouts(scenario)
             for scenario in self.hunting.trials
             if may_bound or not scenario.bounds
             if not scenario.exclusive or set(scenario.workloads) & set(self.workloads)
@@ -306,12 +335,26 @@ class SearchSpace:
             else [replace(scenario, paced={}) for scenario in scenarios]
         )
 
+    def _without_conflicting_timeouts(self, scenario: HuntScenario) -> HuntScenario:
+        """Drop a scenario's timeouts, such as a short backoff, that the user's options forbid."""
+        timeouts = self.hunting.pace.options if self.hunting.pace else {}
+        others = {name: text for name, text in scenario.options.items() if name not in timeouts}
+        may_conflict = self.fixed.get("options") and others != scenario.options
+        if may_conflict and not self._accepts(scenario_setup(scenario)):
+            return replace(scenario, options=others)
+        return scenario
+
     def _overrides_write_concern_options(self, scenario: HuntScenario) -> bool:
         """Return whether the user's options may make a scenario's write concern unattainable."""
         given = self.fixed.get("options", {})
         return "write_concern" in scenario.settings and any(
             given.get(name, value) != value for name, value in scenario.options.items()
         )
+
+
+def pins_thresholds(fields: Fields) -> bool:
+    """Return whether a run with these spec fields needs the target's default thresholds."""
+    return any(fields.get(name) is not None for name in FIELDS_PINNING_THRESHOLDS)
 
 
 def _time_scale_for(hunting: Hunting, fixed: Mapping[str, Any]) -> TimeScale | None:

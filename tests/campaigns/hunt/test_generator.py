@@ -11,6 +11,7 @@ import pytest
 
 from harness import Client, Database
 from harness.campaigns.hunt.generator import RANDOM_RUN_PERIOD, SpecGenerator
+from harness.campaigns.hunt.space import SearchSpace, scenario_setup
 from harness.environments.protocol import ProcessSpec
 from harness.errors import UsageError
 from harness.hunting import hunt_config_of, interleaved
@@ -104,6 +105,33 @@ def test_thresholds_keep_their_defaults_where_timing_matters(given: dict[str, An
         assert hunt_config_of("memorydb").thresholds.keys().isdisjoint(spec.options)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("bound", ["max_unavailable_s", "max_recovery_s", "max_p99_s"])
+def test_a_bound_also_pins_the_thresholds_of_scenarios(bound: str) -> None:
+    space = SearchSpace("memorydb", {bound: 2.0}, ())
+    assert not space.thresholds
+    for scenario in space.scenarios:
+        fields = {"workload": "register", "nemesis": "kill", **scenario_setup(scenario)}
+        assert space.hunting.thresholds.keys().isdisjoint(space.build_spec(fields).options)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [{"lease-ms": "600"}, {"drift-percent": "20"}], ids=str)
+def test_the_users_timeouts_exclude_no_scenario(options: dict[str, str], tmp_path: Path) -> None:
+    space = SearchSpace("memorydb", {"options": options}, ())
+    assert len(space.scenarios) == sum(not each.bounds for each in space.hunting.trials)
+    for scenario in space.scenarios:
+        fields = {"workload": "register", "nemesis": "none", **scenario_setup(scenario)}
+        assert options.items() <= assemble(space.build_spec(fields), tmp_path).spec.options.items()
+
+
+@pytest.mark.slow
+def test_thresholds_that_conflict_with_the_users_options_are_not_chosen() -> None:
+    options = {"long-work-min-ms": "1000", "feed-bytes": "7"}
+    thresholds = SearchSpace("memorydb", {"options": options}, ()).thresholds
+    assert thresholds.keys() & {"long-work-elements", "feed-bytes", "slice-ns"} == {"slice-ns"}
+
+
 def test_interleaving_keeps_each_order_and_spreads_the_shorter_sequence() -> None:
     assert "".join(interleaved("AB", "", "abcdef")) == "AabcBdef"
 
@@ -128,7 +156,7 @@ def test_unavailability_bound_applies_only_to_its_own_scenario() -> None:
 
 @pytest.mark.slow
 def test_default_length_runs_keep_time_scaled_scenarios() -> None:
-    specs = generate_specs("memorydb", 70, require_ok=1)
+    specs = generate_specs("memorydb", INITIAL_SPEC_COUNT, require_ok=1)
     assert ("register", "ambush,failover") in {(spec.workload, spec.nemesis) for spec in specs}
     assert {spec.time_limit_s for spec in specs} == {12}
 
