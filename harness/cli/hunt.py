@@ -154,6 +154,8 @@ def command(
                 **budget or {"for_s": DEFAULT_BUDGET_S},
             )
         )  # fmt: skip
+    if state.asked.simulated and (code := hunt_config_of(state.asked.spec.target).unsimulated):
+        state.asked = msgspec.structs.replace(state.asked, unsimulated=code.name)
     state = _run_hunt(state, folder, at_once, scheduler)
     print_hunt(state, folder)
     return state.exit_code
@@ -223,8 +225,7 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
     fixed = _fixed_fields(spec)
     if chooses_workload and not spec.is_recorded:  # a target's own default must not limit the hunt
         fixed = [name for name in fixed if name != "workload"]
-    unsimulated = hunting.unsimulated.name if simulated and hunting.unsimulated else ""
-    return HuntOptions(spec=spec, fixed=fixed, simulated=simulated, unsimulated=unsimulated)
+    return HuntOptions(spec=spec, fixed=fixed, simulated=simulated)
 
 
 def _survey(asked: HuntOptions) -> dict[str, str]:

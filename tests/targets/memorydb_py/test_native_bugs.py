@@ -120,6 +120,12 @@ def test_only_a_simulated_hunt_reports_the_native_path_as_untested(
     for text in (capsys.readouterr().out, read_page_text(tmp_path / PAGE)):
         assert ("hunt with --env local" in " ".join(text.split())) == has_gap
 
+    stored = json.loads((tmp_path / "hunt.json").read_text())
+    del stored["asked"]["unsimulated"]  # as release 0.5 wrote it
+    (tmp_path / "hunt.json").write_text(json.dumps(stored))
+    run_command(["hunt", "--resume", str(tmp_path)])
+    assert hunt.STATE.read(tmp_path).asked.unsimulated == asked["unsimulated"]
+
 
 OUTCOMES = {
     "valid": {"verdict": True},
