@@ -77,6 +77,19 @@ def test_high_client_numbers_are_explained_once(clients: int, notes: int) -> Non
     assert page.count("a client continues under a new number") == notes
 
 
+@pytest.mark.parametrize(("count", "listed"), [(6, 6), (40, 3)])
+def test_dozens_of_options_do_not_fill_the_first_screen(count: int, listed: int) -> None:
+    spec = Spec(options={f"size-{n}": "1" for n in range(count)})
+    record = msgspec.structs.replace(RECORD, spec=spec, command=spec.command())
+    claims = {"coverage": Verdict(valid=True, why="x")}
+    results = Results(valid=True, why="x", expect="valid", claims=claims)
+    page = render(document(record, results, Recorded(stale_read_history(2))), Path("results/x"))
+    header = text_of(page.partition("<h1>")[0])
+    assert header.count("size-") == listed
+    assert ("37 more options" in header) == ('"command command-long"' in page) == (count > listed)
+    assert spec.command() in text_of(page)
+
+
 def test_the_timeline_is_between_failed_and_passed_checks() -> None:
     claims = {"copies": Verdict(valid=True, why="x"), "coverage": Verdict(valid=True, why="x"),
               "open": Verdict(valid="unknown", why="z"),
