@@ -195,7 +195,8 @@ def latency_quantiles(completed: OperationTable) -> dict[str, float]:
 
 
 def _is_delayed(pair: Pair) -> bool:
-    return pair.done is not None and pair.done.framing in ("confirmed", "split")
+    # The client's own delay does not explain a timeout.
+    return pair.type == "ok" and pair.outcome.framing in ("confirmed", "split")
 
 
 def _undelayed(operations: OperationTable) -> OperationTable:

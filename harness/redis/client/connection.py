@@ -450,7 +450,7 @@ async def _with_confirmed_role(
     """Send commands alone, then confirm that the node has remained the primary.
 
     Without that proof, either role may have executed the commands. The replies then count as lost,
-    which makes a read `fail` and a write `info`.
+    which makes the read `fail`.
     """
     term, connection.term = connection.term, None
     results = await connection.calls(*commands)

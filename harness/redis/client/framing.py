@@ -43,9 +43,11 @@ class Framer:
         self.used: Framing | None = None
         self._position = 0.0
 
-    def begin(self, *, for_primary: bool) -> None:
+    def begin(self, *, for_primary: bool, is_read: bool) -> None:
         """Choose the next operation's framing. An operation for a named node keeps its ROLE."""
-        self.is_bare = self._rng.random() < self._bare_share and for_primary
+        # A failed confirmation discards the reply, which would hide the loss of a write.
+        may_omit_role = for_primary and (is_read or not self.needs_role)
+        self.is_bare = self._rng.random() < self._bare_share and may_omit_role
         self._position = self._rng.random() / SPLIT_SHARE
         self.is_split = self._position < 1
         self.used = None

@@ -103,7 +103,7 @@ class RedisWorker(Worker):
         framer = self._framer
         if framer is None:
             return await super()._send(op, node, client)
-        framer.begin(for_primary=op.node is None)
+        framer.begin(for_primary=op.node is None, is_read=op.f in self._workload.reads)
         done = await super()._send(op, node, client)
         done.framing = framer.used
         return done

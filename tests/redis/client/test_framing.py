@@ -125,7 +125,7 @@ def test_the_recorded_role_is_the_role_that_executed_the_command(seed, renews_id
         ("replica", "replica"),
     }
     unconfirmed = {(op.f, op.type) for op in done if op.type != "ok"}
-    assert unconfirmed == ({("read", "fail"), ("write", "info")} if renews_id else set())
+    assert unconfirmed == ({("read", "fail")} if renews_id else set())
 
 
 @pytest.mark.slow
@@ -136,7 +136,8 @@ def test_reads_and_transactions_arrive_in_every_framing(fenced):
     assert {op.type for op in done} == {"ok"}
     probed = "ROLE {} ROLE" if fenced else "{} ROLE"
     for commands in ("GET", "MULTI SET EXEC"):
-        assert {commands, probed.format(commands)} <= set(server.batches)
+        assert probed.format(commands) in server.batches
+        assert (commands in server.batches) == (fenced or commands == "GET")
     alone = ("bare", None) if fenced else ("confirmed", "primary")
     assert {alone, (None, "primary"), ("split", "primary")} <= {(o.framing, o.role) for o in done}
 
@@ -151,12 +152,12 @@ def test_role_is_sent_if_nothing_can_replace_it(options):
 @pytest.mark.parametrize(
     ("errors", "outcome"),
     [
-        ({"INFO": "LOADING wait"}, "info"),
-        ({"INFO": "CLUSTERDOWN down"}, "info"),
+        ({"INFO": "LOADING wait"}, "ok"),
+        ({"INFO": "CLUSTERDOWN down"}, "ok"),
         ({"INFO": "LOADING wait", "SET": "READONLY no", "EXEC": "EXECABORT no"}, "fail"),
     ],
 )
-def test_only_a_refusal_of_the_write_itself_is_definite(errors, outcome, monkeypatch):
+def test_the_outcome_of_a_write_never_depends_on_a_confirmation(errors, outcome, monkeypatch):
     monkeypatch.setattr(framing, "CONFIRMED_SHARE", 1)
 
     async def main():
@@ -204,6 +205,12 @@ def test_percentiles_omit_the_operations_that_the_client_delayed():
     assert verdict.evidence["latency_ms"]["read"] == {"p50": 1, "p90": 1, "p99": 1, "max": 9}
     assert verdict.evidence["latency_ms"]["write"]["p50"] == 2
     assert series(recorded.pairs, buckets=1)["latency"]["read"] == {0: (1, 1)}
+
+    ops += [
+        Op(10, 10**9, "invoke", 0, "read"),
+        Op(11, 2 * 10**9, "info", 0, "read", framing="split"),
+    ]
+    assert Performance(max_p99_s=0.003).check(Recorded(History(ops))).valid is not True
 
 
 @pytest.mark.system
