@@ -19,6 +19,7 @@ The other modules connect the server to the harness:
 - `configuration.py`: the values of `--option`.
 - `deployment.py`: which processes exist, and how each is started.
 - `topology.py`: the primary and the slots of each shard.
+- `split_brain.py`: the proof that two nodes serve as one shard's primary during start-up.
 - `operator.py`: restarts, upgrades, planned failovers, slot migrations and membership changes.
 - `audit/`: `audit/collector.py` reads the log, `audit/reconstruction.py` replays it,
   `audit/auditor.py` compares the result with nodes and snapshots, and `audit/differences.py`

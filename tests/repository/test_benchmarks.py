@@ -31,6 +31,7 @@ QUICK_ARGUMENTS = {
     "linearizable.py": ["--quick", "--rounds", "1", "--only", "queue"],
     "logs.py": ["--operations", "500"],
     "long_runs.py": ["--operations", "1000", "--rounds", "1"],
+    "main_job.py": ["--bugs", "checked-before-written"],
     "memorydb.py": ["--rounds", "1", "--seconds", "0.2"],
     "moves.py": ["--keys", "500"],
     "porcupine_data.py": ["--rounds", "1", str(TEST_DATA)],

@@ -53,6 +53,7 @@ def test_default_recovery_limit_of_external_servers_follows_their_settings() -> 
 
 def test_an_address_that_a_restart_changed_excuses_a_failed_recovery() -> None:
     run = mock.Mock(first_addresses={"n1": ("a", 1)}, **{"nemesis.faults_to_heal.return_value": []})
+    run.nemesis.faults_left_behind.return_value = []
     del run.env.peer_address  # which only pods have
     for host, excuse in (("a", ""), ("b", "a restart changed the address of n1")):
         run.env.control_address.return_value = host, 1
