@@ -110,6 +110,10 @@ class Interpreter:
             max_memory=memory_bytes,
         )
         self._lift_memory_limit()
+        # lupa finds an object's Lua wrapper by its index in a weak table. Between a wrapper's
+        # collection and its finalizer, another object can take that index, and would then be
+        # passed instead. This reference prevents the collection.
+        self._pinned_forwarders = lua.table(*self._callback_forwarders)
         python = map(
             self._wrap_callback,
             (

@@ -252,3 +252,20 @@ def test_the_state_of_functions_is_private_to_their_engine(engine):
             count
         ] * 2
         eval_script(engine, "local t={} for i=1,50 do t[i]=string.rep('x', 2^20)..i end")
+
+
+@pytest.mark.slow
+def test_garbage_collection_never_redirects_the_commands_of_a_script() -> None:
+    """Arguments of random sizes make Lua collect garbage at many different moments."""
+    library = (
+        b"#!lua name=l\n"
+        b"redis.register_function('f', function() math.random() return redis.call('INCR', 'n') end)"
+    )
+    for seed in range(150):
+        rng, engine = random.Random(seed), PythonEngine(commands=server_command_table(REFERENCE))
+        context = Context(1, rng)
+        for count in range(1, 31):
+            if count == 1 or rng.random() < 0.3:
+                engine.execute((b"FUNCTION", b"LOAD", b"REPLACE", library), context)
+            garbage = [rng.randbytes(300) for _ in range(rng.randrange(60))]
+            assert engine.execute((b"FCALL", b"f", b"0", *garbage), context).reply == count, seed
