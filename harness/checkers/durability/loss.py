@@ -134,6 +134,9 @@ class _PrimaryTerms:
         for fault in Faults.of(recorded).tagged("restarts"):
             for node in () if fault.interrupted else fault.victims:
                 self._restarts.setdefault(node, []).append(fault.injected)
+        self._downtime = {
+            node: Faults.of(recorded).certainly_stopped(node, "down") for node in self._restarts
+        }
         self._terms: dict[str, list[tuple[int, str]]] = {}  # by shard: (start time, primary)
         for route in Primaries.of(recorded).routes:
             if route.node is not None:
@@ -152,10 +155,15 @@ class _PrimaryTerms:
                 else successor.node == write.node
             )
             # If the same node continues, each of its restarts is a separate loss.
-            restarts = bisect_left(self._restarts.get(write.node, []), write.time)
+            restarts = bisect_left(self._restarts.get(write.node, []), self._executed_by(write))
             group = shard, term, first, restarts if same_node else 0
             groups.setdefault(group, ([], successor))[0].append(write)
         yield from groups.values()
+
+    def _executed_by(self, write: Write) -> int:
+        """Return the latest time at which a write ran. Its reply may arrive after a kill."""
+        downtime = self._downtime.get(write.node, ())
+        return next((since for since, until in downtime if since < write.time < until), write.time)
 
     def was_restarted(self, node: str | None) -> bool:
         return node in self._restarts
@@ -163,7 +171,7 @@ class _PrimaryTerms:
     def restarted_without_failover(self, write: Write) -> bool:
         """Return whether the node of a write was restarted after it, and never replaced."""
         shard, term = self._term_of_write(write)
-        restarted = self._restarts.get(write.node, [0])[-1] > write.time
+        restarted = self._restarts.get(write.node, [-1])[-1] >= self._executed_by(write)
         return restarted and not self._terms.get(shard, [])[term + 1 :]
 
     def _term_of_write(self, write: Write) -> tuple[str, int]:
