@@ -31,6 +31,7 @@ CHANGING_LEASES = {
     "large-request-bytes": "1",
     "long-lease-backlog-bytes": "100000",
     "long-work-min-ms": "200",
+    "long-work-max-ms": "220",
     "long-lease-margin-ms": "1000",
     "long-renewal-period-ms": "30",
 }

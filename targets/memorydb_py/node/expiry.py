@@ -81,9 +81,10 @@ class ExpiryCron:
             for _ in range(cycles):
                 await asyncio.sleep(EXPIRY_INTERVAL_S * CYCLES_PER_CLIENT_CHECK / cycles)
                 node.caches.check()
-                is_due, percent = divmod(percent + self._thresholds.expiry_cycle_percent, 100)
-                if is_due:
-                    await self._run_expiry_cycle()
+                percent += self._thresholds.expiry_cycle_percent
+                # Unfinished work continues in the next cycle, while its long lease still lasts.
+                if percent >= 100 and await self._run_expiry_cycle():
+                    percent = 0
             node.statistics.sample_command_count(asyncio.get_running_loop().time())
             for session in list(node.sessions.values()):
                 if session.soft_since is not None:
@@ -104,8 +105,11 @@ class ExpiryCron:
             ):
                 session.abort()
 
-    async def _run_expiry_cycle(self) -> None:
-        """Delete expired keys for up to `expiry-cycle-ns`, yielding to clients between entries."""
+    async def _run_expiry_cycle(self) -> bool:
+        """Delete expired keys for up to `expiry-cycle-ns`, yielding to clients between entries.
+
+        Return whether no expired key remains.
+        """
         node, spent, more = self._node, 0, True
         while more and spent < self._thresholds.expiry_cycle_ns and not self._engine_queue.busy:
             if (
@@ -113,7 +117,7 @@ class ExpiryCron:
                 or not node.admission.check_lease()
                 or node.admission.overload_error()
             ):
-                return
+                return False
             began, before = node.host.spent_ns(), node.statistics.expired
             self._engine_queue.do(self._delete_expired_batch())
             more = node.statistics.expired > before
@@ -122,6 +126,7 @@ class ExpiryCron:
             spent += ns
             if more:
                 await asyncio.sleep(0)
+        return not node.engine.keys.due(node.time_ms(), 1)
 
     def _next_expired_keys(self) -> list[bytes]:
         """Return the expired keys for the next log entry.

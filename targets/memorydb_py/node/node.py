@@ -97,7 +97,7 @@ class Node:
         """
         self.host = host
         self.engine = engine
-        self.settings = settings
+        self.settings, thresholds = settings, settings.thresholds
         self.context = context
         self.sessions: dict[int, Connection] = {}
         self.committed = 0
@@ -120,8 +120,8 @@ class Node:
 
         directory = log if isinstance(log, Directory) else None
         self.statistics = Statistics()
-        self.turns = SessionScheduler(host.spent_ns, settings.thresholds)
-        self.cluster = ClusterView(context, host.name, settings.thresholds)
+        self.turns = SessionScheduler(host.spent_ns, thresholds)
+        self.cluster = ClusterView(context, host.name, thresholds)
         self.shard = Shard(host, engine, log, tracker, settings, self, lane, context.objects,
                            context.slots)  # fmt: skip
         # ACL rules may name commands that `restricted-commands` hides, so one file suits all nodes.
@@ -143,9 +143,7 @@ class Node:
         self.admission = AdmissionControl(self)
         self.execution = Execution(self, lane)
         self.atomic = TransactionExecutor(self, lane)
-        self._fast_gets = FastGetHandler(
-            host, engine, tracker, self.statistics, settings.thresholds
-        )
+        self._fast_gets = FastGetHandler(host, engine, tracker, self.statistics, thresholds)
         self.apply_settings(settings)
         if directory is not None:
             directory.hear(self.news.on_announcements, self.channels.deliver_relayed)
