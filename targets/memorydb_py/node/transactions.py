@@ -82,15 +82,33 @@ class TransactionExecutor:
             sometimes("EXEC refused a transaction as a whole")
             exec_error = error if error.code == "MOVED" else exec_abort_error(error)
             node.admission.reject(session, (b"EXEC",), error, exec_error)
-        elif touched:
-            sometimes("WATCH ended a transaction")
-            # The nil reply reveals that a watched key changed, so it waits until that change
-            # commits.
-            session.reply(NIL_ARRAY, self._tracker.wait_position(watched))
         else:
-            self._engine_queue.do(self._execute_queued_commands(session, commands, watched))
+            self._engine_queue.do(
+                self._abort_for_watch(session, watched)
+                if touched
+                else self._execute_queued_commands(session, commands, watched)
+            )
             if self._engine_queue.busy:
                 session.block()
+
+    def _abort_for_watch(self, session: Connection, watched: Sequence[bytes]) -> EngineSteps:
+        """Reply nil, which reveals that a watched key changed, once that change is committed."""
+        sometimes("WATCH ended a transaction")
+        node, progress, time_ms = self._node, self._node.shard.progress, self._watch_time_ms()
+        generation = progress.generation
+        # An expiry becomes durable only as a deletion, which a read of the key causes.
+        if expired := [key for key in watched if node.engine.keys.is_expired(key, time_ms)]:
+            context = node.execution.current_context()
+            outcome = yield node.engine.execute((b"EXISTS", *expired), context)
+            if progress.generation != generation:
+                session.abort()
+                return
+            outcome.events = [event for event in outcome.events if event.name != b"keymiss"]
+            node.execution.log_outcome(None, outcome)
+        session.reply(NIL_ARRAY, self._tracker.wait_position(watched))
+        if session.blocked:  # the engine replied asynchronously
+            session.unblock()
+        yield from node.blocking.serve_ready_keys()
 
     def _execute_queued_commands(
         self, session: Connection, commands: Sequence[Command], watched: Sequence[bytes]

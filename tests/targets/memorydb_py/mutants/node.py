@@ -75,7 +75,7 @@ MUTANTS = {
         f"{WRITES}::test_key_stays_dirty_until_its_last_write_is_committed",
     ),
     "watch-nil": Mutant(
-        "TransactionExecutor.exec",
+        "TransactionExecutor._abort_for_watch",
         "session.reply(NIL_ARRAY, self._tracker.wait_position(watched))",
         "session.reply(NIL_ARRAY)",
         f"{WRITES}::test_exec_waits_for_every_key_that_it_read_or_wrote",
