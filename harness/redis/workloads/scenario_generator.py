@@ -185,6 +185,10 @@ class ScenarioGenerator:
                 self._add_abandoned_blocking_command()
             elif share < 31:
                 self._add_write_by_woken_client()
+            elif share < 35 and self._state:
+                self._add_expiry_of_watched_key()
+            elif share < 38:
+                self._add_timeout_on_emptied_list()
             else:
                 self._add_round(later_connections)
             if len(msgspec.json.encode(self._steps)) > MAX_STEPS_BYTES:
@@ -234,7 +238,7 @@ class ScenarioGenerator:
             self._set_delay(AWAIT_REPLY)
             self._steps.append(Step(PAUSE, [], 2))
         if expired_keys and chance(rng, 40):  # a command that only blocks may delete the key too
-            blocked = ["BLPOP", expired_keys.pop(), str(BLOCK_TIMEOUTS_MS[0] / 1000)]
+            blocked = _brief_blocking_pop(expired_keys.pop())
             self._steps.append(Step(connection, [blocked], AWAIT_REPLY))
         writes = [
             self._apply_to_model(
@@ -292,6 +296,30 @@ class ScenarioGenerator:
         self._apply_to_model(["RPUSH", destination, "w"])
         self._begin_transaction(watcher, [self._read_command_for(destination)])
         self._steps += [Step(watcher, [["EXEC"]]), Step(PAUSE, [], AWAIT_REPLY)]
+
+    def _add_expiry_of_watched_key(self) -> None:
+        """Watch a key that already has a TTL, so that only its expiry aborts the transaction."""
+        watcher, key = self._connections[0], self._choose_key()
+        read = self._read_command_for(key)
+        self._steps += [
+            Step(watcher, [["PEXPIRE", key, str(SHORT_TTL_MS)]]),
+            Step(watcher, [["WATCH", key]]),
+            Step(watcher, [read], SHORT_TTL_MS + pick(self._rng, WRITE_GAPS_MS)),
+        ]
+        self._apply_to_model(["DEL", key])
+        self._begin_transaction(watcher, [read])
+        self._steps.append(Step(watcher, [["EXEC"]], AWAIT_REPLY))
+
+    def _add_timeout_on_emptied_list(self) -> None:
+        """Let a blocking command time out while the pop of the last element may be uncommitted."""
+        (writer, blocked, _), key = self._connections, self._choose_key()
+        self._steps += [
+            Step(writer, [self._apply_to_model(["DEL", key])]),
+            Step(writer, [["RPUSH", key, "w"]], AWAIT_REPLY),
+            Step(writer, [["LPOP", key]], 1),
+            Step(blocked, [_brief_blocking_pop(key)]),
+            Step(PAUSE, [], AWAIT_REPLY),
+        ]
 
     def _populate_keys(self) -> None:
         rng = self._rng
@@ -628,6 +656,10 @@ class ScenarioGenerator:
         if chance(rng, 30):
             return ["BLMOVE", keys[0], pick(rng, KEYS), "LEFT", "RIGHT", seconds]
         return [pick(rng, ("BLPOP", "BRPOP")), *keys, seconds]
+
+
+def _brief_blocking_pop(key: str) -> Words:
+    return ["BLPOP", key, str(BLOCK_TIMEOUTS_MS[0] / 1000)]
 
 
 def _waking_write(blocked: Words) -> Words | None:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
 from targets.engine.protocol import Blocked, Outcome
+from targets.memorydb_py.node.blocking import Blocking
 from targets.memorydb_py.node.execution import Execution
-from tests.support.scripted_runs import simulate
+from targets.memorydb_py.node.tracker import Tracker
+from tests.support.scripted_runs import fault, simulate
 
 pytestmark = pytest.mark.system
 
@@ -28,30 +31,40 @@ def test_a_script_that_fails_inside_exec_must_keep_its_writes(
     assert checked.results.valid is is_correct
 
 
-@pytest.mark.parametrize("is_correct", [False, True])
-def test_a_command_that_blocks_must_log_the_expiry_that_it_causes(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_correct: bool
+def drop_expiry_by_blocked_command(log_outcome, execution, session, outcome):
+    is_blocked = isinstance(outcome.reply, Blocked)
+    return log_outcome(execution, session, Outcome() if is_blocked else outcome)
+
+
+def hide_active_expiry_from_watchers(log_outcome, execution, session, outcome):
+    if session is None and outcome.effects:
+        return execution._node.shard.appends.append_effects(outcome.effects, outcome.writes)
+    return log_outcome(execution, session, outcome)
+
+
+def time_out_before_commit(time_out, blocking, *args):
+    with mock.patch.object(Tracker, "wait_position", return_value=0):
+        time_out(blocking, *args)
+
+
+@pytest.mark.parametrize(
+    ("owner", "method", "broken", "expiry_percent"),
+    [
+        (Execution, "log_outcome", drop_expiry_by_blocked_command, "4"),
+        (Execution, "log_outcome", hide_active_expiry_from_watchers, "100"),
+        (Blocking, "time_out", time_out_before_commit, "100"),
+        (None, None, None, "4"),
+        (None, None, None, "100"),
+    ],
+)
+def test_dialogues_meet_expiry_and_timeouts(
+    tmp_path, monkeypatch, owner, method, broken, expiry_percent
 ) -> None:
-    log_outcome = Execution.log_outcome
-
-    def log_unless_blocked(execution, session, outcome):
-        is_dropped = not is_correct and isinstance(outcome.reply, Blocked)
-        return log_outcome(execution, session, Outcome() if is_dropped else outcome)
-
-    monkeypatch.setattr(Execution, "log_outcome", log_unless_blocked)
+    if broken:
+        original = getattr(owner, method)
+        monkeypatch.setattr(owner, method, lambda *args: broken(original, *args))
     checked = simulate(
-        tmp_path, workload="dialogues", options={"expiry-cycle-percent": "4"}, rate=150,
-        concurrency=30, time_limit_s=4, seed=1,
+        tmp_path, fault("slow-disk", 0, 4, fsync_ms=20), workload="dialogues", rate=150,
+        options={"expiry-cycle-percent": expiry_percent}, concurrency=30, time_limit_s=4, seed=1,
     )  # fmt: skip
-    assert checked.results.valid is is_correct
-
-
-def test_rare_expiry_cycles_finish_work_that_needs_a_long_lease(tmp_path: Path) -> None:
-    options = {
-        "expiry-cycle-percent": "4", "long-work-elements": "3", "long-renewal-period-ms": "30",
-        "lease-ms": "200", "backoff-ms": "350",
-    }  # fmt: skip
-    checked = simulate(
-        tmp_path, workload="ttl", options=options, value_size=10_000, time_limit_s=1, seed=1
-    )
-    assert checked.results.claims["copies"].valid is True
+    assert checked.results.valid is (broken is None)

@@ -138,6 +138,20 @@ def test_keys_that_expire_together_are_deleted_in_few_log_entries() -> None:
     Shards("expiry").run(scenario)
 
 
+def test_rare_expiry_cycles_finish_work_that_needs_a_long_lease() -> None:
+    async def scenario(shards: Shards) -> None:
+        client = await shards.to_primary()
+        await client.asks("RPUSH big 1 2 3 4 5", "PEXPIRE big 600")
+        await asyncio.sleep(3)
+        assert [e for e in await shards.effects() if e[0][0] == b"DEL"]
+
+    options = {
+        "expiry-cycle-percent": "4", "long-work-elements": "3", "long-renewal-period-ms": "30",
+        "long-work-min-ms": "220", "lease-ms": "200", "backoff-ms": "350",
+    }  # fmt: skip
+    Shards("expiry", options=options).run(scenario)
+
+
 def test_an_entry_of_expired_keys_is_bounded() -> None:
     """A log entry that deletes expired keys is limited in bytes and in collection elements.
 
