@@ -25,7 +25,7 @@ CONTINUOUS_FAULTS = {"interval_s": 1.0, "rest_s": 0.0, "time_limit_s": 3.0}
 LONG_FAULTS = {"interval_s": 2.0, "rest_s": 0.2, "time_limit_s": 9.0, "rate": 30.0}
 # With such long leases, a disk can be delayed for longer than a reconnect takes.
 LONG_LEASES = {"lease-ms": "4000", "backoff-ms": "7000"}
-# Ordinary commands take leases that are several times as long, and renewals soon shorten them again.
+# Ordinary commands take leases that are several times as long, which renewals soon shorten.
 CHANGING_LEASES = {
     "long-work-elements": "1",
     "large-request-bytes": "1",
