@@ -20,11 +20,20 @@ import importlib.util
 import sys
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from typing import Any
 
 PARTS = ("node", "log", "snapshots", "slots")
 FileReport = Mapping[str, Any]  # an entry of `files` in SlipCover's report
+
+
+class SourceFinder:
+    """Bypasses the loader of an editable installation, under which SlipCover sees no branches."""
+
+    def find_spec(self, name: str, path: Any, target: Any = None) -> ModuleSpec | None:
+        is_measured = name.startswith("targets.memorydb_py.")
+        return PathFinder.find_spec(name, path, target) if is_measured else None
 
 
 def reference_folder() -> Path:
@@ -95,6 +104,7 @@ def main() -> None:
     reference = reference_folder()
     folders = [str(reference / part) for part in PARTS]
     coverage = Slipcover(branch=True, source=folders)
+    sys.meta_path.insert(0, SourceFinder())
     with ImportManager(coverage, FileMatcher(sources=folders)):
         verdicts = hunt(args.runs, args.seed)
     files = coverage.get_coverage()["files"]
