@@ -152,8 +152,12 @@ class RedisRegister(Register, UsesCommands):
     async def _cas_by_watch(self, connection: RedisConnection, op: Op, name: str) -> Op:
         key, (old, new) = op.value
         replies.ok("WATCH", await connection.call("WATCH", name))
-        reply, role = await with_role(connection, "GET", name)
-        seen = self._values.number("GET", reply)
+        try:
+            reply, role = await with_role(connection, "GET", name)
+            seen = self._values.number("GET", reply)
+        except Exception:
+            await connection.close()  # the WATCH would abort the connection's next transaction
+            raise
         if seen != old:
             replies.ok("UNWATCH", await connection.call("UNWATCH"))
             return op.completed("ok", value=[key, [old, new, seen]], role=role)
