@@ -95,6 +95,8 @@ class TargetOptions:
         key_prefix: The text that precedes the unique prefix of the run (--key-prefix).
         probe_prefix: The prefix of the keys and channels that probes use. On existing servers, it
             is the run's own prefix.
+        config: The path of the servers' configuration file; see `Features.config_flags`.
+        sentinel_config: The path of the Sentinels' configuration file.
     """
 
     binary: str | None = None
@@ -111,6 +113,8 @@ class TargetOptions:
     key_prefix: str | None = None
     probe_prefix: str = "harness:"
     max_recovery_s: float | None = None
+    config: str | None = None
+    sentinel_config: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -154,7 +158,7 @@ class Features:
             targets. The default is `takeover_ms`; 0 if the time is unknown.
         lease_ms: The duration of the primary's lease; None without leases.
         takeover_ms: The time from the last lease renewal until another node campaigns.
-        relinks_ms: How long servers that the harness did not configure may take to notice a dead
+        relinks_ms: How long servers with the user's own timeouts may take to replace a dead
             replication link.
         lag_unit: The unit of `Probes.lag`.
 
@@ -174,6 +178,9 @@ class Features:
         by_command: The class to use instead when --command is passed.
         by_sentinels: The target to use instead when Sentinels monitor the running servers.
         creates_user: The servers that the harness starts get the user that --user names.
+        config_flags: The supported flags among --config and --sentinel-config.
+        configured_hold_s: Returns how long a fault must last to outlast the timeouts in those
+            files, or 0. Raises `UsageError` for a bad file.
 
     The fields from `bugs` on are read from the database's class, before an instance exists.
     """
@@ -219,6 +226,8 @@ class Features:
     by_command: type[Database] | None = None
     by_sentinels: str | None = None
     creates_user: bool = False
+    config_flags: Sequence[str] = ()
+    configured_hold_s: Callable[[TargetOptions], float] | None = None
 
     def __post_init__(self) -> None:
         # A string is a sequence too, but its single characters would match almost every log.

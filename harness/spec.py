@@ -6,6 +6,7 @@ import dataclasses
 import math
 import re
 import shlex
+import zlib
 from pathlib import PurePath
 from typing import Any, Literal
 
@@ -35,6 +36,7 @@ KEYS_MAX = 10**6
 KEY_PREFIX_PATTERN = r"[A-Za-z0-9_:./@#=+|{}-]{0,100}"
 MAX_CLIENT_PROCESSES = 64
 MAX_FAULTS_IN_NAME_CHARS = 100
+MAX_VARIANT_IN_NAME_CHARS = 60
 # The repeatable NAME=VALUE options. The name of the field of `Spec` is the plural.
 PAIR_TABLES = ("option", "workload_option", "env_option", "application_variable", "require_fault")
 # Maps each field of `Spec` to the command-line option that sets it.
@@ -46,6 +48,7 @@ FLAGS = {
     "overtime_s": "overtime",
     "interval_s": "interval",
     "rest_s": "rest",
+    "hold_s": "hold",
     "timeout_s": "timeout",
     "clients": "clients",
     "environment": "env",
@@ -75,6 +78,9 @@ FLAGS = {
     "driver": "driver",
     "answers_as": "answers-as",
     "consistency": "consistency",
+    "config": "config",
+    "sentinel_config": "sentinel-config",
+    "variant": "variant",
 }
 
 
@@ -177,6 +183,11 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
             host name; None for an IP address.
         key_prefix: The text before the run's unique prefix in the names of keys and channels.
         gate: The ids of the only checks that decide the exit code; empty for all required checks.
+        config: The path of the servers' configuration file.
+        sentinel_config: The path of the Sentinels' configuration file.
+        variant: A label that distinguishes tests with the same target, workload and faults.
+        hold_s: The minimum time for which the faults of a cycle stay in effect; None for the
+            target's failover time.
     """
 
     target: str = DEFAULT_TARGET
@@ -243,6 +254,10 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     tls_key: str | None = None
     key_prefix: str | None = None
     gate: tuple[str, ...] = ()
+    config: str | None = None
+    sentinel_config: str | None = None
+    variant: str | None = None
+    hold_s: float | None = None
 
     def __post_init__(self) -> None:
         for name in self.__struct_fields__:
@@ -378,6 +393,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 "--max-recovery must be between 0 and 600 seconds",
             ),
             *self._application_checks(),
+            ((self.variant or "").isprintable(), "--variant must be one line of printable text"),
             (
                 re.fullmatch(KEY_PREFIX_PATTERN, self.key_prefix or "") is not None,
                 "--key-prefix takes up to 100 ASCII letters, digits and characters of "
@@ -419,6 +435,11 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
                 self.rest_s is None or 0 <= self.rest_s <= 1e6,
                 "--rest must be between 0 and 1e6 seconds",
             ),
+            (
+                self.hold_s is None or 0 < self.hold_s < self.time_limit_s,
+                "--hold must be more than 0 and less than --time-limit",
+            ),
+            (self.hold_s is None or not self.storm, "--storm has no cycles: remove --hold"),
             (
                 self.timeout_s is None or 0.01 <= self.timeout_s <= 1e4,
                 "--timeout must be between 0.01 and 1e4 seconds",
@@ -516,7 +537,8 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     @property
     def directory_name(self) -> str:
         faults = format_nemesis(self.faults, self.fault_parameters)
-        return directory_name(self.system, workload_label(self.workload, self.driver), faults)
+        workload = workload_label(self.workload, self.driver)
+        return directory_name(self.system, workload, faults, self.variant)
 
     @property
     def faults(self) -> str:
@@ -652,11 +674,17 @@ def workload_label(workload: str, driver: str | None) -> str:
     return workload if driver is None else f"{workload}-{PurePath(driver.partition(' ')[0]).name}"
 
 
-def directory_name(target: str, workload: str, faults: str) -> str:
+def directory_name(target: str, workload: str, faults: str, variant: str | None = None) -> str:
     """Return the directory name for a test's results. It does not depend on the seed."""
     if "=" in faults:  # the values of parameters can be any text, of any length
         faults = re.sub(r"[^\w.,=-]", ".", faults)[:MAX_FAULTS_IN_NAME_CHARS]
-    return f"{target}-{workload}-{faults}".replace(":", ".").replace("/", "_")
+    name = f"{target}-{workload}-{faults}".replace(":", ".").replace("/", "_")
+    if not variant:
+        return name
+    label = re.sub(r"[^A-Za-z0-9_.,=-]", "_", variant)[:MAX_VARIANT_IN_NAME_CHARS]
+    if label != variant:  # different variants must keep different names
+        label += f"-{zlib.crc32(variant.encode(errors='replace')):08x}"
+    return f"{name}-{label}"
 
 
 def parse_concurrency(text: str, nodes: int) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -34,11 +35,13 @@ from harness.cli.parameters import (
 from harness.cli.server_options import (
     ANSWERS_AS_OPTION,
     BINARY_OPTION,
+    CONFIG_FILE_OPTION,
     DATABASE_OPTION,
     ENVIRONMENT_OPTION,
     FAULT_COMMAND_OPTION,
     KEY_PREFIX_OPTION,
     PASSWORD_OPTION,
+    SENTINEL_CONFIG_FILE_OPTION,
     SENTINEL_PASSWORD_OPTION,
     SENTINEL_USER_OPTION,
     SERVER_CONFIG_OPTION,
@@ -61,11 +64,13 @@ from harness.inputs.deployment_options import (
 )
 from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
 from harness.inputs.files import read_toml
+from harness.printing import echo
 from harness.registry import load
 from harness.results import Run, plan_run
 from harness.spec import (
     APPLICATION,
     APPLICATION_TIME_LIMIT_S,
+    NONE,
     Spec,
     default_server_port,
     default_workload,
@@ -78,6 +83,7 @@ from harness.spec import (
 )
 from harness.verdicts import FAILED, worst_code
 
+AROUND_HOLD_S = 15  # for the operations before a long fault, and for a full sync after it
 GROUPS = {
     "Common options": "--target --workload --nemesis --time-limit --nodes --env --application "
     "--binary --seed --junit",
@@ -85,11 +91,11 @@ GROUPS = {
     "--clients --client-processes --driver --workload-option",
     "Your application": "--application-must-pass --fail-on --for --application-variable --may-lose "
     "--must-keep --keep-values --dns-ttl --application-service",
-    "Faults": "--interval --rest --overtime --storm --plan --beyond-tolerance --fault-command "
-    "--fault-commands",
+    "Faults": "--interval --hold --rest --overtime --storm --plan --beyond-tolerance "
+    "--fault-command --fault-commands",
     "Thresholds": "--consistency --max-loss --max-unavailable --max-recovery --max-p99 "
     "--require-ok --require-fault",
-    "Repetition and debugging": "--runs --until-invalid --trace",
+    "Repetition and debugging": "--runs --until-invalid --variant --trace",
     **SERVER_GROUPS,
     **OUTPUT_GROUPS,
 }
@@ -252,7 +258,7 @@ def require_single_value(
     type=Time(),
     default="30s",
     help="How long to run the workload and faults. Setup, recovery and checking take additional "
-    "time.  [default: 30s; up to 10min with --application]",
+    "time.  [default: 30s; up to 10min with --application; longer if --hold needs it]",
 )
 @click.option(
     "--interval",
@@ -261,6 +267,13 @@ def require_single_value(
     default=None,
     help="Mean time between the steps of a fault cycle. A cycle injects the faults one by one and "
     "then heals them all.  [default: 1.5s; less in short runs]",
+)
+@click.option(
+    "--hold",
+    "hold_s",
+    type=Time(),
+    help="Minimum time for which the faults of a cycle stay in effect.  [default: long enough for "
+    "a failover; with --config, longer than the configured timeouts]",
 )
 @click.option(
     "--overtime",
@@ -332,6 +345,14 @@ def require_single_value(
     metavar="N",
     help="Number of runs, with consecutive seeds.  [default: 1]",
 )
+@click.option(
+    "--variant",
+    metavar="NAME",
+    help="Label that becomes part of the test's name, to distinguish tests that differ only in "
+    "their settings.",
+)
+@CONFIG_FILE_OPTION
+@SENTINEL_CONFIG_FILE_OPTION
 @SERVER_CONFIG_OPTION
 @click.option(
     "--env-option",
@@ -510,10 +531,11 @@ def command(
     password = read_login(given)
     read_faults(given)
     read_application(given)
+    read_durations(given)
     faults = given["nemesis"] if given["plan"] is None else "plan"
     workload = workload_label(given["workload"], given["driver"])
     system = system_name(given["target"], given["program"], given["database"])
-    name = directory_name(system, workload, faults)
+    name = directory_name(system, workload, faults, given["variant"])
     interrupted = False
 
     def run_seed(seed: int) -> bool:
@@ -639,6 +661,43 @@ def read_application(given: dict[str, Any]) -> None:
         given["time_limit_s"] = APPLICATION_TIME_LIMIT_S
     elif given["repeat_s"] is not None:
         raise UsageError("--for already sets the length of the run: remove --time-limit")
+
+
+def configured_hold_s(given: Mapping[str, Any]) -> float:
+    """Return the default of --hold for the configuration files in the parameters `given`.
+
+    It is 0 without such a file. Raises `UsageError` for a bad file.
+    """
+    from harness.db import TARGETS, TargetOptions, features_of
+
+    files = {name: given[name] for name in ("config", "sentinel_config")}
+    if not any(files.values()):
+        return 0
+    hold_s = features_of(load(TARGETS, given["target"])).configured_hold_s
+    return hold_s(TargetOptions(options=parse_options(given["options"]), **files)) if hold_s else 0
+
+
+def read_durations(given: dict[str, Any]) -> None:
+    """Set the defaults of --hold and --time-limit in the parameters `given`, in place."""
+    hold_s = given["hold_s"]
+    is_scheduled = given["storm"] or given["plan"] or given["interval_s"]
+    if hold_s is None and not is_scheduled and given["nemesis"] != NONE:
+        hold_s = configured_hold_s(given)
+    if not hold_s:
+        return
+    source = click.get_current_context().get_parameter_source("time_limit_s")
+    if source is ParameterSource.DEFAULT:
+        given["time_limit_s"] = max(given["time_limit_s"], hold_s + AROUND_HOLD_S)
+    if hold_s <= 0.75 * (given["repeat_s"] or given["time_limit_s"]) or (
+        source is ParameterSource.DEFAULT and given["repeat_s"] is None
+    ):
+        given["hold_s"] = hold_s
+    elif given["hold_s"] is None:
+        echo(
+            f"harness: the run is too short for faults of {hold_s:g} s, which the configured "
+            f"timeouts need; let it last {hold_s + AROUND_HOLD_S:g} s",
+            err=True,
+        )
 
 
 def read_faults(given: dict[str, Any]) -> None:

@@ -15,7 +15,8 @@ from harness.inputs.description_file import read_description
 from harness.inputs.env_options import Option
 
 SERVER_GROUPS = {
-    "Servers": "--option --binary --command --database --without --answers-as --port --bug",
+    "Servers": "--config --sentinel-config --option --binary --command --database --without "
+    "--answers-as --port --bug",
     "Authentication and TLS": "--user --password --sentinel-user --sentinel-password --tls "
     "--tls-ca --tls-cert --tls-key --key-prefix",
     "Environments": " ".join(
@@ -48,6 +49,19 @@ SERVER_CONFIG_OPTION = click.option(
     metavar="NAME=VALUE",
     help="Set a configuration option of the server or target, such as appendonly=yes. Can be "
     "repeated.",
+)
+CONFIG_FILE_OPTION = click.option(
+    "--config",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Start Redis or Valkey with the settings of this redis.conf. Its addresses, paths and "
+    "passwords are replaced, and --option overrides it. See docs/reference/configuration-files.md.",
+)
+SENTINEL_CONFIG_FILE_OPTION = click.option(
+    "--sentinel-config",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Start the Sentinels of --target sentinel with the settings of this sentinel.conf.",
 )
 BINARY_OPTION = click.option(
     "--binary",
