@@ -51,6 +51,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         bug: The deliberate bug that --bug enabled, if any.
         gate: The result of --gate, without a baseline: `passed`, `failed`, `unknown`, or empty.
         gate_checks: The checks that made that result `failed` or `unknown`.
+        variant: The label of the settings that distinguish this test from similar tests, if any.
     """
 
     path: str
@@ -79,6 +80,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     bug: str = ""
     gate: str = ""
     gate_checks: list[str] = []
+    variant: str = ""
 
     @property
     def shown_available(self) -> float | None:
@@ -109,6 +111,7 @@ class _SpecFields(msgspec.Struct):
     database: Description | None = None
     fault_parameters: dict[str, dict[str, str]] = {}
     gate: tuple[str, ...] = ()
+    variant: str | None = None
 
 
 class _TargetFields(msgspec.Struct, frozen=True):
@@ -236,7 +239,7 @@ def entry(path: Path, root: Path) -> Entry | None:
         path=str(path.relative_to(root)), test=path.parent.name,
         target=system_name(spec.target, spec.program, spec.database),
         version=record.target.version, workload=spec.workload,
-        nemesis=nemesis if spec.plan is None else "plan",
+        nemesis=nemesis if spec.plan is None else "plan", variant=spec.variant or "",
         seed=spec.seed, started=record.started, verdict="running", bug=spec.bug or "",
     )  # fmt: skip
     summary = summary if results is None else _with_results(summary, results)
