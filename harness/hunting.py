@@ -107,12 +107,14 @@ class RunFacts(msgspec.Struct, frozen=True, kw_only=True):
         failovers: The old and the new primary of each failover.
         restart_involved: False if the violation is a lost write, and no restarted node served or
             spread the state that lacks the write.
+        settings: The server settings in force on all nodes; empty if the run recorded none.
     """
 
     spec: Spec
     injections: Sequence[tuple[str, Mapping[str, Any]]] = ()
     failovers: Sequence[tuple[str, str]] = ()
     restart_involved: bool = True
+    settings: Mapping[str, str] = {}
 
     def injected(self, faults: Collection[str]) -> bool:
         """Return whether any of these kinds of fault was injected."""

@@ -26,6 +26,8 @@ from harness.topology import Shard
 
 # The format version of a run's folder. `harness.history.migrations` upgrades earlier versions.
 FORMAT: Final = 2
+SET_BY_HARNESS: Final = "harness"
+SET_BY_OPTION: Final = "--option"
 
 
 class PlannedFault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -81,6 +83,40 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
         return list(dict.fromkeys(fault.fault for fault in self.faults))
 
 
+class Setting(msgspec.Struct, frozen=True):
+    """A server setting at the start of a run.
+
+    Attributes:
+        origin: Who set it: `FILE:LINE`, `--option`, `harness` or `server default`. Empty if the
+            harness did not configure the servers.
+        nodes: The processes that reported this value; empty if it applies to all.
+        observed: Whether the servers reported the value. Otherwise it is the configured value.
+        warning: How a value that the harness chose affects the results.
+    """
+
+    name: str
+    value: str
+    origin: str = ""
+    nodes: list[str] = []
+    observed: bool = False
+    warning: str = ""
+
+
+class Replacement(msgspec.Struct, frozen=True):
+    """A directive in the user's configuration file that the harness replaced or left out.
+
+    Its value is not stored, because it may be a secret.
+
+    Attributes:
+        origin: The directive's position, as `FILE:LINE`.
+        reason: What the harness did instead, or why.
+    """
+
+    name: str
+    origin: str
+    reason: str
+
+
 class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     """The system under test, as described in the results.
 
@@ -93,6 +129,8 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         denied: The ACL rule that the user lacks, for each missing command that was only denied.
         answers_as: The product and version whose replies are expected; empty for `version`.
         stand_in: A notice that another product ran because the requested one is not installed.
+        settings: The settings that affect safety. A name repeats if the nodes' values differ.
+        replaced: The directives of the user's configuration files that did not apply.
     """
 
     target: str
@@ -106,6 +144,13 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     answers_as: str = ""
     denied: dict[str, str] = {}
     stand_in: str = ""
+    settings: list[Setting] = []
+    replaced: list[Replacement] = []
+
+    @property
+    def common_settings(self) -> dict[str, str]:
+        """The values that are in force on all nodes, by name."""
+        return {each.name: each.value for each in self.settings if not each.nodes}
 
 
 class EnvironmentInfo(msgspec.Struct, frozen=True, kw_only=True):
@@ -175,7 +220,7 @@ class DiscoveredServers(msgspec.Struct, frozen=True, kw_only=True):
     """The topology and settings that the servers reported at the start.
 
     Attributes:
-        settings: The persistence settings by node, for already running servers that expose them.
+        settings: The settings that affect safety, by node, for servers that expose them.
     """
 
     shards: list[Shard] = []

@@ -44,9 +44,12 @@ def saves_on_sigterm(settings: Mapping[str, str]) -> bool:
 
 
 def _settings(run: RunFacts) -> dict[str, str]:
-    """Return a run's options as the server reads them: unquoted, and regardless of case."""
+    """Return the settings in force. Unknown persistence settings count as the weakest.
+
+    Earlier releases' runs and `Hunting.fails_by_design` provide only the options.
+    """
     given = {name.lower(): text.strip("\"' ").lower() for name, text in run.spec.options.items()}
-    return {"save": "", "appendonly": "no", "appendfsync": "everysec", **given}
+    return {"save": "", "appendonly": "no", "appendfsync": "everysec", **(run.settings or given)}
 
 
 def _restart_may_lose(run: RunFacts) -> bool:

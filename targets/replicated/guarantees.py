@@ -143,9 +143,9 @@ def data_loss_reason(settings: Mapping[str, str]) -> str | None:
 
 
 async def query_persistence_settings(
-    control: ControlPath, nodes: Iterable[str]
+    control: ControlPath, nodes: Iterable[str], names: Collection[str] = PERSISTENCE_SETTINGS
 ) -> dict[str, dict[str, str]]:
-    """Query the persistence settings of servers that the harness did not configure.
+    """Query the persistence settings, and those further `names` that the servers know.
 
     Servers without a valid reply are omitted: managed services and compatible servers may not
     support CONFIG GET.
@@ -153,10 +153,8 @@ async def query_persistence_settings(
     settings_by_node = {}
     for node in nodes:
         with contextlib.suppress(EnvironmentFailed, TypeError, ValueError):
-            pairs = await control.ask_all(
-                node, *(("CONFIG", "GET", name) for name in PERSISTENCE_SETTINGS)
-            )
-            settings = {str(name): str(value) for name, value in pairs}
+            pairs = await control.ask_all(node, *(("CONFIG", "GET", name) for name in names))
+            settings = {name: str(value) for name, value in filter(None, pairs) if name in names}
             if settings.keys() >= set(PERSISTENCE_SETTINGS):
                 settings_by_node[node] = settings
     return settings_by_node

@@ -25,7 +25,7 @@ from harness.printing import echo
 from harness.redis.requirements import FAULT_COMMANDS
 from harness.topology import Shard
 from targets.control import POLL_S, suppress_unless_refused
-from targets.replicated.base import ReplicatedDatabase
+from targets.replicated.observed_settings import ObservedDatabase
 from targets.replicated.restoration import OriginalRoles
 
 PROMOTION_TIMEOUT_NS = 5 * 10**9
@@ -47,7 +47,7 @@ MIN_REPLICAS_ADVICE = Suggestion(
 )
 
 
-class OperatorFailover(ReplicatedDatabase):
+class OperatorFailover(ObservedDatabase):
     """A replicated database whose replicas the harness promotes with REPLICAOF."""
 
     fault_commands = {**FAULT_COMMANDS, "failover": "REPLICAOF ROLE"}
