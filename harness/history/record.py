@@ -131,6 +131,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
         stand_in: A notice that another product ran because the requested one is not installed.
         settings: The settings that affect safety. A name repeats if the nodes' values differ.
         replaced: The directives of the user's configuration files that did not apply.
+        warnings: Warnings about the configuration.
     """
 
     target: str
@@ -146,6 +147,7 @@ class TargetInfo(msgspec.Struct, frozen=True, kw_only=True):
     stand_in: str = ""
     settings: list[Setting] = []
     replaced: list[Replacement] = []
+    warnings: list[str] = []
 
     @property
     def common_settings(self) -> dict[str, str]:

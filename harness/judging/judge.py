@@ -311,6 +311,9 @@ def _verdict_caveats(recorded: Recorded, record: RunRecord, bug_hits: int | None
         )
     if record.volatile is not None:
         yield record.volatile
+    yield from record.target.warnings
+    if record.faults:
+        yield from (each.warning for each in record.target.settings if each.warning)
     if spec.beyond_tolerance:
         yield (
             "the injected faults may have affected more nodes than the target is designed to "

@@ -264,9 +264,10 @@ def _settings_advice(record: RunRecord, results: Results) -> Iterator[Advice]:
 
 def _is_applied(record: RunRecord, sentence: str) -> bool:
     """Return whether advice suggests options, all of which the run already has."""
+    in_force = record.spec.options | record.target.common_settings
     suggested, given = (
         {(name.lower(), value.lower()) for name, value in options.items()}
-        for options in (_suggested_options(record, sentence), record.spec.options)
+        for options in (_suggested_options(record, sentence), in_force)
     )
     return bool(suggested) and suggested <= given
 

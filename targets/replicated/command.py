@@ -22,8 +22,7 @@ from harness.history.record import TargetInfo
 from harness.inputs.addresses import format_server_address
 from targets.replicated import search_space
 from targets.replicated.base import START_TIMEOUT_S
-from targets.replicated.guarantees import data_loss_reason_of_nodes, query_persistence_settings
-from targets.replicated.operator import OperatorFailover
+from targets.replicated.observed_settings import ObservedDatabase
 
 PASSWORD_ENV_VAR = "HARNESS_PASSWORD"
 COMMON_PLACEHOLDERS = ("host", "port", "dir", "node")
@@ -96,7 +95,7 @@ def _resolve_program_path(argument: str) -> str:
     return str(Path(found).absolute())
 
 
-class CustomCommandTarget(OperatorFailover):
+class CustomCommandTarget(ObservedDatabase):
     """A server that is started with the user's own command line (`--command`)."""
 
     settings: Mapping[str, str] = {}
@@ -124,16 +123,11 @@ class CustomCommandTarget(OperatorFailover):
         self._template = CommandTemplate(options.program)
         self.executable = self._template.program
         self.name = self.version = self._template.name
-        self.found_settings: dict[str, dict[str, str]] = {}
 
     async def start(self) -> None:
         await super().start()
         self._has_started = True
-        self.found_settings = await query_persistence_settings(self.control, self.env.nodes)
-
-    @property
-    def volatile(self) -> str | None:
-        return data_loss_reason_of_nodes(self.found_settings)
+        await self.observe_settings()
 
     def spec(self, node: str) -> ProcessSpec:
         assert self.starter is not None
@@ -174,4 +168,9 @@ class CustomCommandTarget(OperatorFailover):
         self.version = " ".join([self.name, *versions[:1]])
 
     def describe(self) -> TargetInfo:
-        return TargetInfo(target=self.name, version=self.version, binary=self.name)
+        return TargetInfo(
+            target=self.name,
+            version=self.version,
+            binary=self.name,
+            settings=self.settings_in_force(),
+        )

@@ -6,7 +6,7 @@ configuration hard to predict. Only the listed names are requested, so no passwo
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -15,7 +15,6 @@ from harness.db import TargetOptions
 from harness.environments.protocol import Environment
 from harness.history.record import SET_BY_HARNESS, Setting
 from harness.inputs.suggestions import Suggestion
-from targets.replicated.base import ReplicatedDatabase
 from targets.replicated.guarantees import (
     DURABLE_OPTIONS,
     PERSISTENCE_SETTINGS,
@@ -24,6 +23,7 @@ from targets.replicated.guarantees import (
     query_persistence_settings,
     saves_on_sigterm,
 )
+from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
 
 MAX_LAG: Final = "min-replicas-max-lag"
 SAFETY_SETTINGS: Final = (
@@ -48,7 +48,7 @@ _ASSUMED_DEFAULTS: Final = {
 _SERVER_DEFAULT: Final = "server default"
 
 
-class ObservedDatabase(ReplicatedDatabase):
+class ObservedDatabase(OperatorFailover):
     """A replicated database that reports its settings.
 
     Attributes:
@@ -124,9 +124,25 @@ class ObservedDatabase(ReplicatedDatabase):
         who = "the harness starts the servers" if origin == SET_BY_HARNESS else "the servers run"
         return Suggestion(f"{who} {why}; pass {{options}} to test durability", DURABLE_OPTIONS)
 
+    def remedies(self, faults: Collection[str]) -> list[str]:
+        """Return advice on reducing data loss, including on power failure."""
+        settings = self.own_settings()
+        defers_fsync = settings.get("appendonly") == "yes" and settings["appendfsync"] != "always"
+        if defers_fsync and {"power", "power-all"} & {*faults}:
+            return [FSYNC_ALWAYS_ADVICE, *super().remedies(faults)]
+        return super().remedies(faults)
+
+    def _can_require_replicas(self) -> bool:
+        return self.own_settings().get("min-replicas-to-write") == "0"
+
     def _all_save_on_sigterm(self) -> bool:
         nodes = [*self.found_settings.values()] or [self.own_settings()]
         return all(settings and saves_on_sigterm(settings) for settings in nodes)
+
+
+def settings_from(origin: str, values: Mapping[str, str]) -> list[Setting]:
+    """Return configured settings that have the same origin."""
+    return [Setting(name.lower(), value, origin) for name, value in values.items()]
 
 
 def _origin(observed: Setting, configured: Mapping[str, Setting]) -> str:

@@ -25,7 +25,7 @@ from harness.printing import echo
 from harness.redis.requirements import FAULT_COMMANDS
 from harness.topology import Shard
 from targets.control import POLL_S, suppress_unless_refused
-from targets.replicated.observed_settings import ObservedDatabase
+from targets.replicated.base import ReplicatedDatabase
 from targets.replicated.restoration import OriginalRoles
 
 PROMOTION_TIMEOUT_NS = 5 * 10**9
@@ -42,12 +42,12 @@ FSYNC_ALWAYS_ADVICE = Suggestion(
 )
 MIN_REPLICAS_ADVICE = Suggestion(
     "With {options}, a primary that has lost all its replicas rejects writes after "
-    "min-replicas-max-lag seconds (the harness sets 2), which limits data loss to that period.",
+    "min-replicas-max-lag seconds, which limits data loss to that period.",
     {"min-replicas-to-write": 1},
 )
 
 
-class OperatorFailover(ObservedDatabase):
+class OperatorFailover(ReplicatedDatabase):
     """A replicated database whose replicas the harness promotes with REPLICAOF."""
 
     fault_commands = {**FAULT_COMMANDS, "failover": "REPLICAOF ROLE"}
@@ -65,14 +65,13 @@ class OperatorFailover(ObservedDatabase):
         """Return advice on how to lose fewer writes in a failover."""
         if "failover" not in faults and not (self.elects and faults):
             return []
-        suggest_min_replicas = (
-            self.starter is not None and "min-replicas-to-write" not in self.options.options
-        )
-        return (
-            [ASYNC_REPLICATION_ADVICE, MIN_REPLICAS_ADVICE]
-            if suggest_min_replicas
-            else [ASYNC_REPLICATION_ADVICE]
-        )
+        if self._can_require_replicas():
+            return [ASYNC_REPLICATION_ADVICE, MIN_REPLICAS_ADVICE]
+        return [ASYNC_REPLICATION_ADVICE]
+
+    def _can_require_replicas(self) -> bool:
+        """Return whether min-replicas-to-write is off, and --option can set it."""
+        return self.starter is not None
 
     async def promote(self, node: str) -> dict[str, Any]:
         shard = self._known.current.of_node(node)

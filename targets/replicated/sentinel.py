@@ -323,6 +323,7 @@ class Sentinel(Vanilla):
                 await self.starter.start(self.spec(sentinel))
         self._sentinels_started = True
         await self.settle(max(READY_TIMEOUT_S, self.relinks_ms / 1000))
+        self.observe_sentinels(self._reports)
         if self._balancer is not None:
             await self.restart(PROCESS)
             await self.control.wait(

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import secrets
 import shlex
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path, PurePath
@@ -28,10 +28,9 @@ from harness.environments.protocol import (
 )
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import Evicted
-from harness.history.record import TargetInfo
+from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION, Setting, TargetInfo
 from harness.host import Address
 from harness.inputs.credentials import Credentials
-from harness.inputs.suggestions import Suggestion
 from harness.redis.binaries import find_server, stand_in_notice, version_of
 from harness.redis.requirements import missing_among
 from harness.redis.version import Version
@@ -40,14 +39,7 @@ from targets.replicated import guarantees, search_space
 from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
 from targets.replicated.command import CustomCommandTarget
 from targets.replicated.discovery import discover_replicas
-from targets.replicated.guarantees import (
-    DURABLE_OPTIONS,
-    data_loss_reason,
-    data_loss_reason_of_nodes,
-    query_persistence_settings,
-    saves_on_sigterm,
-)
-from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
+from targets.replicated.observed_settings import ObservedDatabase, settings_from
 from targets.replicated.replication_state import query_replication_info
 from targets.replicated.suitability import lacks_replication_login, permits, retains_data
 
@@ -132,7 +124,7 @@ def quote_argument(text: str) -> str:
     return f'"{digits}"'
 
 
-class Vanilla(OperatorFailover):
+class Vanilla(ObservedDatabase):
     """A target that runs a Redis or Valkey binary, with settings that suit short runs."""
 
     name = "redis"
@@ -197,8 +189,6 @@ class Vanilla(OperatorFailover):
             except ValueError as e:
                 raise UsageError(f"--option {name}={value}: {e}") from e
         self._user_rules = self._user_directives.pop("user", [])
-        # persistence settings of attached servers
-        self.found_settings: dict[str, dict[str, str]] = {}
         self._binaries: NodeBinaries | None = None
         if isinstance(self.starter, Remote):
             if not self.starter.shared_files and (upgrade_paths or "=" in (options.binary or "")):
@@ -355,18 +345,6 @@ class Vanilla(OperatorFailover):
         """Send a command to a node over the harness's admin connection; return the reply."""
         return await self.control.ask(node, *command, timeout_s=timeout_s)
 
-    def remedies(self, faults: Collection[str]) -> list[str]:
-        """Return advice on reducing data loss, including on power failure."""
-        given = self.options.options
-        fsync_is_deferred = (
-            given.get("appendonly") == "yes" and given.get("appendfsync") != "always"
-        )
-        power_faults = {"power", "power-all"} & {*faults}
-        return [
-            *([FSYNC_ALWAYS_ADVICE] if fsync_is_deferred and power_faults else []),
-            *super().remedies(faults),
-        ]
-
     async def start(self) -> None:
         await super().start()
         await self._record_initial_state()
@@ -375,10 +353,9 @@ class Vanilla(OperatorFailover):
         return await self._evictions.evictions_since_baseline()
 
     async def _record_initial_state(self) -> None:
-        """Record the initial eviction counts, and the persistence settings of attached servers."""
+        """Record the initial eviction counts and settings."""
         await self._evictions.record_baseline()
-        if self.starter is None:
-            self.found_settings = await query_persistence_settings(self.control, self.env.nodes)
+        await self.observe_settings()
 
     async def refused_faults(self) -> set[str]:
         """Return the failover faults that the harness may be unable to inject or to undo."""
@@ -407,26 +384,16 @@ class Vanilla(OperatorFailover):
         return all(await asyncio.gather(*checks))
 
     @property
-    def volatile(self) -> str | None:
-        """Why a killed server may lose acknowledged writes and how to fix it, or None."""
-        if self.starter is None:
-            return data_loss_reason_of_nodes(self.found_settings)
-        why = data_loss_reason(self._own_settings())
-        if why is None:
-            return None
-        text = f"the harness starts the servers {why}; pass {{options}} to test durability"
-        return Suggestion(text, DURABLE_OPTIONS)
-
-    @property
     def saves_at_shutdown(self) -> bool:
         """Whether every server syncs its append-only file or saves a snapshot on SIGTERM."""
-        nodes = self.found_settings.values() if self.starter is None else [self._own_settings()]
-        return bool(nodes) and all(map(saves_on_sigterm, nodes))
+        return self._all_save_on_sigterm()
 
-    def _own_settings(self) -> dict[str, str]:
-        """Return the settings of servers that the harness starts, as CONFIG GET would."""
+    def configured_settings(self) -> Sequence[Setting]:
+        if self.starter is None:
+            return ()
         given = {name: " ".join(arguments) for name, arguments in self._user_directives.items()}
-        return {"appendfsync": "everysec", **SHORT_RUN_SETTINGS, **given}
+        defaults = settings_from(SET_BY_HARNESS, SHORT_RUN_SETTINGS)
+        return defaults + settings_from(SET_BY_OPTION, given)
 
     def describe(self) -> TargetInfo:
         notice = stand_in_notice(self.kind, self.options.binary, self.version)
@@ -436,6 +403,7 @@ class Vanilla(OperatorFailover):
             stand_in=notice if self._binaries else "",
             binary=self._binary_for(self.env.nodes[0]).name if self._binaries else None,
             options=dict(self.options.options),
+            settings=self.settings_in_force(),
             clock_error_ms=self.clock_error_ms
             if self.starter is not None
             else ATTACHED_CLOCK_ERROR_MS,

@@ -88,6 +88,7 @@ def print_verdict(
         ("gate", [gate] if gate else []),
         ("required", _requirement_lines(results)),
         ("program", _application_lines(results, record)),
+        ("replaced", _replacement_lines(record)),
         ("drawn", _random_choices(record)),
         ("tested", _coverage_lines(results)),
         ("lost", _lost_write_lines(results)),
@@ -131,6 +132,7 @@ def _print_for_terminal(
     notes = [
         *_labelled_paragraphs("required", _requirement_lines(results)),
         *_labelled_paragraphs("program", _application_lines(results, record)),
+        *_labelled_paragraphs("replaced", _replacement_lines(record)),
         *_labelled_paragraphs(Styled("warning", "yellow"), warnings),
         *_labelled_paragraphs("known", known),
         *_labelled_paragraphs("note", _exit_code_notes(results)),
@@ -350,6 +352,7 @@ def _describe_run(results: Results, record: RunRecord) -> str:
     faults = _describe_faults(record, results)
     return (
         f"{spec.system} {spec.workload}{driver}, faults {faults}, seed {spec.seed}"
+        + (f", variant {spec.variant}" if spec.variant else "")
         + (f", {record.target.version}" if record.target.version else "")
         + (" (expected to be invalid)" if spec.expect == "invalid" else "")
         + (f"; {results.application.description}" if results.application else "")
@@ -376,6 +379,12 @@ def _application_lines(results: Results, record: RunRecord) -> list[str]:
     if record.spec.application is None or APPLICATION not in results.claims:
         return []
     return [f"{record.spec.application}: {_reason(results.claims[APPLICATION])}"]
+
+
+def _replacement_lines(record: RunRecord) -> list[str]:
+    """Name the directives of the user's configuration files that did not apply."""
+    names = ", ".join(dict.fromkeys(each.name for each in record.target.replaced))
+    return [f"{names} (the report has the lines and reasons)"] if names else []
 
 
 def _random_choices(record: RunRecord) -> list[str]:

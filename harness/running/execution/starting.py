@@ -62,7 +62,10 @@ async def start_servers(run: RunContext) -> None:
     run.undo.push_async_callback(run.target.close)
     try:
         await run.env.open()
-        run.folder.write_record(build_run_record(run))
+        record = build_run_record(run)
+        run.folder.write_record(record)
+        for warning in record.target.warnings:  # it may also explain why the start fails
+            run.tell(warning)
         await _start_database(run)
         if isinstance(run.env, Preloads):
             await run.env.check_preloaded()

@@ -3,19 +3,19 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from harness.db import TargetOptions
 from harness.environments.protocol import Environment, ProcessSpec, Remote
 from harness.errors import UsageError
-from harness.history.record import TargetInfo
+from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION, Setting, TargetInfo
 from harness.host import Host
 from harness.hunting import Hunting, HuntScenario, Weakness
 from harness.inputs.search_path import python_command
 from harness.inputs.suggestions import Suggestion
 from targets.bugs import ActiveBug
 from targets.replicated.guarantees import promise_under
-from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
+from targets.replicated.observed_settings import ObservedDatabase, settings_from
 from targets.replicated.redis_model.bugs import BUGS
 from targets.replicated.redis_model.commands import COMMANDS
 from targets.replicated.redis_model.node import Node
@@ -49,7 +49,7 @@ TERMINATING_FAULTS = frozenset(
 )
 
 
-class RedisModel(OperatorFailover):
+class RedisModel(ObservedDatabase):
     """A Python model of Redis that can be simulated: asynchronous replication, manual failover."""
 
     name = "redis-model"
@@ -137,18 +137,10 @@ class RedisModel(OperatorFailover):
             {"appendonly": "yes", "appendfsync": "always"},
         )
 
-    def remedies(self, faults: Collection[str]) -> list[str]:
-        """Return advice on reducing data loss, including on power failure."""
-        config = self._settings
-        loses_unsynced_writes = (
-            config.appendonly
-            and config.appendfsync != "always"
-            and {"power", "power-all"} & {*faults}
-        )
-        return [
-            *([FSYNC_ALWAYS_ADVICE] if loses_unsynced_writes else []),
-            *super().remedies(faults),
-        ]
+    def configured_settings(self) -> Sequence[Setting]:
+        # The model has neither CONFIG GET nor snapshots.
+        defaults = settings_from(SET_BY_HARNESS, {"save": "", **SHORT_RUN_SETTINGS})
+        return defaults + settings_from(SET_BY_OPTION, self.options.options)
 
     def spec(self, node: str) -> ProcessSpec:
         primary = self.primary_of(node)
@@ -199,5 +191,6 @@ class RedisModel(OperatorFailover):
             target=self.name,
             version=self.version,
             options=dict(self.options.options),
+            settings=self.settings_in_force(),
             clock_error_ms=self.clock_error_ms,
         )
