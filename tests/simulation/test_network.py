@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import random
 
 import pytest
 from hypothesis import given, settings
@@ -11,8 +12,9 @@ from hypothesis import strategies as st
 
 from harness.simulation.link import Delays
 from harness.simulation.loop import Livelock
+from harness.simulation.process import PROCESS
 from tests.simulation.worlds import Echo, Sink, connect, elapsed_seconds, server, start, world
-from tests.support.exploration import amount
+from tests.support.exploration import amount, seeds
 
 
 def test_process_that_floods_another_is_terminated(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -725,5 +727,37 @@ def test_slow_network_delivers_large_writes_gradually() -> None:
             before = len(client.data)
             await asyncio.sleep(0.15)
             assert len(client.data) > before
+
+    w.run(main())
+
+
+@pytest.mark.parametrize("seed", seeds(20))
+def test_pauses_of_a_busy_sender_keep_its_bytes_in_order(seed: int) -> None:
+    """A failpoint pauses a process within a callback, which still runs to its end."""
+    w, rng = world(), random.Random(seed)
+    parts = [b"%d," % i for i in range(40)]
+
+    async def send(host) -> None:
+        process = PROCESS.get()
+        transport, _ = await w.loop.create_connection(Sink, "a", 6379)
+        for part in parts:
+            if rng.random() < 0.2:
+                await asyncio.sleep(rng.random() / 1000)
+            if rng.random() < 0.5:
+                w.loop.events.charge(process, 1_000_000, 1)
+            if rng.random() < 0.2:
+                w.pause(process)
+                w.loop.events.at(w.loop.now_ns + rng.randrange(5_000_000), "b", w.resume, process)
+            transport.write(part)
+        transport.close()
+        await asyncio.Event().wait()
+
+    async def main() -> None:
+        accepted: list[Echo] = []
+        start(w, "a", server(Sink, accepted))
+        await asyncio.sleep(0.1)
+        start(w, "b", send)
+        await asyncio.sleep(2)
+        assert (accepted[0].data, accepted[0].eof) == (b"".join(parts), True)
 
     w.run(main())

@@ -61,11 +61,15 @@ class Endpoint {
   static void send(nb::handle self, nb::handle segment) {
     Endpoint& end = of(self);
     if (!end.process.is_none()) {
-      // The kernel of a paused or dead process sends at once.
+      // The kernel of a paused or dead process sends at once. But a process that a failpoint has
+      // paused still finishes its callback, whose segments must not overtake the waiting ones.
       Processor& cpu = *nb::inst_ptr<Processor>(end.process);
-      if (cpu.runs && (end.unsent_ || cpu.busy_until > end.events_.now)) {
-        end.unsent_++;
-        end.events_.step_at(cpu.busy_until, cpu.lane, on_cpu_free, self, segment);
+      bool waits = end.unsent_.empty()
+                       ? cpu.runs && cpu.busy_until > end.events_.now
+                       : cpu.runs || end.process.attr("state").equal(nb::str("paused"));
+      if (waits) {
+        end.unsent_.push_back(nb::borrow(segment));
+        end.events_.step_at(cpu.busy_until, cpu.lane, on_cpu_free, self, nb::none());
         return;
       }
     }
@@ -154,7 +158,8 @@ class Endpoint {
   Events& events_;
   Link& link_;
   int64_t last_arrival_ns_ = 0;  // the arrival time of the last segment sent; keeps them in order
-  int64_t unsent_ = 0;           // segments that wait until the sender's simulated CPU is free
+  // Segments that wait until the sender's simulated CPU is free.
+  std::deque<nb::object> unsent_;
   int64_t unacknowledged_ = 0;
   std::deque<std::pair<int64_t, int64_t>> acks_;  // in flight: arrival time and bytes
 
@@ -172,12 +177,14 @@ class Endpoint {
   }
 
   // The segment passes through the ready queue, so that it waits if its process has been paused.
-  static void on_cpu_free(nb::handle self, nb::handle segment) {
-    of(self).events_.make_ready(work(send_deferred, self, segment));
+  static void on_cpu_free(nb::handle self, nb::handle none) {
+    of(self).events_.make_ready(work(send_deferred, self, none));
   }
 
-  static void send_deferred(nb::handle self, nb::handle segment) {
-    of(self).unsent_--;
+  // Sends the oldest waiting segment, because a pause can reorder the calls of this step.
+  static void send_deferred(nb::handle self, nb::handle) {
+    nb::object segment = std::move(of(self).unsent_.front());
+    of(self).unsent_.pop_front();
     send_from_kernel(self, segment);
   }
 
