@@ -182,6 +182,8 @@ class Lease:
 
     def _prolong(self, end: int) -> None:
         """Set the lease's end, checking that some renewal has requested that much time."""
+        if not self.until:
+            raise InvariantViolation("a lease was extended after it had been given up")
         if end > self._latest_requested_end:
             raise InvariantViolation(
                 f"the lease was extended until {end}, "

@@ -159,8 +159,8 @@ class Leader:
         store, commit = self._store, self._commit.index
         if commit == store.index.last:
             return
-        store.check_durable(store.durable)
         matches = [store.durable]
+        store.check_durable(matches[0])
         for name, p in self._replication.progress.items():
             matches.append(p.match if p.match > commit and self._is_voter(name, p) else 0)
         matches.sort(reverse=True)

@@ -35,11 +35,13 @@ def commit_leaving_key_dirty(tracker: Tracker) -> Any:
          "1 changes are waiting for a commit, but no append to the log is in flight"),
         (lambda node: node.shard.lease, "_prolong",
          lambda lease: lambda end: lease._prolong_right(end + 10**9), "was requested only until"),
+        (lambda node: node.shard.lease, "_prolong",
+         lambda lease: lambda end: [lease.relinquish(), lease._prolong_right(end)], "given up"),
         (lambda node: node.shard.appends, "_committed",
          lambda appends: lambda n: [appends._committed_right(each) for each in (n, n - 1)],
          "the number of committed entries decreased from"),
     ],
-    ids=["reply", "tracker", "lease", "commit"],
+    ids=["reply", "tracker", "lease", "released lease", "commit"],
 )  # fmt: skip
 def test_invariant_violation_stops_node_with_message(
     part: Callable[[Node], Any], method: str, broken: Callable[[Any], Any], sentence: str
