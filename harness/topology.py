@@ -54,6 +54,10 @@ class Shard:
         """Return whether a slot belongs to this shard."""
         return any(first <= slot <= last for first, last in self.slots)
 
+    def key_with_prefix(self, prefix: str) -> str:
+        """Return a key that belongs to this shard, which must have slots."""
+        return next(k for n in itertools.count() if self.serves(slot_of(k := f"{prefix}{n}")))
+
 
 @dataclass(frozen=True)
 class Topology:

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import itertools
 import re
 from collections.abc import Callable
 
 from harness.db import ViolationAtStart
 from harness.errors import EnvironmentFailed
 from harness.history.events import PrimariesAtStart, PrimaryRead
-from harness.topology import Shard, slot_of
+from harness.topology import Shard
 from targets.control import ControlPath
 
 
@@ -20,7 +19,7 @@ async def require_one_primary(shard: Shard, control: ControlPath, now: Callable[
     """
     if shard.primary is None or shard.rival is None or not shard.slots:
         return
-    key = next(k for n in itertools.count() if shard.serves(slot_of(k := f"rival {n}")))
+    key = shard.key_with_prefix("rival ")
     info, reads = ("INFO", "replication"), []
     for node in shard.rival, shard.primary, shard.rival:
         sent = now()

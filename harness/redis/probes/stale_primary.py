@@ -11,7 +11,6 @@ quarter of a run's time.
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections.abc import Callable, Sequence
 from typing import Final
 
@@ -21,7 +20,7 @@ from harness.db import Database
 from harness.environments.protocol import CanWatchFailpoints
 from harness.history.events import StalePrimaryProbes, StalePrimaryRead
 from harness.redis.client import ConnectFailed, RedisConnection
-from harness.topology import Shard, slot_of
+from harness.topology import Shard
 
 MAX_REPORTED_READS: Final = 5
 TIMEOUT_S: Final = 1.0
@@ -89,7 +88,7 @@ class StalePrimaryProbe:
                 self._probes[old] = asyncio.create_task(self._probe_old_primary(shard, old, new))
 
     async def _probe_old_primary(self, shard: Shard, old: str, new: str) -> None:
-        key = next(k for n in itertools.count() if shard.serves(slot_of(k := f"rival {n}")))
+        key = shard.key_with_prefix("rival ")
         # A read on the old primary is a violation only once the new primary has served a read.
         if not await self._serves_as_primary(new, READ_ATTEMPTS[0][1], key):
             return
