@@ -11,7 +11,9 @@ import redis.exceptions as rx
 
 from harness.history.operations import Op
 from harness.inputs.credentials import Credentials
+from harness.redis.bindings.bank import NUMBER_FIELD, RedisBank
 from harness.redis.bindings.queue import RedisQueue
+from harness.redis.bindings.register import RedisRegister
 from harness.redis.bindings.write_variants import BEFORE_NO_OP, EXEC, FAILING_SCRIPT
 from harness.redis.client import RedisConnection, outcome_of
 from harness.redis.workloads.pubsub import MessagesOfChannels
@@ -77,6 +79,21 @@ def test_connection_that_may_still_be_in_watch_or_multi_is_closed(
             MessagesOfChannels(OPTIONS), connection, "publish-in-vain", [0, number], "PUBLISH"
         )
     assert connection.closed
+
+
+@pytest.mark.parametrize("error", [REFUSED, rx.MovedError("1 a:1")])
+@pytest.mark.parametrize(
+    ("workload", "f", "value"),
+    [
+        (RedisRegister, "cas-watch", [1, 2]),
+        (RedisBank, "transfer", {"from": 0, "to": 1, "amount": 1, NUMBER_FIELD: 1}),
+    ],
+)
+def test_a_failed_read_leaves_no_key_watched(workload, f, value, error) -> None:
+    connection = ScriptedConnection(GET=error, MGET=error)
+    with pytest.raises(type(error)):
+        apply_operation(workload(OPTIONS), connection, f, [0, value], None)
+    assert (connection.sent[0], connection.closed) == ("WATCH", True)
 
 
 def test_partly_executed_push_is_not_retried_after_a_redirect() -> None:
