@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from harness.account.primary_outages import primary_outages
 from harness.errors import UsageError
 from harness.history.events import FaultBegan
 from harness.history.record import Plan, PlannedFault
@@ -111,3 +112,43 @@ def test_each_minority_partition_replaces_the_primary_and_the_log_leader(tmp_pat
     minorities = [next(set(v) for v in each.values() if set(v) - set(AZS)) for each in began]
     assert len(minorities) == 3
     assert all(a.isdisjoint(b) for a, b in itertools.pairwise(minorities))
+
+
+def test_held_faults_have_the_same_times_on_each_target(tmp_path: Path) -> None:
+    times = [
+        [[(f.at_s, f.until_s) for f in plan.faults] for plan in plans(parts, 10)]
+        for parts in (job(tmp_path, target, hold_s=10.0) for target in ("memorydb", "redis-model"))
+    ]
+    assert times[0] == times[1]
+    for plan in times[0]:  # a third fault would begin, but not end, within the 30 s
+        assert [until - at for at, until in plan] == pytest.approx([10, 10])
+
+
+def test_a_pair_is_isolated_only_on_request_and_with_a_second_replica(tmp_path: Path) -> None:
+    faults = job(tmp_path, "redis-model", time_limit_s=100.0).plan.faults
+    assert "pair" not in {each.arguments["kind"] for each in faults}
+    with pytest.raises(UsageError, match="needs a second replica"):
+        job(tmp_path, "redis-model", nodes=2, fault_parameters={"partition": {"kind": "pair"}})
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(("concern", "is_durable"), [("wait=1", False), ("wait=2", True)])
+def test_an_isolated_pair_loses_the_writes_that_one_replica_confirmed(
+    tmp_path: Path, concern: str, is_durable: bool
+) -> None:
+    faults = fault("partition", 1, 3, kind="pair"), fault("failover", 2, 3, to="replica 2")
+    checked = simulate(
+        tmp_path, *faults, target="redis-model", workload="set", write_concern=concern,
+        time_limit_s=5.0, rate=50.0, seed=1,
+    )  # fmt: skip
+    assert checked.results.claims["set"].valid is is_durable
+
+
+@pytest.mark.system
+def test_the_third_node_replaces_an_isolated_pair(tmp_path: Path) -> None:
+    planned = fault("partition", 1, 4, kind="pair")
+    checked = simulate(tmp_path, planned, workload="set", time_limit_s=5.0, rate=50.0, seed=1)
+    (began,) = checked.recorded.events.of(FaultBegan)
+    (outage,) = primary_outages(checked.recorded)
+    assert {outage.replaced_by, *AZS} <= set(began.what.did["grudge"][outage.node])
+    assert checked.results.valid is True

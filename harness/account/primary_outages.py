@@ -71,8 +71,10 @@ def _isolations(recorded: Recorded, node: str) -> Iterator[tuple[int, int]]:
     nodes = {each for shard in (found.shards if found else ()) for each in shard.nodes}
     for fault in Faults.of(recorded).effective():
         grudge = fault.details.get("grudge", {})
+        # This shape leaves the Sentinels or log replicas, and so the quorum, with the other nodes.
+        peers = nodes.union(grudge) if fault.details.get("kind") == "pair" else nodes
         cut = {
-            each for each in nodes if each in grudge.get(node, ()) or node in grudge.get(each, ())
+            each for each in peers if each in grudge.get(node, ()) or node in grudge.get(each, ())
         }
-        if cut and 2 * len(cut) >= len(nodes):
+        if cut and 2 * len(cut) >= len(peers):
             yield fault.injected, fault.healed or recorded.ended_at

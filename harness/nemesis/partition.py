@@ -69,7 +69,8 @@ class PartitionShape(NamedTuple):
         doc: The description of the fault `partition-KIND`, which always uses this shape.
         draw: Returns a random grudge among hosts. The first host is a primary.
         group: Which links the shape blocks; selects the requirements in `GROUP_REQUIRES`. Shapes in
-            the group "log" partition single processes; all other shapes partition whole hosts.
+            the groups "log" and "processes" partition single processes; all other shapes partition
+            whole hosts.
         min_hosts: The number of hosts that the shape needs.
         requires: Requirements in addition to those of the group.
         isolates_primary: Every grudge separates a primary from the quorum that can replace it.
@@ -78,7 +79,7 @@ class PartitionShape(NamedTuple):
 
     doc: str
     draw: Callable[[list[str], System[Any, Any], random.Random], Grudge]
-    group: Literal["nodes", "clients", "cluster", "log"] = "nodes"
+    group: Literal["nodes", "clients", "cluster", "log", "processes"] = "nodes"
     min_hosts: int = 2
     requires: Sequence[Requirement] = ()
     isolates_primary: bool = False
@@ -87,6 +88,12 @@ class PartitionShape(NamedTuple):
 
 def _isolate_primary(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
     return grudges.isolate_host(hosts, hosts[0])
+
+
+def _isolate_pair(hosts: list[str], system: System[Any, Any], rng: random.Random) -> Grudge:
+    # Two of three hosts would take a majority of the Sentinels with them, and prevent a failover.
+    nodes = hosts[: len(system.env.nodes)]
+    return grudges.split(nodes[:2], [*nodes[2:], *system.helpers])
 
 
 def _block_primary_one_way(
@@ -163,11 +170,17 @@ THREE_SHARDS = target_is(
     lambda target: len(target.topology().shards) >= 3 or not isinstance(target, HasBus),
     "isolating a minority of primaries needs at least three shards; pass --option shards=3",
 )
+TWO_REPLICAS = target_is(
+    "at least 2 replicas in each shard",
+    lambda target: all(len(shard.nodes) >= 3 for shard in target.topology().shards),
+    "each shard needs a second replica that can be promoted; increase --nodes",
+)
 GROUP_REQUIRES: Mapping[str, Sequence[Requirement]] = {
     "nodes": (NODE_LINKS,),
     "clients": (ANY_LINKS,),
     "cluster": (NODE_LINKS, CLUSTER),
     "log": (NODE_LINKS, LOG),
+    "processes": (NODE_LINKS,),
 }
 # The fault `partition` picks a shape by its position in this table, so reordering the table changes
 # the plan of every seed.
@@ -272,6 +285,12 @@ SHAPES: Mapping[str, PartitionShape] = {
         requires=(LOG_LEADER,),
         isolates_primary=True,
         isolates_log_leader=True,
+    ),
+    "pair": PartitionShape(
+        "Partition the primary and one of its replicas from all other processes.",
+        _isolate_pair,
+        "processes",
+        requires=(TWO_REPLICAS,),
     ),
 }
 
@@ -620,6 +639,7 @@ def applicable_shapes(chance: DrawContext, system: System[Any, Any]) -> list[str
         "clients": not (chance.primary_moves and hosts > 1),
         "cluster": isinstance(system.target, HasBus),
         "log": bool(system.azs),
+        "processes": False,  # only on request, so that stored seeds keep their plans
     }
     return [
         kind
@@ -659,7 +679,9 @@ def _resolve_grudge(
             )
             for sink, sources in named.items()
         }
-    return named if SHAPES[kind].group == "log" else grudges.expand(named, system.env.processes)
+    if SHAPES[kind].group in ("log", "processes"):
+        return named
+    return grudges.expand(named, system.env.processes)
 
 
 def _is_effective_and_tolerated(

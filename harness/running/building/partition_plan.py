@@ -40,7 +40,7 @@ def stratify_partitions(
     partitions = _stratified_partitions(context, system)
     features = system.target.features
     fails_over_fast = features.lease_ms and features.takeover_ms <= spec.fault_interval_s * 1000
-    if fails_over_fast and spec.interval_s is None:
+    if fails_over_fast and spec.interval_s is None and spec.hold_s is None:
         planned = _short_cycles(spec, features.takeover_ms, partitions)
     else:
         planned = (replace(fault, arguments=next(partitions)) for fault in plan.faults)

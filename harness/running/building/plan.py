@@ -125,7 +125,9 @@ def _generate_cycles(
     kinds = [*faults, *(f for f in faults if f.traits.often)] if is_all_faults else list(faults)
     min_duration_ms = 0
     features = system.target.features
-    if spec.interval_s is None and features.lease_ms is not None:
+    if spec.hold_s is not None:
+        min_duration_ms = round(spec.hold_s * 1000)
+    elif spec.interval_s is None and features.lease_ms is not None:
         min_duration_ms = min(LEASES_PER_FAULT * features.lease_ms, limit_ms // 5)
     elif spec.interval_s is None:
         min_duration_ms = min(features.failover_ms, limit_ms // 3)
@@ -198,6 +200,8 @@ def _generate_rounds(
     interval_ms = max(MIN_INTERVAL_MS, interval_ms)
     # The fault-free period begins with an election.
     rest_ms = interval_ms + lasts_ms if spec.rest_s is None else round(spec.rest_s * 1000)
+    if spec.hold_s is not None:
+        lasts_ms = round(spec.hold_s * 1000)
     timing = _CycleTiming(interval_ms, rest_ms, lasts_ms, brisk=False)
     planned: list[PlannedFault] = []
     began_ms = 0
@@ -283,8 +287,12 @@ def _plan_cycle(
     interval_ms, rest_ms, lasts_ms, brisk = timing
     begun: list[tuple[int, Fault, Arguments]] = []
     now, wait_ms = began_ms, rest_ms
+    is_held = spec.hold_s is not None
+    # Targets consume different amounts of randomness for a fault's arguments. A separate stream
+    # gives the variants of a comparison the same times.
+    rng = stream(spec.seed, f"faults/timing/{began_ms}") if is_held else draw_context.rng
     for fault in chosen:
-        now += jittered(wait_ms, draw_context.rng)
+        now += jittered(wait_ms, rng)
         wait_ms = interval_ms // WIDENING_DIVISOR if brisk and fault.traits.widens else interval_ms
         arguments = plan_arguments(fault, spec, draw_context, system)
         # A fault that begins just before the end would do nothing.
@@ -292,12 +300,12 @@ def _plan_cycle(
             begun.append((now, fault, arguments))
         if isinstance(fault, SlowToInject):
             now += fault.injection_ms(arguments, system.target)
-    until = now + max(lasts_ms, jittered(interval_ms, draw_context.rng))
-    if (
-        system.target.features.lease_ms is not None
-        and draw_context.rng.randrange(TAKEOVER_RACE_ODDS) == 0
-    ):
-        until = now + takeover_race_ms(system.target.features.takeover_ms, draw_context.rng)
+    until = now + max(lasts_ms, jittered(interval_ms, rng))
+    if is_held and began_ms > 0 and until > limit_ms:
+        return [], until
+    features = system.target.features
+    if not is_held and features.lease_ms is not None and rng.randrange(TAKEOVER_RACE_ODDS) == 0:
+        until = now + takeover_race_ms(features.takeover_ms, rng)
     # Faults with equal end times are healed in the order in which they began.
     early_ms = int(any(fault.traits.needs_quorum for fault in chosen))
     return [
