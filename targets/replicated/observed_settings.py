@@ -59,6 +59,7 @@ class ObservedDatabase(OperatorFailover):
         super().__init__(env, options)
         self.found_settings: dict[str, dict[str, str]] = {}
         self._observed: dict[str, list[Setting]] = {}
+        self._in_force: list[Setting] | None = None  # cached: each use of `features` needs it
 
     def configured_settings(self) -> Sequence[Setting]:
         """Return the settings that the harness passes to servers and Sentinels, with origins.
@@ -84,6 +85,7 @@ class ObservedDatabase(OperatorFailover):
     def _record_replies(
         self, replies: Mapping[str, Mapping[str, str]], names: Sequence[str]
     ) -> None:
+        self._in_force = None
         for name in names:
             nodes_by_value: dict[str, list[str]] = {}
             for node, reply in replies.items():
@@ -96,6 +98,11 @@ class ObservedDatabase(OperatorFailover):
 
     def settings_in_force(self) -> list[Setting]:
         """Return the settings that affect safety: as observed, or else as configured."""
+        if self._in_force is None:
+            self._in_force = self._merge_with_configured()
+        return self._in_force
+
+    def _merge_with_configured(self) -> list[Setting]:
         configured = {each.name: each for each in self.configured_settings()}
         settings = []
         for name in (*SAFETY_SETTINGS, *CLUSTER_SETTINGS, *SENTINEL_SETTINGS):
