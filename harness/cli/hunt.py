@@ -44,7 +44,7 @@ DEFAULT_BUDGET_S = 600.0
 # run.
 EXCLUDED_RUN_OPTIONS = frozenset(
     {"seed", "test_count", "repeat", "repeat_s", "trace", "results_dir", "expect", "form", "junit",
-     "summary", "baseline", "allow_unknown", "until_invalid", "gate"}
+     "summary", "baseline", "allow_unknown", "until_invalid", "gate", "hold_s", "variant"}
 )  # fmt: skip
 ALLOWED_WITH_RESUME = frozenset(
     {"resume", "runs", "for_s", "at_once", "scheduler", "results_dir", "verbose"}

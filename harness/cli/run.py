@@ -456,8 +456,8 @@ def require_single_value(
     type=Time(),
     help="Fail the run unless, within this time after the last fault, every shard accepts writes "
     "and every replica follows its primary. Also extends the built-in deadlines of other checks, "
-    "such as stalled and responsive.  [default: 60s; for existing servers, their replicas' "
-    "repl-timeout plus 10s, if that is longer]",
+    "such as stalled and responsive.  [default: 60s; longer if the timeouts of existing "
+    "servers or of --config need it]",
 )
 @click.option(
     "--plan",

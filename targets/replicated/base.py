@@ -48,6 +48,7 @@ class ReplicatedDatabase(RedisDatabase):
     clock_error_ms = 10
     hands_over = False
     relinks_ms = 0
+    _sync_delay_s = 0  # how long the configuration delays the first sync of all replicas
     lag_unit = "bytes"
     chained = False  # whether each replica but the first replicates from the previous replica
     elects = False  # whether failover is automatic
@@ -116,7 +117,7 @@ class ReplicatedDatabase(RedisDatabase):
                 await self.control.wait(self.env.nodes[0], listens, "is not ready", START_TIMEOUT_S)
             await self._detect_basic_commands(required="ROLE")
             await self.joined(self.env.nodes)
-            await self.settle(START_TIMEOUT_S)
+            await self.settle(START_TIMEOUT_S + self._sync_delay_s)
             if "INFO" not in self.missing_commands:
                 info = await self.control.ask(self.env.nodes[0], "INFO", "server")
                 self._record_version(parse_info_fields(info))

@@ -39,6 +39,7 @@ from harness.history.elections import (
     FailoverTiming,
 )
 from harness.history.events import NodeRole
+from harness.history.record import Setting, TargetInfo
 from harness.host import Address
 from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.inputs.quantities import parse_duration_s
@@ -51,19 +52,21 @@ from targets.replicated import search_space
 from targets.replicated.attached import AttachedServers
 from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
 from targets.replicated.client_discovery import QueryCoalescer, SentinelDiscovery, ServerRotation
+from targets.replicated.config.sentinel import PRIMARY_NAME, SentinelConfig
+from targets.replicated.config.syntax import quote_argument
 from targets.replicated.discovery import (
     discover_sentinel_nodes,
     discover_sentinels,
     find_monitored_primary,
     pairs_to_dict,
 )
+from targets.replicated.observed_settings import SENTINEL_SETTINGS
 from targets.replicated.recovery import RecoveryCheck
 from targets.replicated.replication_state import PrimaryClaim
 from targets.replicated.sentinel_rejoin import Rejoin
 from targets.replicated.sentinel_status import TILT_MS, is_down, is_live_peer, query_failover_status
-from targets.replicated.vanilla import Vanilla, quote_argument
+from targets.replicated.vanilla import Vanilla
 
-PRIMARY_NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
 POLL_INTERVAL_NS = 200_000_000
 # A Sentinel that missed a replica at startup discovers it with its next INFO, after 10 s.
 READY_TIMEOUT_S = 30.0
@@ -112,6 +115,7 @@ class Sentinel(Vanilla):
     name = "sentinel"
     announce = True
     elects = True
+    config_flags = ("--config", "--sentinel-config")
     hunting = search_space.sentinel("")
     hunting_for = staticmethod(search_space.sentinel)
     settings = {
@@ -124,11 +128,13 @@ class Sentinel(Vanilla):
     }
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:
-        remaining_options = dict(options.options)
-        self._sentinel_options = {
-            name: _parse_sentinel_option(name, remaining_options.pop(name, _option_default(name)))
-            for name in SENTINEL_TARGET_OPTIONS
+        remaining_options = {
+            name: text
+            for name, text in options.options.items()
+            if name not in SENTINEL_TARGET_OPTIONS
         }
+        self.sentinel_config = _read_sentinel_config(options)
+        self._sentinel_options = self.sentinel_config.options
         failover_mode, balancer = (
             remaining_options.pop("failover", "forced"),
             remaining_options.pop("balancer", None),
@@ -158,10 +164,11 @@ class Sentinel(Vanilla):
         if not isinstance(env, CanAnnounce):
             raise UsageError(f"target {self.name}: --env {env.name} cannot start Sentinels")
         self.sentinels = [f"sentinel{i + 1}" for i in range(self._sentinel_options["sentinels"])]
-        if self._sentinel_options["quorum"] > len(self.sentinels):
-            raise UsageError(
-                f"--option quorum cannot exceed the number of Sentinels ({len(self.sentinels)})"
-            )
+        self.sentinel_config.require_reachable_quorum()
+        self.sentinel_config.warn_about_renamed_commands(self.config)
+        if options.sentinel_config is not None:
+            retry_ms = 2 * self._sentinel_options["failover-timeout"]  # after a failed election
+            self.relinks_ms = max(self.relinks_ms, retry_ms + self.failover_ms)
         for i, sentinel in enumerate(self.sentinels):
             env.declare(sentinel, env.nodes[i % len(env.nodes)])
         found = Version.parse(self.version)
@@ -179,6 +186,26 @@ class Sentinel(Vanilla):
     @classmethod
     def nodes_behind(cls, given: Sequence[Address], credentials: Credentials) -> list[Address]:
         return discover_sentinel_nodes(given, credentials)
+
+    @classmethod
+    def _configured_failover_ms(cls, options: TargetOptions) -> int:
+        return _read_sentinel_config(options).options["down-after-milliseconds"] + ELECTION_MS
+
+    def configured_settings(self) -> Sequence[Setting]:
+        own = (
+            each
+            for each in self.sentinel_config.settings.values()
+            if each.name in SENTINEL_SETTINGS
+        )
+        return [*super().configured_settings(), *own] if self.starter is not None else ()
+
+    def describe(self) -> TargetInfo:
+        info, config = super().describe(), self.sentinel_config
+        return structs.replace(
+            info,
+            replaced=info.replaced + config.replacements,
+            warnings=info.warnings + config.warnings,
+        )
 
     def _attach_to_sentinels(self, options: TargetOptions) -> None:
         """Attach to running Sentinels."""
@@ -284,7 +311,7 @@ class Sentinel(Vanilla):
             # Put `replicaof` in the file, where the server rewrites it. On the command line it
             # would override the rewritten role at every restart.
             followed = settings.pop("replicaof", None)
-            text = self._password_config_files().get("password.conf", b"").decode()
+            text = self._config_text()
             text += f"replicaof {' '.join(followed)}\n" if followed else ""
             argv = [str(self._binary_for(node)), path]
             for name, arguments in settings.items():
@@ -301,10 +328,12 @@ class Sentinel(Vanilla):
         primary = " ".join(map(str, self._announced_address(self.env.nodes[0])))
         options = self._sentinel_options
         lines = [
-            f"bind {host}", f"port {port}", f"dir {self.starter.data_dir(sentinel)}",
+            f"bind {host}", f"port {port}",
+            f"dir {quote_argument(self.starter.data_dir(sentinel))}",
             "protected-mode no",
             f"sentinel announce-ip {own_host}", f"sentinel announce-port {own_port}",
             f"sentinel monitor {PRIMARY_NAME} {primary} {options['quorum']}",
+            *(directive.line for directive in self.sentinel_config.kept),
             f"sentinel down-after-milliseconds {PRIMARY_NAME} {options['down-after-milliseconds']}",
             f"sentinel failover-timeout {PRIMARY_NAME} {options['failover-timeout']}",
         ]  # fmt: skip
@@ -322,7 +351,9 @@ class Sentinel(Vanilla):
             for sentinel in self.sentinels:
                 await self.starter.start(self.spec(sentinel))
         self._sentinels_started = True
-        await self.settle(max(READY_TIMEOUT_S, self.relinks_ms / 1000))
+        relinks_s = self.relinks_ms / 1000 if self.starter is None else 0
+        with self.sentinel_config.locating_refusals():
+            await self.settle(max(READY_TIMEOUT_S, relinks_s))
         self.observe_sentinels(self._reports)
         if self._balancer is not None:
             await self.restart(PROCESS)
@@ -652,6 +683,17 @@ class Sentinel(Vanilla):
         for node in nodes:
             self._unconfirmed.pop(node, None)
         return []
+
+
+def _read_sentinel_config(options: TargetOptions) -> SentinelConfig:
+    """Return the Sentinels' settings. Raises `UsageError`."""
+    defaults = {name: int(_option_default(name)) for name in SENTINEL_TARGET_OPTIONS}
+    given = {
+        name: _parse_sentinel_option(name, text)
+        for name, text in options.options.items()
+        if name in defaults
+    }
+    return SentinelConfig(options.sentinel_config, defaults, given)
 
 
 def _option_default(name: str) -> str:

@@ -4,14 +4,14 @@ Servers run with their own defaults except for `SHORT_RUN_SETTINGS`; for example
 delay before a full sync would keep a replica offline for most of a short run. --option overrides
 these settings. Persistence is off unless requested, so a killed primary restarts empty. The verdict
 then explains that the settings allow this (`volatile`), because such data loss is not a database
-bug.
+bug. With --config, the user's file takes the place of these settings.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import secrets
-import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -28,7 +28,7 @@ from harness.environments.protocol import (
 )
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.events import Evicted
-from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION, Setting, TargetInfo
+from harness.history.record import SET_BY_OPTION, Setting, TargetInfo
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.redis.binaries import find_server, stand_in_notice, version_of
@@ -36,10 +36,13 @@ from harness.redis.requirements import missing_among
 from harness.redis.version import Version
 from targets.control import POLL_S, ControlPath, parse_info_fields, suppress_unless_refused
 from targets.replicated import guarantees, search_space
+from targets.replicated.attached import RECONNECT_S
 from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command
 from targets.replicated.command import CustomCommandTarget
+from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
+from targets.replicated.config.syntax import quote_argument
 from targets.replicated.discovery import discover_replicas
-from targets.replicated.observed_settings import ObservedDatabase, settings_from
+from targets.replicated.observed_settings import ObservedDatabase
 from targets.replicated.replication_state import query_replication_info
 from targets.replicated.suitability import lacks_replication_login, permits, retains_data
 
@@ -89,14 +92,14 @@ class EvictionCounter:
 SHORT_RUN_SETTINGS = {
     "save": "",
     "appendonly": "no",
-    "protected-mode": "no",
-    "daemonize": "no",
+    **REQUIRED_SETTINGS,
     "repl-diskless-sync": "yes",
     "repl-diskless-sync-delay": "0",
     "repl-ping-replica-period": "1",
     "repl-backlog-size": "16mb",
     "min-replicas-max-lag": "2",
 }
+HOLD_MARGIN_S = 3  # how long clients see the effect of a timeout before the fault is healed
 ACL_USER = "harness"
 PLANNED_FAILOVER_TIMEOUT_S = 5.0  # time allowed for the replica to catch up in a planned failover
 ATTACHED_CLOCK_ERROR_MS = 1000  # assumed for attached servers, whose clocks are unchecked
@@ -118,12 +121,6 @@ RESERVED_OPTIONS = frozenset(
 )
 
 
-def quote_argument(text: str) -> str:
-    """Return an argument of a directive, quoted and escaped for redis.conf."""
-    digits = "".join(f"\\x{byte:02x}" for byte in text.encode(errors="surrogateescape"))
-    return f'"{digits}"'
-
-
 class Vanilla(ObservedDatabase):
     """A target that runs a Redis or Valkey binary, with settings that suit short runs."""
 
@@ -132,6 +129,7 @@ class Vanilla(ObservedDatabase):
     hunting = guarantees.HUNTING
     hunting_for = staticmethod(search_space.replication)
     creates_user = True
+    config_flags: Sequence[str] = ("--config",)
     data_files = "*.aof|*.rdb|*.manifest"
     _has_redis_info = True
     promise_under = staticmethod(guarantees.promise_under)
@@ -176,19 +174,19 @@ class Vanilla(ObservedDatabase):
             )
         directives = dict(options.options)
         upgrade_paths = directives.pop("upgrade-to", "")
-        self._complete_credentials(directives.pop("acl", "no"))
+        acl = directives.pop("acl", "no")
         reserved = sorted(RESERVED_OPTIONS & set(directives))
         if reserved:
             raise UsageError(
                 f"--option {reserved[0]} cannot be changed, because the harness sets it"
             )
-        self._user_directives: dict[str, list[str]] = {}
-        for name, value in directives.items():
-            try:
-                self._user_directives[name] = shlex.split(value) or [""]
-            except ValueError as e:
-                raise UsageError(f"--option {name}={value}: {e}") from e
-        self._user_rules = self._user_directives.pop("user", [])
+        self.config = self._read_config(replace(options, options=directives))
+        self._complete_credentials(acl)
+        self._user_rules = self.config.arguments.pop("user", [])
+        if options.config is not None:
+            self._sync_delay_s = self.config.sync_delay_s * (len(env.nodes) - 1)  # as in a chain
+            relinks_s = self.config.number("repl-timeout", 60) + RECONNECT_S + self._sync_delay_s
+            self.relinks_ms = 1000 * relinks_s
         self._binaries: NodeBinaries | None = None
         if isinstance(self.starter, Remote):
             if not self.starter.shared_files and (upgrade_paths or "=" in (options.binary or "")):
@@ -217,6 +215,34 @@ class Vanilla(ObservedDatabase):
             self.clock_error_ms = ATTACHED_CLOCK_ERROR_MS
         self._evictions = EvictionCounter(self.control, env.nodes)
 
+    @classmethod
+    def _read_config(cls, options: TargetOptions) -> ServerConfig:
+        """Return the servers' settings. Raises `UsageError`."""
+        config = ServerConfig(options, SHORT_RUN_SETTINGS)
+        mode = config.settings.get("cluster-enabled")
+        if mode and mode.value.lower() == "yes" and mode.origin != SET_BY_OPTION:
+            raise UsageError(
+                f"{mode.origin}: this file is for a cluster; pass --target cluster, or --option "
+                "cluster-enabled=no"
+            )
+        return config
+
+    @classmethod
+    def configured_values(cls, options: TargetOptions) -> dict[str, str]:
+        """Return the servers' configured settings by canonical name. Raises `UsageError`."""
+        return {name: each.value for name, each in cls._read_config(options).settings.items()}
+
+    @classmethod
+    def configured_hold_s(cls, options: TargetOptions) -> float:
+        """Return how long a fault must last to outlast the configured timeouts, or 0."""
+        failover_s = math.ceil(cls._configured_failover_ms(options) / 1000)
+        longest_s = max(failover_s, cls._read_config(options).isolated_writes_s)
+        return float(longest_s + HOLD_MARGIN_S) if longest_s else 0
+
+    @classmethod
+    def _configured_failover_ms(cls, options: TargetOptions) -> int:
+        return 0
+
     def _complete_credentials(self, acl: str) -> None:
         """Generate the user name and password that the started servers need, if any."""
         if acl not in ("yes", "no"):
@@ -225,7 +251,8 @@ class Vanilla(ObservedDatabase):
             return
         given = self.options.credentials
         user = given.username or (ACL_USER if acl == "yes" else None)
-        if user or isinstance(self.starter, Remote):  # other machines may reach remote servers
+        # Other machines may reach remote servers.
+        if user or self.config.has_password or isinstance(self.starter, Remote):
             login = replace(given, username=user, password=given.password or secrets.token_hex(16))
             self.options = replace(self.options, credentials=login)
             self.control = ControlPath(self.env, login)
@@ -233,7 +260,8 @@ class Vanilla(ObservedDatabase):
     def spec(self, node: str) -> ProcessSpec:
         """Return how to start a node in its current role, as primary or as replica."""
         assert self.starter is not None
-        files = self._password_config_files()
+        text = self._config_text()
+        files = {"password.conf": text.encode()} if text else {}
         data = self.starter.data_dir(node)
         argv = [str(self._binary_for(node)), *(f"{data}/{name}" for name in files)]
         for name, arguments in self._config_directives(node).items():
@@ -270,9 +298,8 @@ class Vanilla(ObservedDatabase):
         host, port = self.env.control_address(node)
         announced_host, announced_port = self._announced_address(node)
         settings: dict[str, list[str]] = {
-            **{name: [value] for name, value in SHORT_RUN_SETTINGS.items()},
             **self._enable_debug_directive(node),
-            **self._user_directives,
+            **self.config.arguments,
             "bind": [host],
             "port": [str(port)],
             "dir": [self.starter.data_dir(node)],
@@ -310,30 +337,35 @@ class Vanilla(ObservedDatabase):
             return self._attached.addresses.node_at(address)
         return next((n for n in self.env.nodes if self._announced_address(n) == address), None)
 
-    def _password_config_files(self) -> dict[str, bytes]:
-        """Return the configuration file with the password and users, by name; empty without any.
+    def _config_text(self) -> str:
+        """Return the servers' file: the directives from --config, the password and the users.
 
-        They are not passed on the command line, which all local users can see. A user there would
-        also be a duplicate once a Sentinel has made the server rewrite its file.
+        All local users could see a password on the command line. A user there would also be a
+        duplicate once a Sentinel has made the server rewrite its file.
         """
-        login, lines = self.options.credentials, self._login_directives(self._user_rules)
+        login, lines = self.options.credentials, [each.line for each in self.config.kept]
+        lines += self._login_directives(self._user_rules, self.config.login_rules)
         if login.password:
             lines.append(f"masterauth {quote_argument(login.password)}")
         if login.username:
             lines.append(f"masteruser {quote_argument(login.username)}")
-        return {"password.conf": "\n".join([*lines, ""]).encode()} if lines else {}
+        return "".join(f"{line}\n" for line in lines)
 
-    def _login_directives(self, given: Sequence[str] = ()) -> list[str]:
+    def _login_directives(
+        self, given: Sequence[str] = (), permissions: Sequence[str] | None = None
+    ) -> list[str]:
         """Return the lines that make a server or Sentinel require the run's credentials.
 
         Args:
             given: The arguments of a further `user` directive. If it names the run's user, its
                 rules restrict that user.
+            permissions: The ACL rules of the run's user; None for all permissions.
         """
         login = self.options.credentials
         users: dict[str, list[str]] = {}
         if login.username:
-            users[login.username] = ["on", f">{login.password}", "~*", "&*", "+@all"]
+            granted = ("~*", "&*", "+@all") if permissions is None else permissions
+            users[login.username] = [*granted, "on", f">{login.password}"]
         if given:
             users.setdefault(given[0], []).extend(given[1:])
         lines = [f"requirepass {quote_argument(login.password)}"] if login.password else []
@@ -346,7 +378,8 @@ class Vanilla(ObservedDatabase):
         return await self.control.ask(node, *command, timeout_s=timeout_s)
 
     async def start(self) -> None:
-        await super().start()
+        with self.config.locating_refusals():
+            await super().start()
         await self._record_initial_state()
 
     async def evicted(self) -> list[Evicted]:
@@ -389,11 +422,7 @@ class Vanilla(ObservedDatabase):
         return self._all_save_on_sigterm()
 
     def configured_settings(self) -> Sequence[Setting]:
-        if self.starter is None:
-            return ()
-        given = {name: " ".join(arguments) for name, arguments in self._user_directives.items()}
-        defaults = settings_from(SET_BY_HARNESS, SHORT_RUN_SETTINGS)
-        return defaults + settings_from(SET_BY_OPTION, given)
+        return [*self.config.settings.values()] if self.starter is not None else ()
 
     def describe(self) -> TargetInfo:
         notice = stand_in_notice(self.kind, self.options.binary, self.version)
@@ -404,6 +433,8 @@ class Vanilla(ObservedDatabase):
             binary=self._binary_for(self.env.nodes[0]).name if self._binaries else None,
             options=dict(self.options.options),
             settings=self.settings_in_force(),
+            replaced=self.config.replacements,
+            warnings=self.config.warnings,
             clock_error_ms=self.clock_error_ms
             if self.starter is not None
             else ATTACHED_CLOCK_ERROR_MS,

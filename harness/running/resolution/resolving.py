@@ -121,6 +121,7 @@ def resolve(
     workload = _workload_factory(spec, protocol)
     spec = _with_defaults(spec, target, environment)
     rules.check_environment_class(spec, environment)
+    rules.check_config_files(spec, target, environment)
     if plan is None:
         faults = named_faults(spec)
     else:

@@ -110,6 +110,25 @@ def check_workload(spec: Spec, workload: Workload, target: Database) -> None:
         )
 
 
+def check_config_files(spec: Spec, target: type[Database], environment: EnvironmentClass) -> None:
+    """Raise `UsageError` for a configuration file that the run would ignore."""
+    for flag, path, targets in (
+        ("--config", spec.config, "redis, valkey, sentinel or cluster"),
+        ("--sentinel-config", spec.sentinel_config, "sentinel"),
+    ):
+        if path is None:
+            continue
+        if spec.program is not None or not hasattr(environment, "start"):
+            raise UsageError(
+                f"{flag} cannot be used with running servers or with --command, because the "
+                f"harness does not configure those servers; remove {flag}"
+            )
+        if flag not in features_of(target).config_flags:
+            raise UsageError(
+                f"{flag} cannot be used with target {spec.target}; pass --target {targets}"
+            )
+
+
 def check_target(spec: Spec, target: Database) -> None:
     if spec.clients is not None and target.features.client_discovery:
         raise UsageError(

@@ -51,6 +51,7 @@ from targets.replicated.cluster.membership import READY_TIMEOUT_S, ClusterMember
 from targets.replicated.cluster.repair import SlotRepairer
 from targets.replicated.cluster.slot_migration import MIGRATION_METHODS, SlotMigrator
 from targets.replicated.cluster.view import ClusterView, initial_topology, topology_from_reports
+from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
 from targets.replicated.discovery import (
     UNREACHABLE_FLAGS,
     ClusterMember,
@@ -59,7 +60,7 @@ from targets.replicated.discovery import (
     parse_cluster_nodes,
 )
 from targets.replicated.guarantees import CLUSTER_HUNTING
-from targets.replicated.vanilla import Vanilla
+from targets.replicated.vanilla import SHORT_RUN_SETTINGS, Vanilla
 
 FAILOVER_TIMEOUT_S, FAILOVER_POLL_S = 15.0, 0.05
 # A replica abandons a manual failover after 5 s, for example if the primaries have just voted.
@@ -71,11 +72,12 @@ CLUSTER_TARGET_OPTIONS: Mapping[str, str] = {
 }
 BUS_PORT_NAME = "bus"  # the named port of the cluster bus
 NODE_TIMEOUT_OPTION = "cluster-node-timeout"
-REDIS_NODE_TIMEOUT_MS = 15_000  # assumed for running nodes that refuse CONFIG GET
-CLUSTER_DEFAULT_SETTINGS = {
-    NODE_TIMEOUT_OPTION: "1500",
+REDIS_NODE_TIMEOUT_MS = 15_000  # the server's default; assumed if CONFIG GET is refused
+CLUSTER_REQUIRED_SETTINGS = {
+    "cluster-enabled": "yes",
     "cluster-allow-replica-migration": "no",  # nodes stay with their shard, also without slots
 }
+CLUSTER_DEFAULT_SETTINGS = {NODE_TIMEOUT_OPTION: "1500", **CLUSTER_REQUIRED_SETTINGS}
 
 
 class Cluster(Vanilla):
@@ -116,6 +118,9 @@ class Cluster(Vanilla):
             self._named_ports = _require_cluster_bus_support(self.name, env)
         self._shard_count = int(shards) if starts_nodes else 1
         super().__init__(env, replace(options, options=directives))
+        if options.config is not None:
+            timing = _failover_timing(self._node_timeout_ms)
+            self.relinks_ms = max(self.relinks_ms, timing.expected_ms + timing.retry_ms)
         # Clients' discovery queries, by host.
         self._query_coalescers: dict[str, QueryCoalescer] = {}
         self._rotation = ServerRotation(env.client_hosts)
@@ -195,11 +200,17 @@ class Cluster(Vanilla):
 
     @property
     def _node_timeout_ms(self) -> int:
-        return int(
-            self._user_directives.get(
-                NODE_TIMEOUT_OPTION, [CLUSTER_DEFAULT_SETTINGS[NODE_TIMEOUT_OPTION]]
-            )[0]
-        )
+        return self.config.number(NODE_TIMEOUT_OPTION, REDIS_NODE_TIMEOUT_MS)
+
+    @classmethod
+    def _read_config(cls, options: TargetOptions) -> ServerConfig:
+        defaults = SHORT_RUN_SETTINGS | CLUSTER_DEFAULT_SETTINGS
+        return ServerConfig(options, defaults, REQUIRED_SETTINGS | CLUSTER_REQUIRED_SETTINGS)
+
+    @classmethod
+    def _configured_failover_ms(cls, options: TargetOptions) -> int:
+        timeout_ms = cls._read_config(options).number(NODE_TIMEOUT_OPTION, REDIS_NODE_TIMEOUT_MS)
+        return _failover_timing(timeout_ms).expected_ms
 
     # --- starting and restarting
 
@@ -208,7 +219,6 @@ class Cluster(Vanilla):
         _, bus = self._named_ports.control_address(node, BUS_PORT_NAME)
         _, announced_bus = self._named_ports.address(node, seen_from=node, port=BUS_PORT_NAME)
         settings = {
-            **{name: [value] for name, value in CLUSTER_DEFAULT_SETTINGS.items()},
             **super()._config_directives(node),
             "cluster-enabled": ["yes"],
             "cluster-config-file": ["nodes.conf"],
@@ -231,11 +241,14 @@ class Cluster(Vanilla):
             for node in self.env.nodes:
                 await self.starter.start(self.spec(node))
             for node in self.env.nodes:
-                await self.control.wait(
-                    node, self.control.is_responsive, "is not ready", READY_TIMEOUT_S
-                )
+                with self.config.locating_refusals():
+                    await self.control.wait(
+                        node, self.control.is_responsive, "is not ready", READY_TIMEOUT_S
+                    )
             await self._membership.create_cluster()
-        await self.settle(READY_TIMEOUT_S)
+        # An idle node may gossip with a peer only once in half of the node timeout.
+        gossip_s = 0 if self.config.path is None else self._node_timeout_ms / 1000
+        await self.settle(READY_TIMEOUT_S + self._sync_delay_s + gossip_s)
         if self.starter is not None:
             self._repair_task = asyncio.get_running_loop().create_task(
                 self._repairer.run_repair_loop()

@@ -1,0 +1,75 @@
+"""What the configurations of servers and of Sentinels have in common."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from harness.errors import EnvironmentFailed, UsageError
+from harness.history.record import Replacement, Setting
+from targets.replicated.config.directives import (
+    canonical_name,
+    replacement_reason,
+    require_harmless,
+)
+from targets.replicated.config.syntax import Directive
+
+
+class Config:
+    """The settings of one kind of process.
+
+    Attributes:
+        path: The user's file, if there is one.
+        kept: The directives of that file that the processes receive.
+        settings: The value and origin of each configured setting, by canonical name.
+        renamed_commands: The origin of each ignored `rename-command`, by the command's name.
+    """
+
+    def __init__(self, path: str | None) -> None:
+        self.path = path
+        self.kept: list[Directive] = []
+        self.replacements: list[Replacement] = []
+        self.warnings: list[str] = []
+        self.renamed_commands: dict[str, str] = {}
+        self.settings: dict[str, Setting] = {}
+
+    def value(self, name: str) -> str | None:
+        """Return the value of a setting, or None if it has the server's default."""
+        return self.settings[name].value if name in self.settings else None
+
+    def number(self, name: str, default: int) -> int:
+        """Return a numeric setting. A malformed value is left for the server to refuse."""
+        text = self.value(name) or ""
+        return int(text) if text.isdecimal() and len(text) < 20 else default
+
+    @contextlib.contextmanager
+    def locating_refusals(self) -> Iterator[None]:
+        """Turn a failed start whose log quotes a directive into an error about the user's line."""
+        try:
+            yield
+        except (EnvironmentFailed, UsageError) as e:
+            for directive in self.kept:
+                if reason := str(e).partition(f">>> '{directive.line}'")[2].strip(" |\n"):
+                    raise directive.error(
+                        f"the server refuses {directive.name}: {reason}; correct this line, or "
+                        "pass the server version that the file is for with --binary"
+                    ) from e
+            raise
+
+    def _set(self, name: str, value: str, origin: str) -> None:
+        name = canonical_name(name)
+        self.settings[name] = Setting(name, value, origin)
+
+    def _replace(self, directive: Directive, reason: str) -> None:
+        self.replacements.append(Replacement(directive.name, directive.origin, reason))
+
+    def _keep_or_replace(self, directive: Directive) -> None:
+        if reason := replacement_reason(directive.name):
+            self._replace(directive, reason)
+        else:
+            require_harmless(directive)
+            self.kept.append(directive)
+            value = " ".join(directive.arguments)
+            if directive.name == "save" and value and (earlier := self.value("save")):
+                value = f"{earlier} {value}"
+            self._set(directive.name, value, directive.origin)

@@ -1,0 +1,95 @@
+"""Decides which directives a server may receive. Anything doubtful is refused."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import replace
+
+from targets.replicated.config.syntax import Directive
+
+ADDRESS = "the run has its own addresses"
+PEER = "the run has its own nodes"
+PATH = "the run has its own files"
+LOGIN = "the run has its own login"
+COMMAND_NAME = "the command is available under its usual name"
+# The reason for replacing a directive, by a pattern for its canonical name.
+_REPLACED = {
+    "bind|bind-source-addr|port|unixsocket.*|socket-mark-id|rdma-.*|protected-mode|cluster-port"
+    "|(replica|cluster)-announce-.*|cluster-preferred-endpoint-type": ADDRESS,
+    "replicaof": PEER,
+    "dir|dbfilename|appendfilename|appenddirname|cluster-config-file|pidfile|logfile"
+    "|syslog-.*": PATH,
+    "aclfile": "its users are copied, without their passwords",
+    "requirepass|masterauth|masteruser": LOGIN,
+    "hash-seed": "it is a secret",
+    "tls-.*": "the run's servers do not use TLS",
+    "daemonize|supervised|.*[-_]cpulist": "the harness manages the processes",
+    "enable-debug-command": "faults and checks use DEBUG",
+}
+# The settings whose text is neither a place nor a secret. Others take a number, yes or no.
+_TEXT_SETTINGS = re.compile(
+    "acl-pubsub-default|appendfsync|availability-zone|client-output-buffer-limit"
+    "|cluster-config-save-behavior|cluster-slot-stats-enabled|enable-module-command"
+    "|enable-protected-configs|ignore-warnings|latency-tracking-info-percentiles|locale-collate"
+    "|log-format|log-timestamp-format|loglevel|maxmemory-policy|notify-keyspace-events"
+    "|oom-score-adj|oom-score-adj-values|proc-title-template|propagation-error-behavior"
+    "|rdb-version-check|repl-diskless-load|sanitize-dump-payload|save|shutdown-on-sig(int|term)"
+)
+_PLAIN_VALUE = re.compile(r"yes|no|-?\d+([kmg]?b?|%)|", re.IGNORECASE | re.ASCII)
+# With such a name, even a number may be a password or a port.
+_SENSITIVE_NAME = re.compile(
+    r"pass|^require|auth|secret|token|(^|[-_.])(port|host|ip|addr|bind)$|(dir|file|name|path)$"
+)
+_ACL_PASSWORD = re.compile(r"[<>#!].*|nopass", re.IGNORECASE | re.DOTALL)
+_ACL_RULE = re.compile(
+    r"\(?\s*([-+~%&].*|db=.*|on|off|(all|no|reset)(keys|channels|commands|dbs)|reset(pass)?"
+    r"|clearselectors|(skip-)?sanitize-payload|)\)?",
+    re.IGNORECASE,
+)
+
+
+def canonical_name(name: str) -> str:
+    """Return the name that Redis 7 prefers for a setting that has older or Valkey names."""
+    name = name.lower().replace("slave", "replica").replace("primary", "master")
+    return name.replace("ziplist", "listpack").replace("lua-time-limit", "busy-reply-threshold")
+
+
+def replacement_reason(name: str) -> str | None:
+    """Return why the harness replaces a directive, or None if it does not."""
+    name = canonical_name(name)
+    return next((why for names, why in _REPLACED.items() if re.fullmatch(names, name)), None)
+
+
+def require_well_formed(directive: Directive) -> None:
+    """Raise `UsageError` for a line that is no directive, such as a password on its own line."""
+    has_arguments = directive.arguments or directive.name in ("save", "bind")
+    if not (has_arguments and re.fullmatch(r"[a-z][a-z0-9_.-]*", directive.name)):
+        raise directive.error(
+            "expected a directive and its arguments; if the file is a template, render it first"
+        )
+
+
+def require_harmless(directive: Directive) -> None:
+    """Raise `UsageError` for a directive that may name a place or a secret."""
+    name, arguments = directive.name, directive.arguments
+    if name == "loadmodule":
+        raise directive.error(
+            "a module can write any file and contact any host; remove this line, or load the "
+            "module deliberately with --option loadmodule=PATH"
+        )
+    if any(argument.startswith("#") for argument in arguments[1:]):
+        raise directive.error(f"servers accept no comment after {name}; move it to its own line")
+    is_plain = len(arguments) == 1 and _PLAIN_VALUE.fullmatch(arguments[0])
+    if not _TEXT_SETTINGS.fullmatch(name) and (not is_plain or _SENSITIVE_NAME.search(name)):
+        raise directive.error(
+            f"{name} is unknown or has an unexpected value, which may be a path, an address or a "
+            f"password; correct or remove this line, or set it with --option {name}=VALUE"
+        )
+
+
+def without_passwords(user: Directive) -> Directive:
+    """Return a `user` directive for a user who cannot log in. Raises `UsageError`."""
+    rules = [rule for rule in user.arguments[1:] if not _ACL_PASSWORD.fullmatch(rule)]
+    if not all(map(_ACL_RULE.fullmatch, rules)):
+        raise user.error("the user has an unknown ACL rule; correct or remove it")
+    return replace(user, arguments=(user.arguments[0], *rules))

@@ -1,0 +1,133 @@
+"""The settings of Sentinels: the harness's defaults or --sentinel-config, and then --option."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+
+from harness.errors import UsageError
+from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION
+from targets.replicated.config.base import Config
+from targets.replicated.config.directives import (
+    ADDRESS,
+    COMMAND_NAME,
+    LOGIN,
+    PEER,
+    canonical_name,
+    require_well_formed,
+)
+from targets.replicated.config.syntax import ConfigReader, Directive
+
+PRIMARY_NAME = "s1"  # the primary's name in the Sentinels, equal to the shard's name
+SERVER_DEFAULTS = {"down-after-milliseconds": 30_000, "failover-timeout": 180_000}
+_KEPT = (*SERVER_DEFAULTS, "parallel-syncs", "master-reboot-down-after-period")
+_REPLACED = {
+    "announce-(ip|port|hostnames)|resolve-hostnames": ADDRESS,
+    "monitor|known-(replica|sentinel)|myid|(current|config|leader)-epoch": PEER,
+    "(auth|sentinel)-(user|pass)": LOGIN,
+    "(notification|client-reconfig)-script|deny-scripts-reconfig": "the run executes no scripts",
+    "rename-command": COMMAND_NAME,
+}
+# The commands that a Sentinel sends in a failover, and that files often disable.
+_FAILOVER_COMMANDS = ("CLIENT", "CONFIG", "INFO", "SLAVEOF")
+
+
+class SentinelConfig(Config):
+    """The settings of all Sentinels, for the file's first monitored primary. Raises `UsageError`.
+
+    Args:
+        defaults: The harness's value of each option. With a file, Sentinel's own timeouts apply.
+        given: The values from --option.
+
+    Attributes:
+        options: The resulting value of each option.
+    """
+
+    def __init__(
+        self, path: str | None, defaults: Mapping[str, int], given: Mapping[str, int]
+    ) -> None:
+        super().__init__(path)
+        for name, value in defaults.items():
+            if path is None or name not in SERVER_DEFAULTS:
+                self._set(name, str(value), SET_BY_HARNESS)
+        if path is not None:
+            self._read(path)
+        for name, value in given.items():
+            self._set(name, str(value), SET_BY_OPTION)
+        self.options = {name: self.number(name, SERVER_DEFAULTS.get(name, 0)) for name in defaults}
+
+    def require_reachable_quorum(self) -> None:
+        """Raise `UsageError` if there are too few Sentinels for the quorum."""
+        origin, count = self.settings["quorum"].origin, self.options["sentinels"]
+        if self.options["quorum"] > count:
+            where = "--option" if origin in (SET_BY_HARNESS, SET_BY_OPTION) else f"{origin}: the"
+            raise UsageError(
+                f"{where} quorum cannot exceed the number of Sentinels ({count}); set their "
+                "number with --option sentinels=N"
+            )
+
+    def warn_about_renamed_commands(self, servers: Config) -> None:
+        """Warn if a failover works only because the harness restores a command's name."""
+        for command, origin in servers.renamed_commands.items():
+            if command in _FAILOVER_COMMANDS and command not in self.renamed_commands:
+                self.warnings.append(
+                    f"{origin} renames or disables {command}, and this run restores it; your "
+                    "Sentinels need that command, or `sentinel rename-command`, for a failover"
+                )
+
+    def _read(self, path: str) -> None:
+        directives = list(ConfigReader().read(path, "--sentinel-config"))
+        for directive in directives:
+            require_well_formed(directive)
+        own = [each for each in directives if each.name == "sentinel"]
+        # Sentinel applies `monitor` first, wherever it is in the file.
+        monitors = [each for each in own if each.arguments[0].lower() == "monitor"]
+        for monitor in reversed(monitors):
+            self._set("quorum", _final_number(monitor, "NAME HOST PORT QUORUM"), monitor.origin)
+        for directive in directives:
+            if directive.name == "sentinel":
+                self._add(directive, [monitor.arguments[1] for monitor in monitors])
+            elif directive.name in ("user", "aclfile"):
+                self._replace(directive, LOGIN)
+            elif directive.name == "rename-command":
+                self._replace(directive, COMMAND_NAME)
+            else:
+                self._keep_or_replace(directive)
+        if not monitors:
+            self.warnings.append(f"{path} has no `sentinel monitor` line, so it sets no timeouts")
+
+    def _add(self, directive: Directive, primaries: list[str]) -> None:
+        written, *arguments = directive.arguments
+        name = canonical_name(written)
+        listed = replace(directive, name=f"sentinel {written.lower()}")
+        if name == "rename-command" and len(arguments) == 3 and arguments[0] in primaries[:1]:
+            self.renamed_commands[arguments[1].upper()] = directive.origin
+        for names, reason in _REPLACED.items():
+            if re.fullmatch(names, name):
+                self._replace(listed, reason)
+                return
+        if name not in _KEPT:
+            raise directive.error("unknown Sentinel directive; correct or remove this line")
+        value = _final_number(directive, "NAME NUMBER", least=int(name in SERVER_DEFAULTS))
+        if arguments[0] not in primaries:
+            raise directive.error("no `sentinel monitor` line has this primary's name; add one")
+        if arguments[0] == primaries[0]:
+            self.kept.append(replace(directive, arguments=(written, PRIMARY_NAME, value)))
+            self._set(name, value, directive.origin)
+        else:
+            self._replace(listed, "the run tests only the first monitored primary")
+
+
+def _final_number(directive: Directive, usage: str, least: int = 1) -> str:
+    """Return the last argument of a `sentinel` directive. Raises `UsageError`."""
+    name, *arguments = directive.arguments
+    is_complete = len(arguments) == len(usage.split())
+    if (
+        not (is_complete and re.fullmatch("[0-9]{1,9}", arguments[-1]))
+        or int(arguments[-1]) < least
+    ):
+        raise directive.error(
+            f"expected `sentinel {name} {usage}`, ending in a whole number of at least {least}"
+        )
+    return arguments[-1]

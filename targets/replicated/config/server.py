@@ -1,0 +1,154 @@
+"""The settings of servers: the harness's defaults or --config, and then --option."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from collections.abc import Mapping
+
+from harness.db import TargetOptions
+from harness.errors import UsageError
+from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION
+from targets.replicated.config.base import Config
+from targets.replicated.config.directives import (
+    COMMAND_NAME,
+    LOGIN,
+    PATH,
+    PEER,
+    canonical_name,
+    replacement_reason,
+    require_well_formed,
+    without_passwords,
+)
+from targets.replicated.config.syntax import ConfigReader, Directive
+
+REQUIRED_SETTINGS = {"protected-mode": "no", "daemonize": "no"}
+# The commands with which the harness and Sentinels observe and manage servers.
+ADMIN_COMMANDS = ("CLIENT", "CLUSTER", "CONFIG", "DEBUG", "INFO", "REPLICAOF", "ROLE", "SLAVEOF")
+# Each of these lines has its own subject, so --option adds to the file's lines.
+_CUMULATIVE = ("client-output-buffer-limit", "rename-command", "user")
+
+
+class ServerConfig(Config):
+    """The settings that all servers of a run share. Raises `UsageError`.
+
+    Args:
+        defaults: The harness's settings for a run without --config.
+        required: The harness's settings that only --option overrides.
+
+    Attributes:
+        arguments: The settings for the command line, which override those in `kept`.
+        login_rules: The file's ACL rules for the user that --user names, if it has that user.
+        has_password: Whether the file restricts who can log in.
+    """
+
+    def __init__(
+        self,
+        options: TargetOptions,
+        defaults: Mapping[str, str] | None = None,
+        required: Mapping[str, str] = REQUIRED_SETTINGS,
+    ) -> None:
+        super().__init__(options.config)
+        self.login_rules: list[str] | None = None
+        self.has_password = False
+        self._username, self._required = options.credentials.username, required
+        self._secret_names: set[str] = set()
+        given = {name: _split_option(name, value) for name, value in options.options.items()}
+        self._overridden = {canonical_name(name) for name in given}.difference(_CUMULATIVE)
+        if self.path is not None:
+            self._read(self.path)
+        own = {**(defaults or {}), **required} if self.path is None else required
+        self.arguments = {name: [value] for name, value in own.items()} | given
+        for name, arguments in self.arguments.items():
+            if name.lower() == "include":
+                self._warn_about_places(arguments[0])
+            if name.lower() != "user":
+                origin = SET_BY_OPTION if name in given else SET_BY_HARNESS
+                self._set(name, " ".join(arguments), origin)
+
+    @property
+    def sync_delay_s(self) -> int:
+        """The longest time for which a primary delays a full sync."""
+        return self.number("repl-diskless-sync-delay", 5)
+
+    @property
+    def isolated_writes_s(self) -> int:
+        """The time after which a primary without replicas refuses writes; 0 if it never does."""
+        needs_replicas = self.number("min-replicas-to-write", 0) > 0
+        return self.number("min-replicas-max-lag", 10) if needs_replicas else 0
+
+    def _read(self, path: str) -> None:
+        reader = ConfigReader()
+        directives = list(reader.read(path, "--config"))
+        acl_files = [each for each in directives if each.name == "aclfile"]
+        if acl_files and "aclfile" not in self._overridden:
+            directives += reader.read_users(acl_files[-1])
+        for directive in directives:
+            require_well_formed(directive)
+            self._add(directive)
+
+    def _add(self, directive: Directive) -> None:
+        name = canonical_name(directive.name)
+        self.has_password |= name == "requirepass" and any(directive.arguments)
+        if name == "sentinel":
+            raise directive.error("this is a Sentinel's file; pass it with --sentinel-config")
+        if name == "save" and directive.follows_include:
+            # After an include, the server treats `save` as CONFIG SET does: it replaces the list.
+            self.kept = [each for each in self.kept if each.name != "save"]
+            self.settings.pop("save", None)
+        if name in self._overridden:
+            self._replace(directive, "--option overrides it")
+        elif name in self._required:
+            self._replace(directive, f"the harness needs the value {self._required[name]}")
+        elif name == "user":
+            self._add_user(directive)
+        elif name == "rename-command":
+            self._add_renaming(directive)
+        else:
+            self._keep_or_replace(directive)
+
+    def _add_user(self, directive: Directive) -> None:
+        user = without_passwords(directive)
+        name, *rules = user.arguments
+        if name == "default":
+            self.has_password |= not {"on", "nopass"} <= set(directive.arguments)
+            self._replace(directive, f"{LOGIN}, and the default user has all permissions")
+            return
+        self._replace(directive, "the user is copied without its passwords")
+        if name == self._username:
+            self.login_rules = rules
+        else:
+            self.kept.append(user)
+
+    def _add_renaming(self, directive: Directive) -> None:
+        """Keep a command disabled if a run can do without it. A new name serves as a password."""
+        if len(directive.arguments) != 2:
+            raise directive.error('rename-command takes a command and its new name, or ""')
+        command, new_name = map(str.upper, directive.arguments)
+        if new_name or command in ADMIN_COMMANDS or command in self._secret_names:
+            self._secret_names.add(new_name)
+            self.renamed_commands[command] = directive.origin
+            self._replace(directive, COMMAND_NAME)
+        else:
+            self.kept.append(directive)
+
+    def _warn_about_places(self, path: str) -> None:
+        """Warn if a file that the servers read unchanged names a peer or a path."""
+        places = []
+        with contextlib.suppress(UsageError):  # the file may exist only on the servers' hosts
+            for each in ConfigReader().include(Directive(SET_BY_OPTION, "include", (path,))):
+                reason = replacement_reason(each.name)
+                if reason in (PEER, PATH) or each.name in ("aclfile", "unixsocket"):
+                    places += [f"{each.name} ({each.origin})"] if any(each.arguments) else []
+        if places:
+            self.warnings.append(
+                f"--option include passes {', '.join(places)} to the servers, which may contact "
+                "that host or write there; use --config, which replaces such directives"
+            )
+
+
+def _split_option(name: str, value: str) -> list[str]:
+    try:
+        return shlex.split(value) or [""]
+    except ValueError as e:
+        raise UsageError(f"--option {name}={value}: {e}") from e

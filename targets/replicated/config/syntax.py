@@ -1,0 +1,170 @@
+"""The syntax of redis.conf: lines, quoted arguments and includes.
+
+Errors never quote an argument, except a path, because it may be a password.
+"""
+
+from __future__ import annotations
+
+import glob
+import os
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
+
+from harness.errors import UsageError
+
+MAX_BYTES = 8 * 2**20  # of a file with all its includes
+MAX_FILES = 1000
+MAX_INCLUDE_DEPTH = 32
+# As in the server's sdssplitargs, a quote may open inside an argument, and must end the argument.
+_ARGUMENT = re.compile(
+    rb"""([^ \t\r"']*+)(?:"((?:\\.|[^"\\])*+)"|'((?:\\'|[^'])*+)')?(?:\s+|\Z)""", re.DOTALL
+)
+_ESCAPE = re.compile(rb"\\(?:x([0-9a-fA-F]{2})|(.))", re.DOTALL)
+_CONTROL_CHARACTERS = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"b": b"\b", b"a": b"\a"}
+
+
+@dataclass(frozen=True)
+class Directive:
+    """One line of a configuration file.
+
+    Attributes:
+        origin: The file and line, as in `redis.conf:12`.
+        name: The name as it is written, in lower case.
+        follows_include: An included file has ended, and no other has begun since.
+    """
+
+    origin: str
+    name: str
+    arguments: tuple[str, ...] = field(repr=False)
+    follows_include: bool = False
+
+    @property
+    def line(self) -> str:
+        words = (self.name, *self.arguments)
+        return " ".join(
+            w if re.fullmatch(r"[\w.-]+", w, re.A) else quote_argument(w) for w in words
+        )
+
+    def error(self, reason: str) -> UsageError:
+        return UsageError(f"{self.origin}: {reason}")
+
+    def only_argument(self) -> str:
+        if len(self.arguments) != 1 or "\0" in self.arguments[0]:
+            raise self.error(f"{self.name} takes one argument; put a path with spaces in quotes")
+        return self.arguments[0]
+
+
+def quote_argument(text: str) -> str:
+    """Return an argument of a directive, quoted and escaped for redis.conf."""
+    digits = "".join(f"\\x{byte:02x}" for byte in text.encode(errors="surrogateescape"))
+    return f'"{digits}"'
+
+
+def split_arguments(line: bytes) -> list[str] | None:
+    """Split a line as the server does. Return None if its quotes are unbalanced."""
+    line, position, arguments = line.lstrip(), 0, []
+    while position < len(line):
+        found = _ARGUMENT.match(line, position)
+        if found is None:
+            return None
+        bare, double_quoted, single_quoted = found.groups(b"")
+        argument = (
+            bare + _ESCAPE.sub(_unescape, double_quoted) + single_quoted.replace(b"\\'", b"'")
+        )
+        arguments.append(argument.decode(errors="surrogateescape"))
+        position = found.end()
+    return arguments
+
+
+def _unescape(escape: re.Match[bytes]) -> bytes:
+    digits, character = escape.groups()
+    return bytes([int(digits, 16)]) if digits else _CONTROL_CHARACTERS.get(character, character)
+
+
+class ConfigReader:
+    """Reads one configuration file and the files that it names. Methods raise `UsageError`."""
+
+    def __init__(self) -> None:
+        self._directory = ""  # the server's working directory, which `dir` changes at once
+        self._bytes = self._files = 0
+        self._follows_include = False
+
+    def read(self, path: str, named_by: str, parents: Sequence[str] = ()) -> Iterator[Directive]:
+        """Yield a file's directives, with those of its includes in their place."""
+        real_path = os.path.realpath(path)
+        if real_path in parents or len(parents) > MAX_INCLUDE_DEPTH:
+            problem = "includes itself" if real_path in parents else "is nested too deeply"
+            raise UsageError(f"{named_by}: {path} {problem}; remove this line")
+        for origin, line in self._lines(path, named_by):
+            words = split_arguments(line)
+            if words is None:
+                raise UsageError(f"{origin}: unbalanced quotes, or no space after a closing quote")
+            if not words:
+                continue
+            directive = Directive(origin, words[0].lower(), tuple(words[1:]), self._follows_include)
+            if directive.name == "include":
+                yield from self.include(directive, [*parents, real_path])
+                continue
+            if directive.name == "dir":
+                self._directory = os.path.join(self._directory, directive.only_argument())
+            yield directive
+
+    def include(self, directive: Directive, parents: Sequence[str] = ()) -> Iterator[Directive]:
+        """Yield the directives of the files that an `include` names."""
+        self._follows_include = False
+        for path in self._find(directive):
+            yield from self.read(path, directive.origin, parents)
+        self._follows_include = True
+
+    def read_users(self, aclfile: Directive) -> Iterator[Directive]:
+        """Yield the lines of an ACL file, in which quotes have no meaning."""
+        for path in self._find(aclfile) if aclfile.only_argument() else ():
+            for origin, line in self._lines(path, aclfile.origin):
+                name, *arguments = filter(None, line.decode(errors="surrogateescape").split(" "))
+                if name != "user":
+                    raise UsageError(f"{origin}: each line of an ACL file must begin with `user`")
+                yield Directive(origin, name, tuple(arguments))
+
+    def _find(self, directive: Directive) -> list[str]:
+        """Return the files that a directive names.
+
+        The server's initial working directory is unknown, so a relative path that does not exist
+        is also tried next to the directive's own file.
+        """
+        name = directive.only_argument()
+        is_pattern = directive.name == "include" and glob.escape(name) != name
+        pattern = name.replace("[^", "[!") if is_pattern else glob.escape(name)
+        for directory in (self._directory, os.path.dirname(directive.origin)):
+            if found := glob.glob(os.path.join(glob.escape(directory), pattern)):
+                return sorted(found)
+        return [] if is_pattern else [os.path.join(self._directory, name)]
+
+    def _lines(self, path: str, named_by: str) -> Iterator[tuple[str, bytes]]:
+        """Yield the origin and text of each line, except comments and empty lines."""
+        # A pipe could block, and would be empty when a later run reads it again.
+        if os.path.exists(path) and not os.path.isfile(path) and path != os.devnull:
+            raise UsageError(f"{named_by}: {path} is not a regular file")
+        try:
+            with open(path, "rb") as file:
+                content = file.read(MAX_BYTES + 1)
+        except OSError as e:
+            raise UsageError(
+                f"{named_by}: cannot read {path}: {e.strerror}; name a readable copy of the file"
+            ) from e
+        self._bytes += len(content)
+        self._files += 1
+        if self._bytes > MAX_BYTES or self._files > MAX_FILES:
+            raise UsageError(
+                f"{named_by}: with {path}, the configuration exceeds {MAX_BYTES >> 20} MiB or "
+                f"{MAX_FILES} files"
+            )
+        for number, raw_line in enumerate(content.split(b"\n"), 1):
+            line = raw_line.strip(b" \t\r")
+            if b"\0" in line or line.startswith(b"\xef\xbb\xbf"):
+                raise UsageError(
+                    f"{path}:{number}: servers cannot read a byte order mark or a null byte; save "
+                    "the file as UTF-8 without a BOM"
+                )
+            if line and not line.startswith(b"#"):
+                yield f"{path}:{number}", line
