@@ -685,12 +685,9 @@ def read_durations(given: dict[str, Any]) -> None:
         hold_s = configured_hold_s(given)
     if not hold_s:
         return
-    source = click.get_current_context().get_parameter_source("time_limit_s")
-    if source is ParameterSource.DEFAULT:
+    if click.get_current_context().get_parameter_source("time_limit_s") is ParameterSource.DEFAULT:
         given["time_limit_s"] = max(given["time_limit_s"], hold_s + AROUND_HOLD_S)
-    if hold_s <= 0.75 * (given["repeat_s"] or given["time_limit_s"]) or (
-        source is ParameterSource.DEFAULT and given["repeat_s"] is None
-    ):
+    if hold_s < (given["repeat_s"] or given["time_limit_s"]):
         given["hold_s"] = hold_s
     elif given["hold_s"] is None:
         echo(

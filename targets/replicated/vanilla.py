@@ -180,7 +180,7 @@ class Vanilla(ObservedDatabase):
             raise UsageError(
                 f"--option {reserved[0]} cannot be changed, because the harness sets it"
             )
-        self.config = self._read_config(replace(options, options=directives))
+        self.config = self.read_config(replace(options, options=directives))
         self._complete_credentials(acl)
         self._user_rules = self.config.arguments.pop("user", [])
         if options.config is not None:
@@ -216,7 +216,7 @@ class Vanilla(ObservedDatabase):
         self._evictions = EvictionCounter(self.control, env.nodes)
 
     @classmethod
-    def _read_config(cls, options: TargetOptions) -> ServerConfig:
+    def read_config(cls, options: TargetOptions) -> ServerConfig:
         """Return the servers' settings. Raises `UsageError`."""
         config = ServerConfig(options, SHORT_RUN_SETTINGS)
         mode = config.settings.get("cluster-enabled")
@@ -228,15 +228,10 @@ class Vanilla(ObservedDatabase):
         return config
 
     @classmethod
-    def configured_values(cls, options: TargetOptions) -> dict[str, str]:
-        """Return the servers' configured settings by canonical name. Raises `UsageError`."""
-        return {name: each.value for name, each in cls._read_config(options).settings.items()}
-
-    @classmethod
     def configured_hold_s(cls, options: TargetOptions) -> float:
         """Return how long a fault must last to outlast the configured timeouts, or 0."""
         failover_s = math.ceil(cls._configured_failover_ms(options) / 1000)
-        longest_s = max(failover_s, cls._read_config(options).isolated_writes_s)
+        longest_s = max(failover_s, cls.read_config(options).isolated_writes_s)
         return float(longest_s + HOLD_MARGIN_S) if longest_s else 0
 
     @classmethod

@@ -203,13 +203,13 @@ class Cluster(Vanilla):
         return self.config.number(NODE_TIMEOUT_OPTION, REDIS_NODE_TIMEOUT_MS)
 
     @classmethod
-    def _read_config(cls, options: TargetOptions) -> ServerConfig:
+    def read_config(cls, options: TargetOptions) -> ServerConfig:
         defaults = SHORT_RUN_SETTINGS | CLUSTER_DEFAULT_SETTINGS
         return ServerConfig(options, defaults, REQUIRED_SETTINGS | CLUSTER_REQUIRED_SETTINGS)
 
     @classmethod
     def _configured_failover_ms(cls, options: TargetOptions) -> int:
-        timeout_ms = cls._read_config(options).number(NODE_TIMEOUT_OPTION, REDIS_NODE_TIMEOUT_MS)
+        timeout_ms = cls.read_config(options).number(NODE_TIMEOUT_OPTION, REDIS_NODE_TIMEOUT_MS)
         return _failover_timing(timeout_ms).expected_ms
 
     # --- starting and restarting

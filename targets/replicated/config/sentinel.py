@@ -85,9 +85,12 @@ class SentinelConfig(Config):
         monitors = [each for each in own if each.arguments[0].lower() == "monitor"]
         for monitor in reversed(monitors):
             self._set("quorum", _final_number(monitor, "NAME HOST PORT QUORUM"), monitor.origin)
+        # Start-up scripts often add `monitor`, so the other lines may have to name the primary.
+        naming = monitors or [each for each in own if canonical_name(each.arguments[0]) in _KEPT]
+        primaries = [name for each in naming for name in each.arguments[1:2]]
         for directive in directives:
             if directive.name == "sentinel":
-                self._add(directive, [monitor.arguments[1] for monitor in monitors])
+                self._add(directive, primaries)
             elif directive.name in ("user", "aclfile"):
                 self._replace(directive, LOGIN)
             elif directive.name == "rename-command":
@@ -95,7 +98,7 @@ class SentinelConfig(Config):
             else:
                 self._keep_or_replace(directive)
         if not monitors:
-            self.warnings.append(f"{path} has no `sentinel monitor` line, so it sets no timeouts")
+            self.warnings.append(f"{path} has no `sentinel monitor` line, so it sets no quorum")
 
     def _add(self, directive: Directive, primaries: list[str]) -> None:
         written, *arguments = directive.arguments

@@ -80,6 +80,8 @@ class ServerConfig(Config):
     def _read(self, path: str) -> None:
         reader = ConfigReader()
         directives = list(reader.read(path, "--config"))
+        if not directives:
+            self.warnings.append(f"{path} has no directives, so the server's defaults apply")
         acl_files = [each for each in directives if each.name == "aclfile"]
         if acl_files and "aclfile" not in self._overridden:
             directives += reader.read_users(acl_files[-1])

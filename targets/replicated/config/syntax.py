@@ -166,5 +166,9 @@ class ConfigReader:
                     f"{path}:{number}: servers cannot read a byte order mark or a null byte; save "
                     "the file as UTF-8 without a BOM"
                 )
+            if b"\r" in line:
+                raise UsageError(
+                    f"{path}:{number}: a carriage return does not end a line; use LF or CRLF"
+                )
             if line and not line.startswith(b"#"):
                 yield f"{path}:{number}", line
