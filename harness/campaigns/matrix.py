@@ -25,6 +25,8 @@ from harness.campaigns.journal import StateFile
 from harness.campaigns.workers import collect_files, run_process, unpack
 from harness.errors import UsageError
 from harness.history.sentences import format_count
+from harness.inputs.addresses import parse_server_addresses
+from harness.inputs.credentials import SENTINEL_PASSWORD_VARIABLE
 from harness.inputs.description_file import read_description
 from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
 from harness.inputs.files import read_toml
@@ -32,10 +34,15 @@ from harness.inputs.search_path import python_command
 from harness.inputs.user_errors import describe_exception
 from harness.results import Run, write_json
 from harness.results.listing import FAILED_RUNS_FILE, Entry
-from harness.spec import DEFAULT_WORKLOAD, directory_name
+from harness.spec import DEFAULT_WORKLOAD, default_server_port, directory_name
 from harness.verdicts import CRASH, WITHOUT_VERDICT
 
 FORMAT: Final = 1
+# The options that can hold a login password, with the environment variables that replace them.
+PASSWORD_VARIABLES: Final = {
+    "--password": "HARNESS_PASSWORD",
+    "--sentinel-password": SENTINEL_PASSWORD_VARIABLE,
+}
 Names = Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
 
 
@@ -62,6 +69,28 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         )
         return (Cell(*each, options=self._options_for(each[2])) for each in combinations)
 
+    def tests(self) -> Iterator[Matrix]:
+        """Yield a matrix for each combination of target, workload and faults."""
+        for cell in msgspec.structs.replace(self, seeds=1).cells():
+            yield msgspec.structs.replace(
+                self, targets=(cell.target,), workloads=(cell.workload,), nemeses=(cell.nemesis,),
+                options=tuple(cell.options),
+            )  # fmt: skip
+
+    def without_passwords(self) -> Matrix:
+        """Return a copy without the login passwords in options of the form `--flag=value`."""
+        options = []
+        for option in self.options:
+            flag, _, value = option.partition("=")
+            if _password_variable(option) is None:
+                options.append(option)
+            elif flag == "--nodes":
+                found = parse_server_addresses(value, port=default_server_port(self.targets[0]))
+                options.append(f"--nodes={found.text}")
+                options += [f"--user={found.username}"] if found.username else []
+                options += ["--tls"] if found.tls else []
+        return msgspec.structs.replace(self, options=tuple(options))
+
     def _options_for(self, nemesis: str) -> tuple[str, ...]:
         """Return the options without the custom faults that only other cells select.
 
@@ -76,6 +105,14 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return tuple(options)
 
 
+def _password_variable(option: str) -> str | None:
+    """Return the environment variable for the password in an option; None if it has none."""
+    flag, _, value = option.partition("=")
+    if flag == "--nodes" and "://" in value and parse_server_addresses(value).password:
+        flag = "--password"
+    return PASSWORD_VARIABLES.get(flag) if value else None
+
+
 class Cell(NamedTuple):
     """One run of a matrix: a combination of target, workload, faults and seed."""
 
@@ -85,21 +122,30 @@ class Cell(NamedTuple):
     seed: int
     options: Sequence[str]
 
+    def _option(self, flag: str) -> str:
+        """Return the last value of an option, or ""."""
+        arguments = [part for option in self.options for part in option.split("=", 1)]
+        return dict(itertools.pairwise(arguments)).get(flag, "")
+
+    @property
+    def variant(self) -> str:
+        return self._option("--variant")
+
+    @property
+    def faults(self) -> str:
+        """The nemesis as a stored run spells it."""
+        return format_nemesis(*parse_nemesis(self.nemesis))
+
     def _system_and_workload(self) -> tuple[str, str]:
         """Return the names to show. A described cluster replaces the target."""
-        arguments = [part for option in self.options for part in option.split("=", 1)]
-        for flag, file in itertools.pairwise(arguments):
-            if flag == "--database":
-                described = read_description(file)
-                return described.name, self.workload or (*described.workloads, DEFAULT_WORKLOAD)[0]
+        if file := self._option("--database"):
+            described = read_description(file)
+            return described.name, self.workload or (*described.workloads, DEFAULT_WORKLOAD)[0]
         return self.target, self.workload or DEFAULT_WORKLOAD
 
     @property
     def name(self) -> str:
-        return directory_name(
-            *self._system_and_workload(),
-            format_nemesis(*parse_nemesis(self.nemesis)),
-        )
+        return directory_name(*self._system_and_workload(), self.faults, self.variant)
 
     def error_entry(self, why: str) -> Entry:
         """Return the entry in `failed.json` of a run without a verdict."""
@@ -110,19 +156,26 @@ class Cell(NamedTuple):
             target=system,
             version="",
             workload=workload,
-            nemesis=self.nemesis,
+            nemesis=self.faults,
+            variant=self.variant,
             seed=self.seed,
             started="",
             verdict="error",
             why=why,
         )
 
+    @property
+    def arguments(self) -> list[str]:
+        """The arguments of `harness run`."""
+        return [
+            "--target", self.target, "--workload", self.workload, "--nemesis", self.nemesis,
+            "--seed", str(self.seed), *self.options,
+        ]  # fmt: skip
+
     def argv(self, results: Path) -> list[str]:
         return python_command(
-            "harness", "run", "--target", self.target, "--workload", self.workload, "--nemesis",
-            self.nemesis, "--seed", str(self.seed), "--json", "--results", str(results),
-            *self.options,
-        )  # fmt: skip
+            "harness", "run", "--json", "--results", str(results), *self.arguments
+        )
 
 
 class CellResult(NamedTuple):
@@ -143,11 +196,16 @@ class MatrixState(msgspec.Struct, kw_only=True):
 
     Attributes:
         runs: The folder of each run (`CellResult.path`), in the order of `cells`.
+        scenarios: The names that the test file gives to faults, by `Cell.faults`.
+        password_variables: The environment variables that must supply the passwords which were
+            removed from the options.
     """
 
     format: int = FORMAT
     matrices: list[Matrix]
     runs: list[str | None]
+    scenarios: dict[str, str] = {}
+    password_variables: list[str] = []
 
     @classmethod
     def new(cls, matrices: list[Matrix]) -> MatrixState:
@@ -157,6 +215,16 @@ class MatrixState(msgspec.Struct, kw_only=True):
     def cells(self) -> list[Cell]:
         """Return every combination of target, workload, faults and seed to run."""
         return [cell for matrix in self.matrices for cell in matrix.cells()]
+
+    def write(self, folder: Path) -> None:
+        """Write `matrix.json`, without login passwords."""
+        variables = [_password_variable(each) for m in self.matrices for each in m.options]
+        stored = msgspec.structs.replace(
+            self,
+            matrices=[matrix.without_passwords() for matrix in self.matrices],
+            password_variables=sorted({*self.password_variables, *filter(None, variables)}),
+        )
+        STATE.write(folder, stored)
 
     def completed(self, folder: Path) -> dict[int, Run]:
         """Return the runs whose verdict is still on disk, by their index in `cells`."""
@@ -197,6 +265,9 @@ def read_state(folder: Path) -> MatrixState:
             f"{format_count(len(state.cells), 'combination')}, "
             "but must have one entry for each"
         )
+    for variable in state.password_variables:
+        if not os.environ.get(variable):
+            raise UsageError(f"--resume {folder}: passwords are not stored; set {variable}")
     return state
 
 
@@ -213,7 +284,7 @@ def run_matrix(
     when that run starts. `on_stderr` receives the stderr lines of local runs, in their threads.
     """
     cells, completed = state.cells, state.completed(folder)
-    STATE.write(folder, state)
+    state.write(folder)
     errors: list[Entry] = []
     # Discard the earlier errors, because the runs that had them are about to be repeated.
     (folder / FAILED_RUNS_FILE).unlink(missing_ok=True)
@@ -232,7 +303,7 @@ def run_matrix(
             write_json(folder / FAILED_RUNS_FILE, errors)
         else:
             state.runs[index] = result.path
-            STATE.write(folder, state)
+            state.write(folder)
         yield index, result
 
 

@@ -14,7 +14,6 @@ needs no code here.
 
 from __future__ import annotations
 
-import importlib
 import itertools
 import json
 import os
@@ -25,6 +24,7 @@ from typing import Any, Final, NamedTuple
 
 import click
 
+from harness.cli.arguments import load_command, options_of, takes_names
 from harness.cli.file_faults import (
     FAULTS,
     fault_command_text,
@@ -44,13 +44,21 @@ from harness.spec import ALL
 COMMANDS: Final = ("run", "hunt", "matrix")  # each can have a table with keys for it alone
 DEFAULT_FILE: Final = "test.toml"
 MATRIX_AXES: Final = ("target", "workload", "nemesis")
+# The parameters of `harness run` that cannot differ between the runs of a matrix.
+WHOLE_MATRIX_OPTIONS: Final = frozenset(
+    {"seed", "test_count", "repeat", "results_dir", "form", "junit", "summary", "baseline",
+     "allow_unknown", "verbose", "until_invalid"}
+)  # fmt: skip
+VARIANTS: Final = "variants"
+TABLES: Final = (*COMMANDS, FAULTS, VARIANTS)
+RELATIVE_TO_FILE: Final = ("--config", "--sentinel-config")
 NOT_IN_FILES: Final = ("resume", "file")
 # Keys that no server has as a setting. Others do overlap, such as `timeout` and `port`.
 OFTEN_MISPLACED: Final = (
     *MATRIX_AXES, "time-limit", "seed", "runs", "junit", "nodes", "expect", "env", "rate",
     "concurrency", "application", "max-unavailable", "max-loss", "max-recovery", "max-p99",
     "require-ok", "write-concern", "application-must-pass", "fail-on", "may-lose", "must-keep",
-    "gate",
+    "gate", "config", "sentinel-config", "unset",
 )  # fmt: skip
 APPLICATION_FLAGS: Final = (
     "--application",
@@ -106,35 +114,97 @@ class Setting(NamedTuple):
     value: Any
 
 
+Settings = dict[str, Setting]  # by flag
+
+
+def override(settings: Settings, overrides: Settings) -> Settings:
+    """Return the union of two sets of settings. Tables are merged name by name."""
+    merged = dict(settings)
+    for flag, setting in overrides.items():
+        inherited = settings[flag].value if flag in settings else None
+        if isinstance(inherited, dict) and isinstance(setting.value, dict):
+            setting = setting._replace(value=inherited | setting.value)
+        merged[flag] = setting
+    return merged
+
+
+class Variant(NamedTuple):
+    """A `[variants.NAME]` table.
+
+    Attributes:
+        unset: The keys that the variant does not inherit, such as `config` or `option.hz`.
+    """
+
+    settings: Settings
+    unset: tuple[str, ...] = ()
+
+    def apply(self, shared: Settings) -> Settings:
+        """Return the settings of this variant's runs."""
+        inherited, options = dict(shared), options_of("run")
+        for flag in self.settings:
+            for contradicted in REPLACES.get(str(options[flag].name), ()):
+                inherited.pop(contradicted, None)
+        for key in self.unset:
+            flag, _, name = f"--{key}".partition(".")
+            setting = inherited.pop(flag, None)
+            if name and setting is not None and isinstance(setting.value, dict):
+                others = {k: v for k, v in setting.value.items() if k != name}
+                inherited[flag] = setting._replace(value=others)
+        return override(inherited, self.settings)
+
+    def decides(self, key: str) -> bool:
+        """Return whether the variant sets or unsets a key."""
+        table, _, name = key.partition(".")
+        setting = self.settings.get(f"--{table}")
+        if key in self.unset or table in self.unset:
+            return True
+        return setting is not None and (
+            not isinstance(setting.value, dict) or name in setting.value
+        )
+
+
 class CommandWithTestFile(Command):
     """A command whose first argument is an optional test file. Flags override the file."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if ctx.resilient_parsing:
             return super().parse_args(ctx, args)
+        file = self.read_test_file(ctx, args)
+        if file is None:
+            remaining = super().parse_args(ctx, list(args))
+            self.warn_about_default_file(ctx, args)
+            return remaining
+        translator, typed = Translator(file, ctx), self.typed_options(ctx, args)[1]
+        settings = translator.settings
+        if "variant" in typed:
+            settings = translator.variant(typed["variant"]).apply(settings)
+        args = translator.translate(settings, args, typed, [])
+        translator.report_ignored()
+        return super().parse_args(ctx, args)
+
+    def read_test_file(self, ctx: click.Context, args: list[str]) -> TomlFile | None:
+        """Return the test file that the arguments name, if any. Raises `UsageError`."""
         values, typed = self.typed_options(ctx, args)
         # `harness matrix` has one list of arguments: the file, then the run options after `--`.
         positional = values.get("options" if self.name == "matrix" else "test_file")
         arguments = [positional] if isinstance(positional, str) else positional
-        first, *others = arguments if isinstance(arguments, list | tuple) and arguments else ["-"]
+        first = arguments[0] if isinstance(arguments, list | tuple) and arguments else "-"
         if first.startswith("-") or "help" in typed or "h" in typed:
-            # A matrix parses each of its runs with `run`, after it has read the test file itself.
-            is_nested = ctx.parent is not None and ctx.parent.invoked_subcommand != ctx.info_name
-            is_ignored = not is_nested and "resume" not in typed and _ignores_default_file(args)
-            remaining = super().parse_args(ctx, args)
-            if is_ignored:
-                advice = f"to use it, run `harness {self.name} {DEFAULT_FILE}`"
-                echo(f"harness: ignoring {DEFAULT_FILE} in this directory; {advice}", err=True)
-            return remaining
+            return None
         if "resume" in typed:
             raise UsageError(f"--resume reuses the original options: remove {first}")
         if not os.path.isfile(first):
-            _refuse_name_as_file(first, typed, _options_of(str(self.name)))
+            _refuse_name_as_file(first, typed, options_of(str(self.name)))
         file = TomlFile(Path(first))
         _refuse_passwords(file, (), file.content)
-        if self.name == "matrix" and isinstance(file.content.get("matrix"), list):
-            return super().parse_args(ctx, ["--file", first, *args])
-        return super().parse_args(ctx, _Translator(file, ctx).translate(args, typed, others))
+        return file
+
+    def warn_about_default_file(self, ctx: click.Context, args: list[str]) -> None:
+        # A matrix parses each of its runs with `run`, after it has read the test file itself.
+        is_nested = ctx.parent is not None and ctx.parent.invoked_subcommand != ctx.info_name
+        if not is_nested and ctx.params.get("resume") is None and _ignores_default_file(args):
+            advice = f"to use it, run `harness {self.name} {DEFAULT_FILE}`"
+            echo(f"harness: ignoring {DEFAULT_FILE} in this directory; {advice}", err=True)
 
 
 def _ignores_default_file(args: list[str]) -> bool:
@@ -153,38 +223,78 @@ def _refuse_name_as_file(name: str, typed: Mapping[str, Any], flags: Mapping[str
             raise UsageError(f"{name} is not a test file; did you mean `{flag} {value}`?")
 
 
-class _Translator:
+class Translator:
     """Translates a test file into the arguments of one command. Methods raise `UsageError`."""
 
     def __init__(self, file: TomlFile, ctx: click.Context) -> None:
-        self._file, self._ctx = file, ctx
+        self.file, self._ctx = file, ctx
         self._name = str(ctx.command.name)
         self._parameters = read_fault_parameters(file)
+        self._ignored: list[list[str]] = []  # the notes of each translation
+        self.settings = self._read_settings()
+        tables = file.content.get(VARIANTS, {})
+        if not isinstance(tables, dict) or not all(isinstance(t, dict) for t in tables.values()):
+            raise file.error((VARIANTS,), "write each variant as a table, such as [variants.fsync]")
+        self.variants = {name: self._read_variant(name, table) for name, table in tables.items()}
+
+    def variant(self, name: str) -> Variant:
+        """Return the variant that --variant selects. Without variants, it is only a label."""
+        if self.variants and name not in self.variants:
+            known = ", ".join(map(repr, self.variants))
+            raise UsageError(f"{self.file.path} has no variant {name!r}; choose from: {known}")
+        return self.variants.get(name, Variant({}))
+
+    def _read_variant(self, name: str, table: Mapping[str, Any]) -> Variant:
+        path, options = (VARIANTS, name), options_of("run")
+        if not name.strip() or not name.isprintable():
+            raise self.file.error(path, "a variant's name must be one line of printable text")
+        settings = self.read_run_options(path, {k: v for k, v in table.items() if k != "unset"})
+        unset = []
+        for key in self._texts((*path, "unset"), table.get("unset", [])):
+            head, dot, entry = key.partition(".")
+            flag = "--" + head.replace("_", "-")
+            if not applies_to_each_run(flag) or (dot and not takes_names(options[flag])):
+                advice = 'list options of a run, as in unset = ["config", "option.appendonly"]'
+                raise self.file.error((*path, "unset"), f"cannot unset {key!r}; {advice}")
+            unset.append(flag.removeprefix("--") + dot + entry)
+        unset += [flag.removeprefix("--") for flag, each in settings.items() if each.value is False]
+        settings = {flag: each for flag, each in settings.items() if each.value is not False}
+        return Variant(settings | {"--variant": Setting(path, "--variant", name)}, tuple(unset))
+
+    def read_run_options(self, path: KeyPath, table: Mapping[str, Any]) -> Settings:
+        """Return the keys of a table that applies to only some runs of a matrix."""
+        settings = self._read_table(path, table, ("run", "matrix"))
+        for flag, setting in settings.items():
+            if not applies_to_each_run(flag):
+                advice = f"{setting.path[-1]} applies to the whole matrix: move it to [matrix]"
+                raise self.file.error(setting.path, advice)
+        return settings
 
     def translate(
-        self, args: list[str], typed: Mapping[str, Any], run_args: list[str]
+        self, settings: Settings, args: list[str], typed: Mapping[str, Any], run_args: list[str]
     ) -> list[str]:
-        """Return the command line with the file's options added.
+        """Return the command line with the options for `settings` added.
 
         Args:
             typed: The values of the options in `args`, by parameter name.
             run_args: The options of `harness run` that follow `--` in the `args` of a matrix.
         """
-        run = _load_command("run")
+        run = load_command("run")
         typed = {**run.typed_options(click.Context(run), run_args)[1], **typed}
-        settings = self._read_settings()
+        settings = dict(settings)
+        self._ignored.append([])
         self._drop_overridden(settings, typed)
         if self._name != "up":  # there, `harness fault` selects the faults later
             self._select_faults(settings, typed)
         own: list[str] = []
         for_runs: list[str] = []
         for setting in settings.values():
-            if option := _options_of(self._name).get(setting.flag):
+            if option := options_of(self._name).get(setting.flag):
                 own += self._arguments(setting, option, typed)
-            elif self._name == "matrix" and _applies_to_each_run(setting.flag):
-                for_runs += self._arguments(setting, _options_of("run")[setting.flag], typed)
+            elif self._name == "matrix" and applies_to_each_run(setting.flag):
+                for_runs += self._arguments(setting, options_of("run")[setting.flag], typed)
             else:
-                self._report_ignored(setting.path, f"`harness {self._name}` has no such option")
+                self._ignore(setting.path, f"`harness {self._name}` has no such option")
         for previous, argument in itertools.pairwise(["", *args]):
             flag, equals, value = argument.partition("=")
             if previous == "--nemesis":
@@ -194,13 +304,13 @@ class _Translator:
             own.append(argument)
         return [*own, *(["--"] if for_runs and "--" not in args else []), *for_runs]
 
-    def _read_settings(self) -> dict[str, Setting]:
+    def _read_settings(self) -> Settings:
         """Return the top-level keys by flag, overridden by those in the command's own table."""
-        content = self._file.content
-        shared = {k: v for k, v in content.items() if k not in (*COMMANDS, FAULTS)}
+        content = self.file.content
+        shared = {k: v for k, v in content.items() if k not in TABLES}
         if isinstance(shared.get(DATABASE), dict):
-            shared[DATABASE] = str(self._file.path)  # --database reads the table from this file
-        if driver := driver_of(self._file):
+            shared[DATABASE] = str(self.file.path)  # --database reads the table from this file
+        if driver := driver_of(self.file):
             shared["driver"] = driver
         if self._name == "up" and DATABASE in shared:
             shared.pop("driver", None)  # the description includes it, for its own steps
@@ -208,44 +318,41 @@ class _Translator:
         for name in COMMANDS:
             table = content.get(name, {})
             if name == "matrix" and isinstance(table, list):
-                raise self._file.error((name,), "[[matrix]] tables are only for `harness matrix`")
+                raise self.file.error((name,), "[[matrix]] tables are only for `harness matrix`")
             if not isinstance(table, dict):
-                raise self._file.error((name,), f"{name} must be a table: write [{name}]")
+                raise self.file.error((name,), f"{name} must be a table: write [{name}]")
             found = self._read_table((name,), table, (name, "run") if name == "matrix" else (name,))
-            for flag, setting in found.items() if name == self._name else ():
-                inherited = settings[flag].value if flag in settings else None
-                if isinstance(inherited, dict) and isinstance(setting.value, dict):
-                    setting = setting._replace(value=inherited | setting.value)
-                settings[flag] = setting
+            if name == self._name:
+                settings = override(settings, found)
         return settings
 
     def _read_table(
         self, prefix: KeyPath, table: Mapping[str, Any], commands: tuple[str, ...]
-    ) -> dict[str, Setting]:
+    ) -> Settings:
         """Return the keys of a table by flag. Each must be an option of one of the `commands`."""
-        settings: dict[str, Setting] = {}
+        settings: Settings = {}
         for key, value in table.items():
             path, typed_flag = (*prefix, key), "--" + key.replace("_", "-")
-            found = (_options_of(name).get(typed_flag) for name in commands)
+            found = (options_of(name).get(typed_flag) for name in commands)
             option = next(filter(None, found), None)
             if option is None:
-                guesses = (_load_command(name).suggest_flag(typed_flag) for name in commands)
+                guesses = (load_command(name).suggest_flag(typed_flag) for name in commands)
                 guess = next(filter(None, guesses), "").removeprefix("--")
-                hint = did_you_mean(key, (*COMMANDS, FAULTS)) if isinstance(value, dict) else ""
+                hint = did_you_mean(key, (*TABLES, "option")) if isinstance(value, dict) else ""
                 hint = hint or (guess and f" (did you mean {guess!r}?)")
                 if repr(key) in hint:
                     hint = " in this table" if prefix else ""
                 advice = f"the keys are the flags of `harness {commands[0]} --help`"
-                raise self._file.error(path, f"unknown key {key!r}{hint}; {advice}")
+                raise self.file.error(path, f"unknown key {key!r}{hint}; {advice}")
             flag = next(each for each in option.opts if each.startswith("--"))
             if flag.removeprefix("--") in NOT_IN_FILES:
-                raise self._file.error(path, f"pass {flag} on the command line, not in a test file")
+                raise self.file.error(path, f"pass {flag} on the command line, not in a test file")
             if flag in settings:
-                raise self._file.error(path, f"{key} repeats {settings[flag].path[-1]}: remove one")
+                raise self.file.error(path, f"{key} repeats {settings[flag].path[-1]}: remove one")
             settings[flag] = Setting(path, flag, value)
         return settings
 
-    def _drop_overridden(self, settings: dict[str, Setting], typed: Mapping[str, Any]) -> None:
+    def _drop_overridden(self, settings: Settings, typed: Mapping[str, Any]) -> None:
         """Remove the settings that contradict an option on the command line, in place."""
         for name in typed.keys() & REPLACES.keys():
             for flag in REPLACES[name]:
@@ -256,7 +363,7 @@ class _Translator:
         has_application = "application" in typed or "--application" in settings
         has_application |= "application_services" in typed or "--application-service" in settings
         if "--for" in settings and self._name != "hunt" and not has_application:
-            self._report_ignored(settings.pop("--for").path, "there is no application to repeat")
+            self._ignore(settings.pop("--for").path, "there is no application to repeat")
         has_client = has_application or "driver" in typed or "--driver" in settings
         if not has_client and self._name != "up":
             # Without an application, none can fail. The key is not reported as ignored, because
@@ -264,7 +371,7 @@ class _Translator:
             settings.pop("--application-must-pass", None)
             settings.pop("--fail-on", None)
 
-    def _select_faults(self, settings: dict[str, Setting], typed: Mapping[str, Any]) -> None:
+    def _select_faults(self, settings: Settings, typed: Mapping[str, Any]) -> None:
         """Add the faults' parameters to --nemesis, and drop unselected custom faults, in place."""
         has_plan = "plan" in typed or "--plan" in settings
         if self._parameters and not has_plan:
@@ -278,24 +385,30 @@ class _Translator:
                 for faults in [[text] for text in texts] if is_axis else [texts]:
                     alternatives.append(nemesis_text(faults, self._parameters))
             except UsageError as e:
-                raise self._file.error(path, str(e)) from e
+                raise self.file.error(path, str(e)) from e
             settings[flag] = Setting(path, flag, alternatives)
         texts = _typed_faults(typed) or alternatives
         selected = [name for text in texts for name in parse_nemesis(text)[0].split(",")]
         for name in self._parameters:
             if name not in selected:
-                self._report_ignored((FAULTS, name), "nemesis does not select this fault")
+                self._ignore((FAULTS, name), "nemesis does not select this fault")
         custom = settings.get("--fault-command")
         if custom is not None and isinstance(custom.value, dict) and not has_plan:
             for name, table in custom.value.items():
-                fault_command_text(self._file, (*custom.path, name), table)  # reports mistakes
+                fault_command_text(self.file, (*custom.path, name), table)  # reports mistakes
                 if name not in selected:
-                    self._report_ignored((*custom.path, name), "nemesis does not select this fault")
+                    self._ignore((*custom.path, name), "nemesis does not select this fault")
             used = {name: table for name, table in custom.value.items() if name in selected}
             settings[custom.flag] = custom._replace(value=used)
 
-    def _report_ignored(self, path: KeyPath, why: str) -> None:
-        echo(f"harness: {self._file.locate(path)}: ignoring {path[-1]}, because {why}", err=True)
+    def _ignore(self, path: KeyPath, why: str) -> None:
+        self._ignored[-1].append(f"{self.file.locate(path)}: ignoring {path[-1]}, because {why}")
+
+    def report_ignored(self) -> None:
+        """Print a note for each key that no translation has used."""
+        for note in self._ignored[0]:
+            if all(note in notes for notes in self._ignored):
+                echo(f"harness: {note}", err=True)
 
     def _arguments(
         self, setting: Setting, option: click.Option, typed: Mapping[str, Any]
@@ -304,24 +417,28 @@ class _Translator:
         path, flag, value = setting
         overriding = typed.get(str(option.name))
         if isinstance(value, dict):
-            if not _takes_names(option):
-                raise self._file.error(path, f"{path[-1]} takes a value, not a table")
+            if not takes_names(option):
+                raise self.file.error(path, f"{path[-1]} takes a value, not a table")
             names = [v.partition("=")[0] if isinstance(v, str) else v[0] for v in overriding or ()]
             entries = self._table_arguments(setting, option)
             return [argument for name, each in entries if name not in names for argument in each]
         if option.is_flag:
             if not isinstance(value, bool):
-                raise self._file.error(path, f"{path[-1]} must be true or false, without quotes")
+                raise self.file.error(path, f"{path[-1]} must be true or false, without quotes")
             return [flag] if value and overriding is None else []
-        if _takes_names(option):
-            raise self._file.error(path, f"{path[-1]} must be a table: write [{'.'.join(path)}]")
+        if takes_names(option):
+            raise self.file.error(path, f"{path[-1]} must be a table: write [{'.'.join(path)}]")
         texts = self._texts(path, value)
         is_axis = flag.removeprefix("--") in MATRIX_AXES
         if not texts:
-            raise self._file.error(path, f"{path[-1]} is empty: give it a value, or remove it")
+            raise self.file.error(path, f"{path[-1]} is empty: give it a value, or remove it")
         if len(texts) != 1 and (not option.multiple or (is_axis and self._name != "matrix")):
-            advice = "; list alternatives in the table [matrix]" if is_axis else ""
-            raise self._file.error(path, f"{path[-1]} takes one value{advice}")
+            advice = (
+                "; list alternatives in the table [matrix]" if applies_to_each_run(flag) else ""
+            )
+            raise self.file.error(path, f"{path[-1]} takes one value{advice}")
+        if flag in RELATIVE_TO_FILE:
+            texts = [str(self.file.path.parent / text) for text in texts]
         for text in texts:
             try:
                 option.type.convert(text, option, self._ctx)
@@ -329,7 +446,7 @@ class _Translator:
                 message = (
                     str(e).removeprefix("--") if isinstance(e, UsageError) else f"{path[-1]}: {e}"
                 )
-                raise self._file.error(path, message) from e
+                raise self.file.error(path, message) from e
         return [f"{flag}={text}" for text in texts] if overriding is None else []
 
     def _table_arguments(
@@ -342,14 +459,14 @@ class _Translator:
                 # TOML has no way to end a table, so a key that is appended to a file lands in one.
                 header = ".".join(setting.path)
                 advice = f"{name} is below the header [{header}]: move it above the first table"
-                raise self._file.error(path, advice)
+                raise self.file.error(path, advice)
             if option.nargs == 2:
-                yield name, [setting.flag, name, fault_command_text(self._file, path, value)]
+                yield name, [setting.flag, name, fault_command_text(self.file, path, value)]
             else:
                 try:
                     text = entry_text(setting.flag, name, value)
                 except UsageError as e:
-                    raise self._file.error(path, str(e)) from e
+                    raise self.file.error(path, str(e)) from e
                 yield name, [f"{setting.flag}={name}={text}"]
 
     def _texts(self, path: KeyPath, value: Any) -> list[str]:
@@ -358,7 +475,7 @@ class _Translator:
         for item in items:
             if isinstance(item, bool) or not isinstance(item, str | int | float):
                 found = json.dumps(item, default=str)
-                raise self._file.error(path, f"{path[-1]} takes a string or a number, not {found}")
+                raise self.file.error(path, f"{path[-1]} takes a string or a number, not {found}")
         return [str(item) for item in items]
 
 
@@ -370,10 +487,14 @@ def _refuse_passwords(file: TomlFile, path: KeyPath, value: Any) -> None:
     elif isinstance(value, list):
         for item in value:
             _refuse_passwords(file, path, item)
-    elif PASSWORD_IN_TEXT.search(str(value)) or (
-        PASSWORD_KEY.search(path[-1]) and not str(value).startswith("{")
-    ):
+    elif is_password(path[-1], str(value)):
         raise file.error(path, PASSWORD_ADVICE)
+
+
+def is_password(key: str, value: str) -> bool:
+    """Return whether the value of a setting is, or contains, a password."""
+    is_secret_key = PASSWORD_KEY.search(key) and not value.startswith("{")
+    return bool(is_secret_key or PASSWORD_IN_TEXT.search(value))
 
 
 def _typed_faults(typed: Mapping[str, Any]) -> list[str]:
@@ -381,23 +502,7 @@ def _typed_faults(typed: Mapping[str, Any]) -> list[str]:
     return list(typed.get("nemesis") or typed.get("nemeses") or ())
 
 
-def _takes_names(option: click.Option) -> bool:
-    return (option.metavar or "").startswith(("NAME=", "NAME "))
-
-
-def _applies_to_each_run(flag: str) -> bool:
-    """Return whether a matrix passes an option of `harness run` on to its runs."""
-    option = _options_of("run").get(flag)
-    return option is not None and flag in _load_command("matrix").refused
-
-
-def _options_of(command: str) -> dict[str, click.Option]:
-    """Return a command's options by flag."""
-    options = (each for each in _load_command(command).params if isinstance(each, click.Option))
-    return {flag: option for option in options for flag in option.opts}
-
-
-def _load_command(name: str) -> Command:
-    """Load a command by name. The commands import this module, so it cannot import them."""
-    command: Command = importlib.import_module(f"harness.cli.{name}").command
-    return command
+def applies_to_each_run(flag: str) -> bool:
+    """Return whether the runs of one matrix can differ in an option."""
+    option = options_of("run").get(flag)
+    return option is not None and option.name not in WHOLE_MATRIX_OPTIONS

@@ -50,6 +50,8 @@ class TomlFile:
         preceding lines parse without defining it. Unlike a pattern, that test is not misled by
         comments, multi-line strings or the same key in another table.
         """
+        if len(key) > 1 and not _contains(self.content, key):  # for example, inside an array
+            return self.locate(key[:-1])
         candidates = [number for number, line in enumerate(self._lines) if key[-1] in line]
         for number in reversed(candidates[:MAX_CANDIDATE_LINES]):
             try:

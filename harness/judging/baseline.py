@@ -7,6 +7,7 @@ because faults do not trigger it in every run.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -34,6 +35,7 @@ class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         target: The run's target.
         workload: The run's workload.
         nemesis: The run's faults; `plan` for a run with `--plan`.
+        variant: The run's variant, which is empty if it has none.
         why: An explanation to print with the result.
     """
 
@@ -41,12 +43,13 @@ class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     target: str = "*"
     workload: str = "*"
     nemesis: str = "*"
+    variant: str = "*"
     why: str = ""
 
     def applies_to(self, spec: Spec | None) -> bool:
         """Return whether this entry applies to a run or, without a spec, to a history file."""
         if spec is None:
-            return self.target == self.workload == self.nemesis == "*"
+            return self.target == self.workload == self.nemesis == self.variant == "*"
         # The faults may be in any order. An entry without parameters applies to all their values.
         names, parameters = parse_nemesis(self.nemesis)
         faults, patterns = spec.faults.split(","), names.split(",")
@@ -54,6 +57,8 @@ class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         return (
             fnmatchcase(spec.target, self.target)
             and fnmatchcase(spec.workload, self.workload)
+            # A label is the user's text, so only `*` is special.
+            and fnmatchcase(spec.variant or "", re.sub(r"[\[?]", r"[\g<0>]", self.variant))
             and all(
                 values.items() <= spec.fault_parameters.get(name, {}).items()
                 for name, values in parameters.items()

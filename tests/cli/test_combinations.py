@@ -28,7 +28,6 @@ from tests.support.external_servers import send_command
 from tests.support.live_redis import redis_server
 
 WORKS = "works"
-AFTER_DASHES = "works after --, and is refused before it"
 STORED = "works on a run that was made with the option, and refuses the option itself"
 NO_PROGRAM = "refused: the user starts the program"
 NO_WORKLOAD = "refused: there is no workload"
@@ -37,14 +36,13 @@ NOT_SIMULATED = "refused, and so is a run that was made with the option"
 COMMANDS = (          "run", "hunt", "matrix",     "up",        "shrink",      "check")  # fmt: skip
 TABLE = {
     "--target":      (WORKS, WORKS,  WORKS,        WORKS,       STORED,        STORED),
-    "--binary":      (WORKS, WORKS,  AFTER_DASHES, WORKS,       STORED,        STORED),
-    "--command":     (WORKS, WORKS,  AFTER_DASHES, WORKS,       STORED,        STORED),
-    "--nodes":       (WORKS, WORKS,  AFTER_DASHES, WORKS,       NOT_SIMULATED, STORED),
-    "--application": (WORKS, WORKS,  AFTER_DASHES, NO_PROGRAM,  NOT_SIMULATED, STORED),
-    "--driver":      (WORKS, WORKS,  AFTER_DASHES, NO_WORKLOAD, NOT_SIMULATED, STORED),
+    "--binary":      (WORKS, WORKS,  WORKS,        WORKS,       STORED,        STORED),
+    "--command":     (WORKS, WORKS,  WORKS,        WORKS,       STORED,        STORED),
+    "--nodes":       (WORKS, WORKS,  WORKS,        WORKS,       NOT_SIMULATED, STORED),
+    "--application": (WORKS, WORKS,  WORKS,        NO_PROGRAM,  NOT_SIMULATED, STORED),
+    "--driver":      (WORKS, WORKS,  WORKS,        NO_WORKLOAD, NOT_SIMULATED, STORED),
 }  # fmt: skip
 REASONS = {
-    ("matrix", AFTER_DASHES): "go after --: harness matrix -- {option} …",
     ("up", NO_PROGRAM): "only starts the database: start your program after",
     ("up", NO_WORKLOAD): "runs no workload: use `harness run --driver`",
     ("shrink", STORED): "reads the target from a stored run",
@@ -237,13 +235,9 @@ def test_a_hunt_generates_runs_that_suit_the_system(
 
 @pytest.mark.soak
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_with_outcome("matrix", WORKS, AFTER_DASHES))
+@pytest.mark.parametrize("option", options_with_outcome("matrix", WORKS))
 def test_matrix_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
-    if EXPECTED["matrix", option] == WORKS:
-        arguments = (*system.arguments, *system.workload, "--", *system.limits)
-    else:
-        arguments = (*system.workload, "--", *system.arguments, *system.limits)
-    code, output = harness("matrix", *arguments)
+    code, output = harness("matrix", *system.arguments, *system.workload, *system.limits)
     assert (code, output.split()[0]) == (0, "valid"), output
     assert system.was_used()
 

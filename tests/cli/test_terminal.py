@@ -27,9 +27,9 @@ from harness.campaigns.matrix import run_matrix
 from harness.campaigns.selftest import SearchResult
 from harness.campaigns.workers import pack
 from harness.cli import interrupts, matrix, run_command
+from harness.cli.output import matrix as matrix_output
 from harness.cli.output import screen, text
 from harness.cli.output.hunts import HuntProgress, print_bug, print_hunt, print_selftest
-from harness.cli.output.results import Outputs
 from harness.cli.output.verdict import print_verdict
 from harness.errors import UsageError
 from harness.history.record import Verdict
@@ -263,8 +263,8 @@ def test_a_matrix_quotes_control_characters_in_its_commands(
     found = entries(root)
     record = msgspec.structs.replace(invalid.read_record(), command="harness run --plan 'a\tb'")
     monkeypatch.setattr(Run, "read_record", lambda run: record)
-    matrix._print_plain(found, root)
-    lines = lines_printed_by(lambda: matrix._print_for_terminal(found, [], root, Outputs()))
+    matrix_output._print_plain(found, found, root)
+    lines = lines_printed_by(lambda: matrix_output._print_for_terminal(found, found, root))
     for output in (capsys.readouterr().out.splitlines(), lines):
         assert r"again harness run --plan $'a\tb'" in join_lines(output)
 

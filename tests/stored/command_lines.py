@@ -15,6 +15,7 @@ import io
 import json
 import re
 import shlex
+import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -117,6 +118,10 @@ def _intercept_launch(context: click.Context) -> dict[str, Any]:
     def refuse(*_: object, **__: object) -> NoReturn:
         raise AssertionError("resolving a command must not start or contact anything")
 
+    def only_versions(argv: list[str], *, popen: Any = subprocess.Popen, **options: Any) -> Any:
+        """A matrix reads the servers' versions to validate its variants."""
+        return popen(argv, **options) if argv[-1] == "--version" else refuse()
+
     name = context.info_name
     module = importlib.import_module(context.command.callback.__module__)
     # This module also runs against earlier releases, which name the function that starts a run
@@ -129,8 +134,9 @@ def _intercept_launch(context: click.Context) -> dict[str, Any]:
     }[name]
     boundary = next(each for each in candidates if hasattr(module, each))
     with contextlib.ExitStack() as stack:
-        for outside in ("socket.getaddrinfo", "socket.socket.connect", "subprocess.Popen"):
+        for outside in ("socket.getaddrinfo", "socket.socket.connect"):
             stack.enter_context(mock.patch(outside, refuse))
+        stack.enter_context(mock.patch("subprocess.Popen", only_versions))
         stack.enter_context(contextlib.redirect_stdout(io.StringIO()))
         stack.enter_context(mock.patch("secrets.randbelow", return_value=1))
         stack.enter_context(mock.patch.object(module, boundary, stop))

@@ -1,0 +1,77 @@
+"""Validates the variants of a matrix before the first run, and gives them one fault schedule."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from statistics import median_high
+from typing import Final, NamedTuple
+
+import click
+from msgspec.structs import replace
+
+from harness.campaigns.hunt.space import DRY_RUN_FOLDER
+from harness.campaigns.matrix import Cell, Matrix
+from harness.cli import run
+from harness.errors import UsageError
+from harness.inputs.deployment_options import Place
+from harness.running.building.assembly import assemble
+from harness.running.resolution.resolving import resolve
+from harness.spec import Spec
+
+# Building the parts of a run in any other environment may contact its machines.
+OFFLINE_ENVIRONMENTS: Final = ("local", "simulated")
+SCHEDULE_FLAGS: Final = ("--hold", "--interval", "--plan", "--storm")
+LENGTH_FLAGS: Final = ("--time-limit=", "--for=", "--rest=")
+
+
+class _Schedule(NamedTuple):
+    """A test's default of --hold, if it has one, and the durations of its planned faults."""
+
+    hold_s: float
+    durations_s: tuple[float, ...] = ()
+
+
+def with_common_schedule(tests: Sequence[Matrix], *, is_remote: bool) -> list[Matrix]:
+    """Return the tests, with the longest fault duration as --hold where their defaults differ.
+
+    Tests that set their own schedule keep it. Raises `UsageError` for a test that cannot run.
+    """
+    groups: dict[tuple[str, ...], dict[int, _Schedule]] = {}
+    for index, test in enumerate(tests):
+        cell = next(test.cells())
+        try:
+            schedule = _schedule(cell, is_remote=is_remote)
+        except UsageError as e:
+            where = f"the variant {cell.variant!r} of {cell.target}" if cell.variant else cell.name
+            raise UsageError(f"{where}: {e}") from e
+        if not any(each.partition("=")[0] in SCHEDULE_FLAGS for each in cell.options):
+            length = sorted(each for each in cell.options if each.startswith(LENGTH_FLAGS))
+            groups.setdefault((cell.workload, cell.nemesis, *length), {})[index] = schedule
+    result = list(tests)
+    for group in groups.values():
+        hold_s = max(each.hold_s or median_high(each.durations_s or [0]) for each in group.values())
+        for index in group if hold_s and len(set(group.values())) > 1 else ():
+            result[index] = replace(
+                tests[index], options=(*tests[index].options, f"--hold={hold_s:g}")
+            )
+    return result
+
+
+def _schedule(cell: Cell, *, is_remote: bool) -> _Schedule:
+    """Plan a run as `harness run` does, without starting anything. Raises `UsageError`."""
+    group = click.get_current_context().parent
+    with run.command.make_context("run", cell.arguments, parent=group) as context:
+        given = dict(context.params)
+        password = run.read_login(given)
+        run.read_faults(given)
+        run.read_application(given)
+        run.read_durations(given)
+    fields = {*Spec.__struct_fields__, *Place.__struct_fields__}
+    spec = run.make_spec(**{name: given[name] for name in given.keys() & fields})
+    if is_remote:  # only the workers need the servers and programs
+        return _Schedule(spec.hold_s or 0)
+    if spec.environment not in OFFLINE_ENVIRONMENTS:
+        resolve(spec, password)
+        return _Schedule(spec.hold_s or 0)
+    faults = assemble(spec, DRY_RUN_FOLDER, password=password).plan.faults
+    return _Schedule(spec.hold_s or 0, tuple(each.until_s - each.at_s for each in faults))
