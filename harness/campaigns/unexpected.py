@@ -40,6 +40,7 @@ def unexpected_violations(
         spec=spec,
         injections=[(each.fault, each.details) for each in Faults.of(judged.recorded)],
         failovers=[(each.old, each.new) for each in failovers],
+        settings=judged.record.target.common_settings,
     )
     found = violations(results, judged.recorded)
     requested = requested_checks(results, fixed)
