@@ -68,7 +68,8 @@ def replay(run: Run) -> Replay:
     record = run.read_record()
     if not record.environment.simulated:
         raise UsageError(
-            f"cannot replay {run.path}: only simulated runs (--env simulated) can be replayed"
+            f"cannot replay {run.path}: only simulated runs (--env simulated) can be replayed. "
+            f"To repeat this test with the same seed and faults, run `{record.command}`"
         )
     if not run.hashes.exists() or not run.history.exists():
         raise UsageError(
