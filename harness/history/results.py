@@ -212,12 +212,14 @@ class PrincipalResult(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         valid: The worst result of `checks`, including those that only measure.
         checks: The ids of the checks that `text` summarizes.
+        brief: The figures of `text` alone, for a table whose heading explains them; may be empty.
     """
 
     label: str
     text: str
     valid: Valid = True
     checks: list[str] = []
+    brief: str = ""
 
     def __str__(self) -> str:
         return f"{self.label}: {self.text}"

@@ -28,6 +28,8 @@ from harness.workloads.base import Workload
 
 DEFAULT_COUNT: Final = 3
 MAX_TEXT_CHARS: Final = 120
+LOSS_WINDOW: Final = "Loss window"
+WRITE_LATENCY: Final = "Write latency"
 
 
 def with_principal_results(
@@ -135,6 +137,19 @@ def _loss(check: Verdict) -> str:
     return f"{f'{lost:,}' if lost else 'none'} of {total:,} acknowledged"
 
 
+def loss_window(check: Verdict) -> PrincipalResult | None:
+    """Return the longest window that the check `loss` measured; None if it found no loss."""
+    try:
+        ms = 1000 * max(each["seconds"] for each in check.evidence["losses"])
+    except (LookupError, TypeError, ValueError):
+        return None
+    if check.evidence.get("window_may_be_longer"):
+        length = format_ms(ms, math.floor)
+        return PrincipalResult(label=LOSS_WINDOW, text=f"at least {length}", brief=f">={length}")
+    length = format_ms(ms, math.ceil)
+    return PrincipalResult(label=LOSS_WINDOW, text=f"up to {length}", brief=length)
+
+
 def _lost_updates(check: Verdict) -> str:
     lost, total = check.evidence["lost_updates"], check.evidence["updates"]
     return f"{f'{lost:,}' if lost else 'none'} of {total:,} made under a lock"
@@ -178,7 +193,7 @@ _PHRASES: Final[Mapping[str, Callable[[Verdict], str]]] = {
 def _latencies(recorded: Recorded, reads: Collection[str]) -> Iterator[PrincipalResult]:
     """Yield the latency of the primary's successful reads, and of its other operations."""
     by_is_read = recorded.primary_table.succeeded().groups(lambda p: p.invoke.f in reads)
-    for label, is_read in (("Read latency", True), ("Write latency", False)):
+    for label, is_read in (("Read latency", True), (WRITE_LATENCY, False)):
         if is_read in by_is_read:
             yield _latency_row(label, latency_quantiles(by_is_read[is_read]))
 
@@ -196,5 +211,5 @@ def _read_latencies_by_contention(checks: Mapping[str, Verdict]) -> Iterator[Pri
 
 
 def _latency_row(label: str, ms: Mapping[str, float]) -> PrincipalResult:
-    text = f"p50 {format_ms(ms['p50'])}, p99 {format_ms(ms['p99'])}"
-    return PrincipalResult(label=label, text=text)
+    p50, p99 = format_ms(ms["p50"]), format_ms(ms["p99"])
+    return PrincipalResult(label=label, text=f"p50 {p50}, p99 {p99}", brief=f"{p50}, {p99}")

@@ -1,42 +1,69 @@
-"""Puts the results of targets side by side, for runs with the same workload and faults."""
+"""Puts the results of targets or variants side by side, for the same workload and faults."""
 
 from __future__ import annotations
 
 import contextlib
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from harness.errors import HarnessError
 from harness.history.record import Results, RunRecord
-from harness.history.results import PrincipalResult
+from harness.history.results import PrincipalResult, Verdict
 from harness.history.sentences import join_with_and
+from harness.judging.principal import LOSS_WINDOW, loss_window
 from harness.results import Run
 from harness.results.listing import VERDICTS, Entry
 from harness.violations import type_of
 
+MAX_VARIANTS_SIDE_BY_SIDE: Final = 3  # more do not fit into 100 columns
+NOT_MEASURED: Final = "not measured"
+CONFIRMED_MARK: Final = "*"
+CONFIRMED_REMARK: Final = (
+    f"{CONFIRMED_MARK} Counts only the writes that WAIT or WAITAOF confirmed. An unconfirmed write "
+    "counts as unavailable; clients may read it, and it may be lost."
+)
+
 
 class Column(NamedTuple):
-    """One target of a comparison.
+    """One target or variant of a comparison.
 
     Attributes:
-        run: The first of the target's runs with the worst verdict.
-        verdict: That verdict and, with several seeds, its frequency.
+        run: Of the runs with the worst verdict, the first that lost the most writes.
+        frequency: With several seeds, the number of runs with that verdict, such as `2 of 5`.
         results: The results of `run`, by label.
         anchors: For each failed result, by label, the id of its evidence in the report of `run`.
+        checks: The checks of `run`, by id.
     """
 
+    name: str
     run: Entry
-    verdict: str
-    results: Mapping[str, PrincipalResult]
-    anchors: Mapping[str, str]
+    frequency: str = ""
+    results: Mapping[str, PrincipalResult] = {}
+    anchors: Mapping[str, str] = {}
+    checks: Mapping[str, Verdict] = {}
+    has_write_concern: bool = False
+
+    @property
+    def verdict(self) -> str:
+        seeds = f" in {self.frequency} runs; seed {self.run.seed} is shown"
+        return self.run.verdict + (seeds if self.frequency else "")
 
     def text(self, label: str) -> str:
-        return self.results[label].text if label in self.results else "not measured"
+        if (found := self.results.get(label)) is None:
+            return "-" if label == LOSS_WINDOW and "loss" in self.checks else NOT_MEASURED
+        counts_writes = not {"loss", "availability"}.isdisjoint(found.checks)
+        return found.text + CONFIRMED_MARK * (self.has_write_concern and counts_writes)
+
+    def anchor_of(self, check: str) -> str:
+        """Return the id of the evidence for a failed check, or else of the check itself."""
+        found = (at for label, at in self.anchors.items() if check in self.results[label].checks)
+        return next(found, f"check-{check}" if check in self.checks else "")
 
 
 class Comparison(NamedTuple):
-    """A table with a column for each target. `remarks` say where their conditions differ."""
+    """The targets or variants under one scenario. `remarks` say where their conditions differ."""
 
     title: str
     columns: Sequence[Column]
@@ -44,55 +71,95 @@ class Comparison(NamedTuple):
 
     @property
     def labels(self) -> list[str]:
-        return list(dict.fromkeys(label for column in self.columns for label in column.results))
+        """The labels of all results. A label that some columns lack follows its predecessor."""
+        labels: list[str] = []
+        for column in self.columns:
+            position = 0
+            for label in column.results:
+                if label not in labels:
+                    labels.insert(position, label)
+                position = labels.index(label) + 1
+        return labels
+
+    @property
+    def has_many_variants(self) -> bool:
+        """Whether each variant gets a row instead of a column; see `variant_tables`."""
+        has_variants = any(column.run.variant for column in self.columns)
+        return has_variants and len(self.columns) > MAX_VARIANTS_SIDE_BY_SIDE
+
+
+def subject_names(found: Sequence[Entry]) -> dict[tuple[str, str], str]:
+    """Name each (target, variant) that occurs: by the variant alone, if that is unambiguous."""
+    short = {(run.target, run.variant): run.variant or run.target for run in found}
+    if len(set(short.values())) == len(short):
+        return short
+    return {subject: " ".join(subject).strip() for subject in short}
 
 
 def comparisons(
-    found: Sequence[Entry], folder: Path, targets: Sequence[str] = ()
+    found: Sequence[Entry], folder: Path, order: Sequence[str] = (), titles: Mapping[str, str] = {}
 ) -> list[Comparison]:
-    """Compare the runs in `folder` that differ in their target. `targets` orders the columns."""
-    order = [*targets, *sorted(run.target for run in found)]
-    groups: dict[str, dict[str, list[Entry]]] = {}
-    for run in sorted(found, key=lambda run: (order.index(run.target), run.seed)):
-        faults = "without faults" if run.nemesis == "none" else f"under {run.nemesis}"
-        groups.setdefault(f"{run.workload} {faults}", {}).setdefault(run.target, []).append(run)
-    tables = (
-        _compare(name, runs, folder) for name, runs in sorted(groups.items()) if len(runs) > 1
-    )
+    """Compare the runs in `folder` that differ in their target or variant.
+
+    Args:
+        order: Names of tests, which order the tables and their columns.
+        titles: The user's names of scenarios, by nemesis.
+    """
+    order, names = [*order, *sorted(run.test for run in found)], subject_names(found)
+    groups: dict[tuple[str, str], dict[str, list[Entry]]] = {}
+    for run in sorted(found, key=lambda run: (order.index(run.test), run.seed)):
+        by_name = groups.setdefault((run.workload, run.nemesis), {})
+        by_name.setdefault(names[run.target, run.variant], []).append(run)
+
+    def title(workload: str, nemesis: str) -> str:
+        if name := titles.get(nemesis):
+            return name if all(run.workload == workload for run in found) else f"{workload}: {name}"
+        return f"{workload} without faults" if nemesis == "none" else f"{workload} under {nemesis}"
+
+    tables = (_compare(title(*key), runs, folder) for key, runs in groups.items() if len(runs) > 1)
     return [table for table in tables if table.labels]
 
 
-def _compare(title: str, by_target: Mapping[str, Sequence[Entry]], folder: Path) -> Comparison:
+def _compare(title: str, by_name: Mapping[str, Sequence[Entry]], folder: Path) -> Comparison:
     columns, records = [], {}
-    for target, runs in by_target.items():
+    for name, runs in by_name.items():
         # A run that did not start must not hide the results of the other seeds.
         checked = [each for each in runs if each.verdict != "error"] or runs
-        run = min(checked, key=lambda each: VERDICTS.index(each.verdict))
-        verdict: str = run.verdict
-        if len(runs) > 1:
-            count = sum(each.verdict == run.verdict for each in runs)
-            verdict += f" in {count} of {len(runs)} runs; seed {run.seed} is shown"
-        rows, anchors = {}, {}
+        run = min(checked, key=lambda each: (VERDICTS.index(each.verdict), -(each.lost or 0)))
+        count = sum(each.verdict == run.verdict for each in runs)
+        column = Column(name, run, f"{count} of {len(runs)}" if len(runs) > 1 else "")
         with contextlib.suppress(HarnessError):
             stored = Run(folder / run.path)
-            results = stored.read_results()
+            results, record = stored.read_results(), stored.read_record()
             rows = {each.label: each for each in _rows(results)}
-            anchors = {label: at for label, row in rows.items() if (at := _anchor(row, results))}
-            records[target] = stored.read_record()
-        columns.append(Column(run, verdict, rows, anchors))
-    remarks = [*_failover_timeouts(records), *dict.fromkeys(fairness_remarks(records))]
+            column = column._replace(
+                results=rows,
+                anchors={label: at for label, row in rows.items() if (at := _anchor(row, results))},
+                checks=results.claims,
+                has_write_concern=record.spec.write_concern != "none",
+            )
+            records[f'"{name}"' if " " in name else name] = record
+        columns.append(column)
+    remarks = [CONFIRMED_REMARK] if any(each.has_write_concern for each in columns) else []
+    remarks += [*_failover_timeouts(records), *dict.fromkeys(fairness_remarks(records))]
     return Comparison(title, columns, remarks)
 
 
 def _failover_timeouts(records: Mapping[str, RunRecord]) -> Iterator[str]:
     """Yield a remark on the declared failover timeouts, which largely decide the availability."""
-    timeouts = [
-        f"{each.asked.failover_timeout_ms / 1000:g} s on {name}"
+    timeouts = {
+        name: f"{each.asked.failover_timeout_ms / 1000:g} s"
         for name, each in records.items()
         if each.faults and each.asked and each.asked.failover_timeout_ms
-    ]
-    if timeouts:
-        yield f"The failover timeout is {join_with_and(timeouts)}."
+    }
+    if not timeouts:
+        return
+    usual, count = Counter(timeouts.values()).most_common(1)[0]
+    is_shared = count > 2 and len(timeouts) == len(records)
+    parts = [f"{t} on {name}" for name, t in timeouts.items() if t != usual or not is_shared]
+    if is_shared:
+        parts.append(f"{usual} on the others" if parts else usual)
+    yield f"The failover timeout is {join_with_and(parts)}."
 
 
 def _anchor(row: PrincipalResult, results: Results) -> str | None:
@@ -110,8 +177,10 @@ def _anchor(row: PrincipalResult, results: Results) -> str | None:
 def _rows(results: Results) -> Iterator[PrincipalResult]:
     if (application := results.application) is not None:
         yield PrincipalResult(label=application.subject.capitalize(), text=application.result)
-    yield from results.principal
-    yield from results.measurements
+    for row in (*results.principal, *results.measurements):
+        yield row
+        if "loss" in row.checks and (window := loss_window(results.claims["loss"])):
+            yield window
     if results.tested and results.tested.failovers is not None and not results.tested.leaderless:
         yield PrincipalResult(label="Failovers", text=str(len(results.tested.failovers)))
 
@@ -135,9 +204,12 @@ def fairness_remarks(records: Mapping[str, RunRecord]) -> Iterator[str]:
             f"Automatic failover is promised by {join_with_and(automatic)}, but not by "
             f"{join_with_and(others)}."
         )
+    if volatile := [name for name, record in records.items() if record.volatile is not None]:
+        yield (
+            f"With the persistence settings of {join_with_and(volatile)}, a killed node can also "
+            "lose writes."
+        )
     for name, record in records.items():
-        if record.volatile is not None:
-            yield f"With the persistence settings of {name}, a killed node can also lose writes."
         if record.spec.bug is not None:
             yield f"{name} ran with the deliberate bug {record.spec.bug}."
         if record.target.stand_in:

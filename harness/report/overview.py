@@ -10,8 +10,9 @@ from typing import NamedTuple
 from urllib.parse import quote
 
 from harness.judging.application_result import format_result_counts
-from harness.report.comparison import Comparison
+from harness.report.comparison import Comparison, subject_names
 from harness.report.template import TEMPLATES, rendered
+from harness.report.variant_table import variant_tables
 from harness.results import write_whole
 from harness.results.listing import VERDICTS, Entry
 
@@ -43,7 +44,7 @@ class FailureGroup(NamedTuple):
 
 
 class Test(NamedTuple):
-    """The runs of one target, workload and nemesis with different seeds, and their statistics.
+    """The runs that differ only in their seed, and their statistics.
 
     A statistic is None if no run measured it.
 
@@ -87,13 +88,14 @@ class Test(NamedTuple):
 
 
 def tests(found: Sequence[Entry]) -> list[Test]:
-    """Group runs into tests by target, workload and nemesis, sorted in that order."""
-    by_name: dict[tuple[str, str, str], list[Entry]] = {}
+    """Group runs into tests by target, workload, nemesis and variant, sorted in that order."""
+    by_name: dict[tuple[str, str, str, str], list[Entry]] = {}
     for each in found:
-        by_name.setdefault((each.target, each.workload, each.nemesis), []).append(each)
+        key = each.target, each.workload, each.nemesis, each.variant
+        by_name.setdefault(key, []).append(each)
     return [
         Test(
-            runs[0].test, *key, dict(Counter(run.verdict for run in runs)), runs,
+            runs[0].test, *key[:3], dict(Counter(run.verdict for run in runs)), runs,
             _median([run.ops_per_s for run in runs]), _median([run.p99_ms for run in runs]),
             _median([run.shown_available for run in runs]),
             max((run.lost for run in runs if run.lost is not None), default=None),
@@ -114,7 +116,8 @@ def failure_signature(run: Entry) -> str:
     if run.gate:
         checks = f" ({', '.join(run.gate_checks)})" if run.gate_checks else ""
         parts.append(f"gate {run.gate}{checks}")
-    test = f"{run.target} {run.workload}" + (f" with --bug {run.bug}" if run.bug else "")
+    test = f"{run.target} {run.workload}" + (f" ({run.variant})" if run.variant else "")
+    test += f" with --bug {run.bug}" if run.bug else ""
     return f"{test}: {'; '.join(parts) or f'{run.subject} {run.application}'}"
 
 
@@ -161,8 +164,9 @@ class Grid(NamedTuple):
 
 
 def grid(found: Sequence[Entry], first_targets: Sequence[str] = ()) -> Grid:
-    """Arrange runs in a grid, with a row per workload and nemesis and a column per target."""
-    targets = list(dict.fromkeys([*first_targets, *sorted(run.target for run in found)]))
+    """Arrange runs with a row per workload and nemesis, and a column per target or variant."""
+    names = subject_names(found)
+    targets = list(dict.fromkeys([*first_targets, *sorted(names.values())]))
     by_name: dict[tuple[str, str], list[Entry]] = {}
     for run in sorted(found, key=lambda run: (run.seed, run.started)):
         by_name.setdefault((run.workload, run.nemesis), []).append(run)
@@ -170,7 +174,7 @@ def grid(found: Sequence[Entry], first_targets: Sequence[str] = ()) -> Grid:
         Row(
             workload,
             next((run.faults for run in runs if run.faults), nemesis),
-            [[run for run in runs if run.target == target] for target in targets],
+            [[run for run in runs if names[run.target, run.variant] == name] for name in targets],
         )
         for (workload, nemesis), runs in sorted(by_name.items())
     ]
@@ -273,12 +277,13 @@ def write_overview(
     page = rendered(
         TEMPLATES / "overview.html.j2",
         title=title,
-        compared=compared,
+        compared=[each for each in compared if not each.has_many_variants],
+        variants=variant_tables(compared),
         worst=_worst_verdict(found),
         tests=tests(found),
         groups=group_failures(found),
         text=_format_optional,
-        shown=grid(found, [column.run.target for each in compared for column in each.columns]),
+        shown=grid(found, [column.name for each in compared for column in each.columns]),
         counted=format_verdict_counts(found),
         figures=FIGURES,
         address=_report_url,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -81,6 +81,21 @@ def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: b
     lines.append(
         f"| {_format_cell(row.name)} | {seed} | {mark} | {why} | {_format_cell(row.report)} |"
     )
+    _append_lines(path, lines)
+
+
+def append_tables(
+    path: Path, tables: Iterable[tuple[str, Sequence[Sequence[str]]]], notes: Iterable[str]
+) -> None:
+    """Append (title, rows) tables, whose first row has the headings. Raises `UsageError`."""
+    lines = []
+    for title, rows in tables:
+        head, *body = (f"| {' | '.join(map(_format_cell, row))} |" for row in rows)
+        lines += ["", f"### {_format_cell(title)}", "", head, "|---" * len(rows[0]) + "|", *body]
+    _append_lines(path, [*lines, *(f"\n{_escape_markdown(note)}" for note in notes)])
+
+
+def _append_lines(path: Path, lines: Iterable[str]) -> None:
     try:
         with path.open("a", encoding="utf-8", errors="replace") as file:
             file.write("".join(f"{line}\n" for line in lines))

@@ -11,9 +11,8 @@ import pytest
 from msgspec.structs import replace
 
 from harness import pipeline
-from harness.cli import matrix
 from harness.cli.commands import run_command
-from harness.cli.output import screen
+from harness.cli.output import matrix, screen
 from harness.cli.output.results import Outputs
 from harness.history import History
 from harness.history.record import Plan, PlannedFault, Results, Verdict
@@ -129,13 +128,14 @@ def test_the_plot_peaks_where_the_partition_ends(folder) -> None:
 
 @pytest.mark.system
 def test_a_comparison_links_failures_and_names_unequal_faults(folder, capsys) -> None:
-    found = entries(folder)
-    absent = replace(found[0], target="<absent>", path="", verdict="error")
+    found = [replace(each, test=each.target) for each in entries(folder)]
+    absent = replace(found[0], test="absent", target="<absent>", path="", verdict="error")
     compared = comparisons([*found, absent], folder, ["redis-model", "memorydb"])
     matrix._print_comparisons(compared, folder)
     write_overview(folder / "index.html", found, title="runs", compared=compared)
     out, page = capsys.readouterr().out, (folder / "index.html").read_text()
     assert re.search(r"Lost writes +\d+ of \d+ acknowledged +none of .* not measured", out)
+    assert re.search(r"\nLoss window +up to \d+ ms +- +not measured", out)
     for text in (out, page):
         assert "forced on redis-model, but a planned handover on memorydb" in text
     assert set(re.findall(r'href="(\S+)/report.html#', unquote(page))) == {"redis-model"}

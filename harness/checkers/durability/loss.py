@@ -117,6 +117,7 @@ class LossInSeconds:
             "lost": len(lost),
             "acknowledged": total,
             "losses": msgspec.to_builtins(losses),
+            **({} if is_complete else {"window_may_be_longer": True}),
             **findings.evidence(),
         }
         return Verdict(valid=valid, judged=judged, why=why, evidence=evidence)

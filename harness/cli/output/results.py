@@ -323,7 +323,13 @@ class Outputs:
         self.close(runs, with_links=True)
 
     def close(
-        self, runs: str, *, errors: int = 0, with_links: bool = False, interrupted: bool = False
+        self,
+        runs: str,
+        *,
+        errors: int = 0,
+        with_links: bool = False,
+        interrupted: bool = False,
+        cites_worst: bool = True,
     ) -> None:
         """Print the final verdict of several runs on a terminal, citing the worst run.
 
@@ -334,13 +340,15 @@ class Outputs:
             errors: The number of runs that ended without a verdict.
             with_links: Also print that run's report path and the command that repeats it.
             interrupted: The series was interrupted, so its verdict is at best unknown.
+            cites_worst: False omits that run, because a table has already shown the failures.
         """
         valid = worst(results.valid for results, _, _ in self._checked_runs)
         reasons = [f"{format_count(errors, 'run')} ended with an error."] if errors else []
         worst_runs = [
             run for run in self._checked_runs if run[0].valid == valid and valid is not True
         ]
-        for results, folder, record in (worst_runs or self._runs_with_failed_application())[:1]:
+        cited = (worst_runs or self._runs_with_failed_application())[:1] if cites_worst else []
+        for results, folder, record in cited:
             if with_links:
                 paths = links(folder, record)
                 screen.show(*(copyable_line(label, paths[label]) for label in ("report", "again")))

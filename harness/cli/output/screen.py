@@ -98,17 +98,19 @@ def _padded_label(label: str | Styled) -> Line:
     return label, " " * max(1, INDENT - len(label if isinstance(label, str) else label.text))
 
 
-def table_lines(rows: Sequence[Sequence[str]], piped_width: int | None = None) -> list[str]:
+def table_lines(
+    rows: Sequence[Sequence[str]], piped_width: int | None = None, min_width: int = MIN_TEXT_WIDTH
+) -> list[str]:
     """Lay out a table whose first column names the rows.
 
     On a terminal, cells are wrapped to fit, and columns that still do not fit form another table.
-    Other output is fitted to `piped_width`, if that is set.
+    Other output is fitted to `piped_width`, if that is set. Columns shrink to `min_width` first.
     """
     rows = [[escape_unprintable(cell) for cell in row] for row in rows]
     widths = [max(1, *map(len, column)) for column in zip(*rows, strict=True)]
     limit = terminal_size().columns if is_terminal() else piped_width
     while limit is not None and sum(widths) + 2 * (len(widths) - 1) > limit:
-        if max(widths) <= MIN_TEXT_WIDTH and len(widths) > 2:
+        if max(widths) <= min_width and len(widths) > 2:
             half = len(widths) // 2 + 1
             rest = table_lines([[row[0], *row[half:]] for row in rows], piped_width)
             return [*table_lines([row[:half] for row in rows], piped_width), "", *rest]

@@ -1,0 +1,170 @@
+"""Reports a finished matrix: its verdicts, its failures and its comparisons."""
+
+from __future__ import annotations
+
+import textwrap
+from collections.abc import Mapping, Sequence
+from itertools import zip_longest
+from pathlib import Path
+from typing import Final
+
+from harness.cli.output import screen
+from harness.cli.output.results import Outputs
+from harness.cli.output.verdict import links
+from harness.history.sentences import format_count
+from harness.printing import Styled, display_path, echo
+from harness.report.comparison import Comparison, comparisons
+from harness.report.overview import group_failures, table, write_overview
+from harness.report.summary import append_tables
+from harness.report.variant_table import VariantTables, shows_failure, variant_tables
+from harness.results import Run
+from harness.results.listing import Entry
+
+PIPED_WIDTH: Final = 100
+MIN_CELL_WIDTH: Final = len("linearizable")  # so that 80 columns need not split a table
+
+
+def report_matrix(
+    found: Sequence[Entry],
+    folder: Path,
+    outputs: Outputs,
+    order: Sequence[str],
+    titles: Mapping[str, str] = {},
+) -> None:
+    """Write the overview page and the summary's tables, and print the results.
+
+    `comparisons` describes `order` and `titles`.
+    """
+    compared = comparisons(found, folder, order, titles)
+    runs, page = format_count(len(found), "run"), folder / "index.html"
+    write_overview(page, found, title=runs, compared=compared)
+    variants = variant_tables(compared)
+    side_by_side = [each for each in compared if not each.has_many_variants]
+    if outputs.summary is not None:
+        for each in side_by_side:
+            append_tables(outputs.summary, [(each.title, _side_by_side_rows(each))], each.remarks)
+        if variants:
+            append_tables(outputs.summary, _as_text(variants), variants.notes)
+    if outputs.form == "json":
+        return
+    if outputs.form == "line":
+        compared, side_by_side, variants = [], [], None
+    # A variant's row replaces the other accounts of its runs, unless it omits why they failed.
+    rows = {c.run.test for each in compared if each.has_many_variants for c in each.columns}
+    listed = [run for run in found if run.test not in rows or run.application]
+    unexplained = [
+        run for run in found if run.test not in rows or not shows_failure(run) or run.application
+    ]
+    if uses_terminal_layout(outputs):
+        _print_for_terminal(listed, unexplained, folder)
+        _print_comparisons(side_by_side, folder)
+        _print_variants(variants)
+        screen.show([()], screen.copyable_line("all runs", display_path(page)))
+        errors = sum(each.verdict == "error" for each in found)
+        outputs.close(runs, errors=errors, cites_worst=not variants)
+    else:
+        _print_comparisons(side_by_side, folder)
+        _print_plain(listed, unexplained, folder)
+        _print_variants(variants)
+        echo()
+        echo(f"all runs  {display_path(page)}")
+
+
+def uses_terminal_layout(outputs: Outputs) -> bool:
+    return outputs.form in ("text", "brief") and screen.is_terminal()
+
+
+def _report_and_rerun_links(entry: Entry, folder: Path) -> dict[str, str]:
+    """Return a run's report path and the command that repeats the run, if it has a report."""
+    run = Run(folder / entry.path)
+    if not entry.path or not run.report.exists():
+        return {}
+    paths = links(run, run.read_record())
+    return {name: paths[name] for name in ("report", "again")}
+
+
+def _side_by_side_rows(compared: Comparison) -> list[list[str]]:
+    rows = [
+        ["", *(column.name for column in compared.columns)],
+        ["Verdict", *(column.verdict for column in compared.columns)],
+    ]
+    for label in compared.labels:
+        clauses = (column.text(label).split("; ") for column in compared.columns)
+        rows += map(list, zip_longest([label], *clauses, fillvalue=""))
+    return rows
+
+
+def _as_text(variants: VariantTables) -> list[tuple[str, list[list[str]]]]:
+    """Return the title and the rows of each table, beginning with the headings."""
+    head = ["Variant", *variants.headings]
+    return [
+        (title, [head, *([row.name, *(cell.text for cell in row.cells)] for row in rows)])
+        for title, rows in variants.tables
+    ]
+
+
+def _print_variants(variants: VariantTables | None) -> None:
+    if variants is None:
+        return
+    tables = _as_text(variants)
+    # Equal widths align the columns of all tables.
+    columns = zip(*(row for _, rows in tables for row in rows), strict=True)
+    widths = [max(map(len, column)) for column in columns]
+    for title, (head, *rows) in tables:
+        echo()
+        echo(Styled(title, bold=True))
+        padded = [[*map(str.ljust, head, widths)], *rows]
+        for line in screen.table_lines(padded, PIPED_WIDTH, min_width=MIN_CELL_WIDTH):
+            echo(line)
+    echo()
+    for note in variants.notes:
+        piped = textwrap.wrap(note, PIPED_WIDTH, break_on_hyphens=False)
+        for line in screen.wrap_text(note) if screen.is_terminal() else piped:
+            echo(line)
+
+
+def _print_comparisons(compared: Sequence[Comparison], folder: Path) -> None:
+    """Print the targets side by side, with the caveats and the reports of the failures."""
+    for each in compared:
+        echo()
+        echo(Styled(each.title, bold=True))
+        for line in screen.table_lines(_side_by_side_rows(each), PIPED_WIDTH):
+            echo(line)
+        for remark in each.remarks:
+            screen.echo_prose(remark)
+        for column in each.columns:
+            if column.run.verdict == "invalid":
+                report = display_path(Run(folder / column.run.path).report)
+                echo(f"Counterexample for {column.name}: {report}")
+
+
+def _print_for_terminal(listed: Sequence[Entry], failed: Sequence[Entry], folder: Path) -> None:
+    """Print the table of the `listed` runs, and the first run of each kind of failure."""
+    rows = table(listed)
+    fits = max(map(len, rows)) <= screen.terminal_size().columns
+    counts_column = rows[0].index("valid")
+    if listed:
+        echo()
+    for row in rows if listed else ():  # a narrow terminal has the counts below the test's name
+        for line in [row] if fits else [row[:counts_column].rstrip(), f"  {row[counts_column:]}"]:
+            echo(line)
+    for group in group_failures(failed):
+        first = group.runs[0]
+        colour = "yellow" if first.verdict == "unknown" else "red"
+        label = Styled(first.verdict, colour)
+        heading = Styled(f"{group.what} ({format_count(len(group.runs), 'run')})", bold=True)
+        screen.show([()], screen.paragraph(label, heading, group.why))
+        for name, text in _report_and_rerun_links(first, folder).items():
+            screen.show(screen.copyable_line(name, text))
+
+
+def _print_plain(listed: Sequence[Entry], failed: Sequence[Entry], folder: Path) -> None:
+    """Print the table of the `listed` runs, and the failures by kind."""
+    for line in ["", *table(listed)] if listed else ():
+        echo(line)
+    for group in group_failures(failed):
+        first = group.runs[0]
+        echo()
+        echo(f"{len(group.runs)} x {group.what}: {group.why}")
+        for name, text in _report_and_rerun_links(first, folder).items():
+            echo(f"  {name:8}{text}")

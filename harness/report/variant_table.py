@@ -1,0 +1,134 @@
+"""Lays out a comparison of many variants with one row for each: what it loses, and its cost."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from harness.history.sentences import format_share
+from harness.judging.principal import LOSS_WINDOW, WRITE_LATENCY
+from harness.report.comparison import CONFIRMED_MARK, NOT_MEASURED, Column, Comparison
+from harness.results.listing import Entry
+from harness.verdicts import UNKNOWN
+
+LEGEND: Final = (
+    "Window: the longest period of lost writes. Writable: the share of time in which writes "
+    'succeeded, excluding lost writes. "No loss found" describes these runs, and is not a guarantee.'
+)
+
+
+class Cell(NamedTuple):
+    """A figure of one variant.
+
+    Attributes:
+        verdict: Selects the colour; empty for an unremarkable figure.
+        anchor: The id of the evidence in the run's report, if any.
+    """
+
+    text: str
+    verdict: str = ""
+    anchor: str = ""
+
+
+class VariantRow(NamedTuple):
+    name: str
+    run: Entry
+    cells: Sequence[Cell]
+
+
+class VariantTables(NamedTuple):
+    """A table for each scenario. The tables share their headings and notes."""
+
+    headings: Sequence[str]
+    tables: Sequence[tuple[str, Sequence[VariantRow]]]
+    notes: Sequence[str]
+
+
+def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
+    """Lay out the comparisons that have many variants; None if there are none."""
+    compared = [each for each in compared if each.has_many_variants]
+    columns = [column for each in compared for column in each.columns]
+    if not columns:
+        return None
+    headings = [
+        heading
+        for heading, cell_of in _CELLS.items()
+        if any(cell_of(column).text != NOT_MEASURED for column in columns)
+    ]
+    if headings[1:] and all(map(_figures_imply_verdict, columns)):
+        headings.remove("Verdict")
+
+    def row(column: Column) -> VariantRow:
+        cells = [_CELLS[heading](column) for heading in headings]
+        # The long phrase would widen every column of a run that did not start.
+        cells = [Cell("n/a") if cell.text == NOT_MEASURED else cell for cell in cells]
+        return VariantRow(column.name, column.run, cells)
+
+    notes = [LEGEND]
+    for remark in dict.fromkeys(remark for each in compared for remark in each.remarks):
+        titles = [each.title for each in compared if remark in each.remarks]
+        is_general = len(titles) == len(compared)
+        notes.append(remark if is_general else f"{remark.removesuffix('.')} ({'; '.join(titles)}).")
+    if any(column.frequency for column in columns):
+        notes.insert(0, "Each row shows the variant's worst run.")
+    tables = [(each.title, [*map(row, each.columns)]) for each in compared]
+    return VariantTables(headings, tables, notes)
+
+
+def shows_failure(run: Entry) -> bool:
+    """Return whether the figures in a variant's row show why its run is invalid."""
+    return run.verdict == "invalid" and (bool(run.lost) or "linearizable" in run.failed)
+
+
+def _figures_imply_verdict(column: Column) -> bool:
+    return not column.frequency and (column.run.verdict == "valid" or shows_failure(column.run))
+
+
+def _verdict(column: Column) -> Cell:
+    return Cell(f"{column.frequency} {column.run.verdict}".strip(), column.run.verdict)
+
+
+def _lost_writes(column: Column) -> Cell:
+    lost, mark = column.run.lost, CONFIRMED_MARK * column.has_write_concern
+    check = column.checks.get("loss") or column.checks.get("kept-writes")
+    if lost:
+        return Cell(f"{lost:,} lost{mark}", "invalid", column.anchor_of("loss"))
+    if check is None:
+        return Cell(NOT_MEASURED)
+    return Cell(f"no loss found{mark}") if check.valid is True else Cell(UNKNOWN, UNKNOWN)
+
+
+def _window(column: Column) -> Cell:
+    if LOSS_WINDOW in column.results:
+        return Cell(column.results[LOSS_WINDOW].brief)
+    return Cell("-" if "loss" in column.checks else NOT_MEASURED)
+
+
+def _primary_reads(column: Column) -> Cell:
+    check = column.checks.get("linearizable")
+    if check is None:
+        return Cell(NOT_MEASURED)
+    if check.valid is False:
+        return Cell("not linearizable", "invalid", column.anchor_of("linearizable"))
+    return Cell("linearizable") if check.valid is True else Cell(UNKNOWN, UNKNOWN)
+
+
+def _writable(column: Column) -> Cell:
+    if (share := column.run.write_available) is None:
+        return Cell(NOT_MEASURED)
+    return Cell(format_share(share) + CONFIRMED_MARK * column.has_write_concern)
+
+
+def _latency(column: Column) -> Cell:
+    found = column.results.get(WRITE_LATENCY)
+    return Cell(found.brief or found.text if found else NOT_MEASURED)
+
+
+_CELLS: Final = {
+    "Verdict": _verdict,
+    "Lost writes": _lost_writes,
+    "Window": _window,
+    "Primary reads": _primary_reads,
+    "Writable": _writable,
+    "Write p50, p99": _latency,
+}

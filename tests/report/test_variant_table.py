@@ -1,0 +1,108 @@
+"""The table of variants restates stored figures, and never presents an unknown as a pass."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from harness.cli.output import screen
+from harness.cli.output.matrix import report_matrix
+from harness.cli.output.results import Outputs
+from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo, Verdict
+from harness.judging import principal
+from harness.report import overview
+from harness.results import Run
+from harness.results.listing import entries
+from harness.spec import Spec
+
+NAMES = ["as it is", "min-replicas-to-write 1", "WAIT 1", "<b>|c"]
+
+
+def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evidence) -> None:
+    spec = Spec(
+        workload="set", nemesis="kill", variant=name, seed=seed,
+        write_concern="wait=1" if "WAIT" in name else "none",
+    )  # fmt: skip
+    evidence |= {"lost": lost, "acknowledged": 9000}
+    evidence |= {"losses": [{"writes": lost, "seconds": 12.34}]} if lost else {}
+    shares = {"write_available": 1.0, "kept_write_available": 0.1759}
+    checks = {
+        "loss": Verdict(valid=loss or not lost, why="", evidence=evidence),
+        "linearizable": Verdict(valid=loss or not lost, why=""),
+        "availability": Verdict(valid=True, why="", evidence=shares),
+    }
+    results = Results(
+        valid=not lost if valid is None else valid, why="the reason", expect="valid", claims=checks,
+        principal=principal.summarize({"loss": "Lost writes"}, checks),
+        measurements=[principal._latency_row("Write latency", {"p50": 0.88, "p99": 502})],
+    )  # fmt: skip
+    run = Run(root / f"test-{9 - NAMES.index(name)}" / str(seed))
+    run.create()
+    target, env = TargetInfo(target="redis", version="7"), EnvironmentInfo(environment="local")
+    run.write_record(RunRecord(spec=spec, command="", target=target, environment=env))
+    run.write_results(results)
+
+
+def printed(root: Path, capsys, width: int = 100) -> str:
+    order, outputs = [f"test-{9 - n}" for n in range(4)], Outputs(summary=root / "summary.md")
+    report_matrix(entries(root), root, outputs, order, {"kill": "crash"})
+    text = capsys.readouterr().out.partition("all runs")[0]
+    assert all(len(line) <= width or "report.html" in line for line in text.splitlines())
+    return re.sub("  +", " | ", text)
+
+
+def test_each_variant_has_a_row_in_every_output(tmp_path, capsys, monkeypatch) -> None:
+    store(tmp_path, NAMES[0], lost=3068)
+    store(tmp_path, NAMES[1], lost=331, window_may_be_longer=True)
+    store(tmp_path, NAMES[2])
+    store(tmp_path, NAMES[3])
+    text = printed(tmp_path, capsys)
+    assert text.splitlines()[1:6] == [
+        "crash",
+        "Variant | Lost writes | Window | Primary reads | Writable | Write p50, p99",
+        "as it is | 3,068 lost | 12.4 s | not linearizable | 17.5% | 0.88 ms, 502 ms",
+        f"{NAMES[1]} | 331 lost | >=12.3 s | not linearizable | 17.5% | 0.88 ms, 502 ms",
+        "WAIT 1 | no loss found* | - | linearizable | 17.5%* | 0.88 ms, 502 ms",
+    ]
+    for output in (text, *((tmp_path / name).read_text() for name in ("summary.md", "index.html"))):
+        assert "3,068 lost" in output
+        assert "An unconfirmed write" in output
+        assert (NAMES[3] in output) == (output is text)
+    assert len(overview.tests(entries(tmp_path))) == 4
+    assert overview.grid(entries(tmp_path)).targets == sorted(NAMES)
+    monkeypatch.setattr(screen, "is_terminal", lambda stream=None: True)
+    monkeypatch.setenv("COLUMNS", "80")
+    assert printed(tmp_path, capsys, 80).count("Variant") == 1
+
+
+@pytest.mark.parametrize(
+    ("result", "row"),
+    [
+        ({"valid": "unknown", "loss": "unknown"}, "unknown | unknown | - | unknown"),
+        ({"valid": "unknown"}, "unknown | no loss found"),
+        ({"valid": False}, "invalid | no loss found"),
+    ],
+)
+def test_a_verdict_that_the_figures_omit_is_shown(result, row, tmp_path, capsys) -> None:
+    for name in NAMES:
+        store(tmp_path, name, **(result if name == NAMES[0] else {}))
+    text = printed(tmp_path, capsys)
+    assert f"as it is | {row}" in text
+    assert "the reason" in text
+
+
+def test_a_seed_without_loss_hides_no_loss(tmp_path, capsys) -> None:
+    for name in NAMES:
+        store(tmp_path, name, valid=False)
+    store(tmp_path, NAMES[0], lost=5, seed=2)
+    assert "as it is | 2 of 2 invalid | 5 lost" in printed(tmp_path, capsys)
+
+
+def test_few_variants_stand_side_by_side(tmp_path, capsys) -> None:
+    store(tmp_path, NAMES[0], lost=5)
+    store(tmp_path, NAMES[2])
+    text = printed(tmp_path, capsys, 200)
+    assert " | as it is | WAIT 1\n" in text
+    assert "| none of 9,000 acknowledged*\nLoss window | up to 12.4 s | -\n" in text
