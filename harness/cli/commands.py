@@ -31,6 +31,7 @@ COMMANDS: Mapping[str, tuple[str | None, str]] = {
     "check": ("check", "Check recorded histories, including those of other tools."),
     "list": ("list_", "List the available targets, workloads, faults, models and checks."),
     "doctor": ("doctor", "Show which servers and tools are available on this machine."),
+    "help": ("help_command", "Show the full help of the harness or of a command."),
     "matrix": ("matrix", "Run every combination of targets, workloads, faults and seeds."),
     "up": ("up", "Start a database in the background and print its addresses."),
     "fault": ("background:fault", "Inject a fault into the background database."),
@@ -47,7 +48,7 @@ COMMANDS: Mapping[str, tuple[str | None, str]] = {
 }
 # The command groups in `harness --help`. `harness -h` describes only the first group's commands.
 GROUPS: Mapping[str, str] = {
-    "Common commands": "run init demo hunt check list doctor",
+    "Common commands": "run init demo hunt check list doctor help",
     "Background database": "up fault heal down",
     "Results": "shrink replay report compare serve export",
     "Batches and benchmarks": "matrix selftest bench",
@@ -109,8 +110,9 @@ class LazyCommandGroup(GroupedHelp, click.Group):
             return commands | super().sections(ctx, short=False)
         common, *others = GROUPS
         rows = [(title, ", ".join(GROUPS[title].split())) for title in others]
-        rows.append(("--help", "Describe all commands and the exit codes."))
-        return {common: commands[common], "More": rows}
+        # `help` shares a row with its option, so that the summary fits on one screen.
+        rows.append(("--help or help", "Describe all commands and the exit codes."))
+        return {common: [row for row in commands[common] if row[0] != "help"], "More": rows}
 
 
 @click.group(

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import shutil
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 
 import click
@@ -30,6 +31,7 @@ from harness.nemesis.availability import needs_application
 from harness.nemesis.protocol import Fault
 from harness.printing import Styled, echo
 from harness.registry import did_you_mean, load, usable_names
+from harness.spec import APPLICATION, Spec
 from harness.violations.checks import CHECKS, ROLE_HEADINGS
 
 # Five nodes are enough for every fault. The addresses are placeholders and are never contacted.
@@ -39,6 +41,7 @@ Deployment = tuple[Database, Environment]
 Deployments = tuple[dict[str, list[Deployment]], dict[str, str]]
 UNAVAILABLE = "not available on this machine"
 KINDS = ("targets", "bugs", "environments", "workloads", "models", "faults", "checks")
+KINDS_OF_TARGET = ("targets", "bugs", "environments", "workloads", "faults")
 
 
 def _complete_name(context: click.Context, option: click.Parameter, typed: str) -> list[str]:
@@ -51,7 +54,7 @@ def _complete_name(context: click.Context, option: click.Parameter, typed: str) 
     name="list",
     cls=Command,
     examples={
-        "List the faults that --nemesis accepts": "harness list faults",
+        "List the faults that a target supports": "harness list faults --target memorydb",
         "Show when a check applies, and what it rests on": "harness list checks stalled",
         "Show where each target can run": "harness list targets --verbose",
     },
@@ -59,13 +62,19 @@ def _complete_name(context: click.Context, option: click.Parameter, typed: str) 
 @click.argument("kind", type=click.Choice(KINDS), required=False, metavar="[KIND]")
 @click.argument("name", required=False, metavar="[NAME]", shell_complete=_complete_name)
 @click.option(
+    "--target",
+    metavar="NAME",
+    shell_complete=name_completer("harness.targets"),
+    help="List only the bugs, environments, workloads and faults of this target.",
+)
+@click.option(
     "-v",
     "--verbose",
     is_flag=True,
     help="Also show where each target and fault is available.  [default: on without KIND]",
 )
 @gc_disabled()  # listing imports every plug-in, which creates many objects but little garbage
-def command(kind: str | None, name: str | None, verbose: bool) -> int:
+def command(kind: str | None, name: str | None, target: str | None, verbose: bool) -> int:
     """List the available targets, workloads, faults, models and checks.
 
     KIND is targets, bugs, environments, workloads, models, faults or checks. Without KIND,
@@ -73,6 +82,8 @@ def command(kind: str | None, name: str | None, verbose: bool) -> int:
     fault or check to describe in full.
     """
     width = shutil.get_terminal_size().columns - 1
+    if target is not None and (name is not None or kind not in (None, *KINDS_OF_TARGET)):
+        raise UsageError(f"--target filters only the lists of {', '.join(KINDS_OF_TARGET)}")
     if name is not None:
         if kind == "faults":
             _print_fault(catalogue.fault(name), width)
@@ -84,17 +95,59 @@ def command(kind: str | None, name: str | None, verbose: bool) -> int:
             )
         return 0
     wraps = kind is not None or sys.stdout.isatty()
-    found = (
-        find_deployments() if kind is None or (verbose and kind in ("targets", "faults")) else None
-    )
-    for each in KINDS if kind is None else (kind,):
-        for title, rows in sections(each, found):
-            echo(Styled(title, bold=True))
+    says_where = kind is None or (verbose and kind in ("targets", "faults"))
+    found = find_deployments(target) if says_where or target is not None else ({}, {})
+    for each in (kind,) if kind else KINDS if target is None else KINDS_OF_TARGET:
+        supported = None if target is None else _supported_names(each, target, found)
+        for title, all_rows in sections(each, found if says_where else None):
+            rows = [row for row in all_rows if supported is None or row[0] in supported]
+            if each == "faults" and not says_where:
+                rows = _group_partitions(rows)
+            echo(Styled(title if rows else f"{title}: none", bold=True))
             whole = (f"  {term:18} {text}".rstrip() for term, text in rows)
             for line in format_two_columns(rows, width) if wraps else whole:
                 echo(line)
     gc.freeze()  # otherwise the first collection afterwards would scan every imported module
     return 0
+
+
+def _supported_names(kind: str, target: str, located: Deployments) -> Collection[str]:
+    """Return the entries of a list that a target supports in some environment."""
+    if kind in ("targets", "bugs"):
+        return [target] if kind == "targets" else bugs_of(target)
+    found, missing = located
+    if target not in found:
+        raise UsageError(f"target {target} is {UNAVAILABLE}: {missing[target]}")
+    if kind == "environments":
+        return [env.name for _, env in found[target]]
+    if kind == "faults":
+        return [each.name for each in catalogue.all_faults() if deployments_supporting(each, found)]
+    return set(_supported_workloads(target, found[target]))
+
+
+def _supported_workloads(target: str, deployments: Sequence[Deployment]) -> Iterator[str]:
+    from harness.running.resolution import resolving, rules  # slow to import
+
+    for name, protocol in resolving.protocols_of(target, usable_names("harness.workloads")).items():
+        if name == APPLICATION and not protocol:
+            continue  # only the traffic of a known protocol can be recorded
+        spec = Spec(target=target, workload=name)
+        for database, env in deployments:
+            with contextlib.suppress(UsageError):
+                workload = resolving.make_workload(
+                    spec, env.nodes, database.describe(), promises=database.features.promises,
+                    owned=isinstance(env, CanStart), protocol=protocol,
+                )  # fmt: skip
+                rules.check_workload(spec, workload, database)
+                yield name
+
+
+def _group_partitions(rows: Sequence[Row]) -> list[Row]:
+    """Replace the rows of the faults `partition-KIND` by one row that names the kinds."""
+    prefix = "partition-"
+    kinds = ", ".join(name.removeprefix(prefix) for name, _ in rows if name.startswith(prefix))
+    group = f"{prefix}KIND", f"Partition in one shape, which --verbose describes: {kinds}"
+    return list(dict.fromkeys(group if row[0].startswith(prefix) else row for row in rows))
 
 
 def _print_fault(fault: Fault, width: int) -> None:
@@ -183,7 +236,7 @@ def _describe_environments(
     target: str, found: Mapping[str, list[Deployment]], missing: Mapping[str, str]
 ) -> str:
     environments = ", ".join(env.name for _, env in found.get(target, ()))
-    return environments or f"{UNAVAILABLE}: {missing[target]}"
+    return environments or f"{UNAVAILABLE}: {missing.get(target)}"
 
 
 def _model_sections() -> Iterator[tuple[str, list[Row]]]:
@@ -223,15 +276,17 @@ def first_sentence(text: str | None) -> str:
     return " ".join((text or "").split()).split(". ")[0].rstrip(".")
 
 
-def find_deployments() -> Deployments:
+def find_deployments(only: str | None = None) -> Deployments:
     """Return (the environments that each target can run in, why other targets are unavailable).
 
-    Nothing is started.
+    Nothing is started. `only` selects one target; an unknown name raises `UsageError`.
     """
+    if only is not None:
+        load(TARGETS, only)
     found: dict[str, list[Deployment]] = {}
     missing: dict[str, str] = {}
     with tempfile.TemporaryDirectory() as folder:
-        for target in usable_names("harness.targets"):
+        for target in usable_names("harness.targets") if only is None else [only]:
             for environment in usable_names("harness.environments"):
                 try:
                     env = _unopened_environment(environment, Path(folder) / target)

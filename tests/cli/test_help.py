@@ -123,8 +123,10 @@ def test_list_shows_one_kind_within_the_terminal_width(
     lines = output_lines(capsys, f"list {kind}")
     assert max(map(len, lines)) < COLUMNS
     listed = {line.split()[0] for line in lines if re.match(r"  \S", line)}
-    assert listed >= set(names(f"harness.{kind}"))
-    assert ("partition-ring" in listed, "sentinel" in listed) == (
+    assert listed >= {
+        re.sub("^partition-.*", "partition-KIND", n) for n in names(f"harness.{kind}")
+    }
+    assert ("partition-KIND" in listed, "sentinel" in listed) == (
         kind == "faults",
         kind == "targets",
     )
@@ -135,3 +137,8 @@ def test_verbose_adds_where_a_fault_is_available(capsys: pytest.CaptureFixture[s
     lines = output_lines(capsys, "list faults -v")
     assert "redis-model" in " ".join(lines)
     assert max(map(len, lines)) < COLUMNS
+
+
+@pytest.mark.parametrize("name", ["", "replay", "help"])
+def test_the_help_command_equals_the_option(name: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert output_lines(capsys, f"help {name}") == output_lines(capsys, f"{name} --help")

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from harness.cli.commands import run_command
 from harness.cli.list_ import find_deployments
 
 ENTRY_POINTS_TXT = "[harness.workloads]\nmine = mine:Mine\n"
@@ -40,3 +42,27 @@ def test_a_third_party_workload_is_described_or_reported(
     command = [sys.executable, "-m", "harness", "list", "workloads"]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert expected in done.stdout + done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("line", "present", "absent"),
+    [
+        ("faults --target memorydb -v", "partition-log", "partition-bus"),
+        ("faults --target redis-model", "partition-KIND", "damage-snapshot"),
+        ("workloads --target memorydb", "register", "differential"),
+        ("environments --target redis", "local", "simulated"),
+        ("--target memorydb", "reads-not-held", "sentinel"),
+    ],
+)
+def test_lists_are_filtered_by_target(line, present, absent, capsys) -> None:
+    assert run_command(["list", *line.split()]) == 0
+    listed = re.findall(r"^  (\S+)", capsys.readouterr().out, re.MULTILINE)
+    assert present in listed
+    assert absent not in listed
+
+
+@pytest.mark.parametrize("line", ["--target redi", "checks --target redis"])
+def test_a_filter_that_cannot_apply_is_refused(line, capsys) -> None:
+    assert run_command(["list", *line.split()]) == 254
+    assert not capsys.readouterr().out
