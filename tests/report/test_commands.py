@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from harness.history import History, Op, Pair
@@ -10,6 +12,7 @@ from harness.history.recorded import Recorded
 from harness.judging.short_names import shorten_names
 from harness.redis.bindings.set import RedisSet
 from harness.report.drawings.commands import CommandLabels
+from harness.report.drawings.text_metrics import shortened, width
 from harness.running.resolution.resolving import complete_record
 from harness.spec import Spec
 
@@ -65,3 +68,14 @@ def test_long_lists_are_abbreviated_around_their_first_difference() -> None:
     at = labels.first_difference(pairs)
     replies = [labels.lines(pair, at=at)[0].partition("→ ")[2] for pair in pairs]
     assert replies == ["[…, 6, 7, …]", "[…, 6, 8, …]"]
+
+
+def test_a_shortened_label_shows_only_whole_numbers() -> None:
+    rng = random.Random(1)
+    for _ in range(300):
+        forms = rng.choices(["{}", "-{}", "{:,}", "{}.25", "{}-3"], k=6)
+        numbers = [form.format(rng.randrange(10 ** rng.randint(1, 16))) for form in forms]
+        max_px = rng.randrange(30, 400)
+        label = shortened(" ".join(numbers), max_px)
+        assert set(label.split()) <= {*numbers, "…"}
+        assert width(label) <= max_px + 1e-6

@@ -6,6 +6,7 @@ fonts, so text that fits in it also fits in the others.
 
 from __future__ import annotations
 
+import re
 import unicodedata
 from functools import cache
 from typing import Final
@@ -15,6 +16,7 @@ import markupsafe
 from harness.printing import escape_unprintable
 
 FONT_SIZE_PX: Final = 12
+_NUMBER: Final = re.compile(r"-?\d+(?:(?:[.,-]|e[+-]?)\d+)*")  # or the id of a stream entry
 # Characters by width, in hundredths of an em.
 _WIDTHS: Final = {
     29: "ijlIJ'", 36: " .,:;-f/\\!|", 42: "()[]rt!", 51: "\"`_*–", 55: "csz?",
@@ -43,11 +45,11 @@ def shortened(text: str, max_px: float) -> str:
     """Shorten a text to `max_px` by eliding its middle.
 
     The ends of a label are the most informative: it starts with the action and ends with the last
-    value.
+    value. A number is shown whole or not at all, because its remains would be another number.
     """
     if width(text) <= max_px:
         return text
-    remaining_em = max_px / FONT_SIZE_PX - _char_width_em("…")
+    remaining_em = (max_px - width(" … ")) / FONT_SIZE_PX
     head, tail = 0, len(text)
     while head < tail:
         # the start of the text gets two thirds of the space
@@ -56,7 +58,12 @@ def shortened(text: str, max_px: float) -> str:
         if remaining_em < 0:
             break
         head, tail = (head + 1, tail) if at == head else (head, tail - 1)
-    return f"{text[:head].rstrip()}…{text[tail:].lstrip()}"
+    for start, end in (number.span() for number in _NUMBER.finditer(text)):
+        head = start if start < head < end else head
+        tail = end if start < tail < end else tail
+    before, after = text[:head].rstrip(), text[tail:].lstrip()
+    # Without spaces, `12…34` would look like one long number.
+    return f"{before}{' ' * before[-1:].isdigit()}…{' ' * bool(_NUMBER.match(after))}{after}"
 
 
 def escape(text: object) -> markupsafe.Markup:
