@@ -14,8 +14,9 @@ from click.core import ParameterSource
 from harness.campaigns.engine import Executor
 from harness.campaigns.matrix import STATE, Matrix, MatrixState, read_matrix, read_state, run_matrix
 from harness.campaigns.workers import workers
+from harness.cli.arguments import options_of, split_arguments
 from harness.cli.completion import name_completer, name_list_completer
-from harness.cli.file_options import MATRIX_AXES, WHOLE_MATRIX_OPTIONS
+from harness.cli.file_options import MATRIX_AXES, WHOLE_MATRIX_OPTIONS, is_password
 from harness.cli.gate_options import GATE_OPTION
 from harness.cli.matrix_axes import COMBINATIONS, Combination, MatrixCommand
 from harness.cli.matrix_names import named_tests
@@ -49,8 +50,8 @@ MATRIX_OPTIONS = WHOLE_MATRIX_OPTIONS.union(MATRIX_AXES)
         "Compare two targets under the same faults": (
             "harness matrix --target redis --target memorydb --nemesis partition,failover"
         ),
-        "Compare two write concerns, with five seeds each": (
-            "harness matrix --nemesis kill --write-concern none --write-concern wait=1 --runs 5"
+        "Compare two write concerns": (
+            "harness matrix --nemesis kill --write-concern none --write-concern wait=1"
         ),
         "Read the options and the combinations from a file": "harness matrix test.toml --jobs 2",
     },
@@ -176,7 +177,10 @@ def _new_state(combinations: Sequence[Combination], scheduler: str | None) -> Ma
     # Without variants, and in [[matrix]] tables, an unsupported combination fails only its own run.
     flags = {option.partition("=")[0] for test in tests for option in test.options}
     has_variants = "--variant" in flags and combinations[0].params["file"] is None
-    if has_variants or flags & {"--config", "--sentinel-config"}:
+    # Targets refuse `--option requirepass=…`, which must not reach matrix.json first.
+    arguments = (e for test in tests for e in split_arguments(test.options, options_of("run")))
+    has_password = any(e.flag == "--option" and is_password(e.key, e.value) for e in arguments)
+    if has_variants or has_password or flags & {"--config", "--sentinel-config"}:
         tests = with_common_schedule(tests, is_remote=scheduler is not None)
     state = MatrixState.new(tests)
     for faults, scenarios in names.items():

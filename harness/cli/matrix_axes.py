@@ -16,7 +16,13 @@ from typing import Any, Final, NamedTuple
 import click
 
 from harness.campaigns.matrix import PASSWORD_VARIABLES
-from harness.cli.arguments import Argument, join_arguments, options_of, split_arguments
+from harness.cli.arguments import (
+    Argument,
+    join_arguments,
+    load_command,
+    options_of,
+    split_arguments,
+)
 from harness.cli.file_options import (
     MATRIX_AXES,
     VARIANTS,
@@ -89,15 +95,14 @@ class MatrixCommand(CommandWithTestFile):
         own, run = options_of("matrix"), options_of("run")
         extra = {flag: each for flag, each in run.items() if own.keys().isdisjoint(each.opts)}
         params = list(dict.fromkeys((own | extra).values()))
-        Command(self.name, params=params).typed_options(ctx, args)  # reports syntax errors
+        run_command = load_command("run")
+        # This reports syntax errors. The groups rank the suggestions for an unknown flag.
+        Command(self.name, params=params, groups=run_command.groups).typed_options(ctx, args)
         del own["--resume"]  # its value is optional
         arguments = [*split_arguments(args, own | extra), SEPARATOR]
         end = arguments.index(SEPARATOR)
         before, shared = arguments[:end], arguments[end + 1 : -1]
-        if shared:
-            Command("run", params=[*dict.fromkeys(run.values())]).typed_options(
-                ctx, join_arguments(shared)
-            )
+        run_command.typed_options(ctx, join_arguments(shared))
         by_key: dict[str, list[Argument]] = {}
         for each in before:
             if each.flag in extra:

@@ -37,7 +37,7 @@ def test_combinations_run_and_are_shown_together(
     assert "redis-model-set-partition,failover  0 of 2" in output
     assert "\n2 x redis-model set: set, linearizable: For example: A lost write on key " in output
     assert len(ET.parse(folder / "j.xml").getroot()) == 4
-    assert (folder / "s.md").read_text().count("\n| ") == 5
+    assert (folder / "s.md").read_text().count("-set-partition,failover | ") == 4
     (matrix_folder,) = (folder / "results" / "matrix").iterdir()
     page = (matrix_folder / "index.html").read_text()
     found = entries(matrix_folder)

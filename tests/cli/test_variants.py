@@ -178,6 +178,7 @@ def test_a_password_is_not_stored_and_is_needed_to_resume(login, monkeypatch):
         ("", "rate = 1\n[matrix]\nnemesis = [\n{nemesis = 'kill', rate = 'x'}]", "t.toml:3: rate"),
         ("", f"[matrix]\nrate = {[*range(40)]}\nkeys = {[*range(40)]}", "1,600 combinations"),
         ("--variant b", "[variants.a]", "has no variant 'b'; choose from: 'a'"),
+        ("--option requirepass=x", "", "requirepass"),
         ("--rate", "", "requires an argument"),
         ("--rate 1 -- --rate 2", "", "rate is set both before and after --"),
     ],
