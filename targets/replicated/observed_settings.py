@@ -155,13 +155,11 @@ def settings_from(origin: str, values: Mapping[str, str]) -> list[Setting]:
 def _origin(observed: Setting, configured: Mapping[str, Setting]) -> str:
     """Return who set an observed value, or "" if the harness did not configure the server."""
     given = configured.get(observed.name)
-    if "include" in configured and observed.name not in SENTINEL_SETTINGS:
-        if given is None:
-            return f"--option include, or {_SERVER_DEFAULT}"
-        # The server converts units, so the texts of equal sizes can differ.
-        if given.value.lower() != observed.value and observed.name != "maxmemory":
-            return "--option include"
-    return given.origin if given else _SERVER_DEFAULT if configured else ""
+    if given is None:
+        return _SERVER_DEFAULT if configured else ""
+    # The harness cannot read an included file that exists only on the servers' hosts.
+    is_overridden = given.origin == SET_BY_HARNESS and given.value != observed.value
+    return "an included file" if is_overridden else given.origin
 
 
 def _with_lag_warning(setting: Setting) -> Setting:

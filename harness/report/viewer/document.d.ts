@@ -185,6 +185,11 @@ declare namespace data {
    *         host name; None for an IP address.
    *     key_prefix: The text before the run's unique prefix in the names of keys and channels.
    *     gate: The ids of the only checks that decide the exit code; empty for all required checks.
+   *     config: The path of the servers' configuration file.
+   *     sentinel_config: The path of the Sentinels' configuration file.
+   *     variant: A label that distinguishes tests with the same target, workload and faults.
+   *     hold_s: The minimum time for which the faults of a cycle stay in effect; None for the
+   *         target's failover time.
    */
   interface Spec {
     target: string;
@@ -251,6 +256,10 @@ declare namespace data {
     tls_key: string | null;
     key_prefix: string | null;
     gate: Array<string>;
+    config: string | null;
+    sentinel_config: string | null;
+    variant: string | null;
+    hold_s: number | null;
   }
 
   /**
@@ -402,6 +411,9 @@ declare namespace data {
    *     denied: The ACL rule that the user lacks, for each missing command that was only denied.
    *     answers_as: The product and version whose replies are expected; empty for `version`.
    *     stand_in: A notice that another product ran because the requested one is not installed.
+   *     settings: The settings that affect safety. A name repeats if the nodes' values differ.
+   *     replaced: The directives of the user's configuration files that did not apply.
+   *     warnings: Warnings about the configuration.
    */
   interface TargetInfo {
     target: string;
@@ -415,6 +427,43 @@ declare namespace data {
     answers_as: string;
     denied: Record<string, string>;
     stand_in: string;
+    settings: Array<Setting>;
+    replaced: Array<Replacement>;
+    warnings: Array<string>;
+  }
+
+  /**
+   * A server setting at the start of a run.
+   *
+   * Attributes:
+   *     origin: Who set it: `FILE:LINE`, `--option`, `harness` or `server default`. Empty if the
+   *         harness did not configure the servers.
+   *     nodes: The processes that reported this value; empty if it applies to all.
+   *     observed: Whether the servers reported the value. Otherwise it is the configured value.
+   *     warning: How a value that the harness chose affects the results.
+   */
+  interface Setting {
+    name: string;
+    value: string;
+    origin: string;
+    nodes: Array<string>;
+    observed: boolean;
+    warning: string;
+  }
+
+  /**
+   * A directive in the user's configuration file that the harness replaced or left out.
+   *
+   * Its value is not stored, because it may be a secret.
+   *
+   * Attributes:
+   *     origin: The directive's position, as `FILE:LINE`.
+   *     reason: What the harness did instead, or why.
+   */
+  interface Replacement {
+    name: string;
+    origin: string;
+    reason: string;
   }
 
   /**
@@ -482,7 +531,7 @@ declare namespace data {
    * The topology and settings that the servers reported at the start.
    *
    * Attributes:
-   *     settings: The persistence settings by node, for already running servers that expose them.
+   *     settings: The settings that affect safety, by node, for servers that expose them.
    */
   interface DiscoveredServers {
     shards: Array<any>;
@@ -1097,12 +1146,14 @@ declare namespace data {
    * Attributes:
    *     valid: The worst result of `checks`, including those that only measure.
    *     checks: The ids of the checks that `text` summarizes.
+   *     brief: The figures of `text` alone, for a table whose heading explains them; may be empty.
    */
   interface PrincipalResult {
     label: string;
     text: string;
     valid: boolean | "unknown";
     checks: Array<string>;
+    brief: string;
   }
 
   /**
