@@ -13,7 +13,7 @@ from harness.verdicts import UNKNOWN
 
 LEGEND: Final = (
     "Window: the longest period of lost writes. Writable: the share of time in which writes "
-    'succeeded, excluding lost writes. "No loss found" describes these runs, and is not a guarantee.'
+    'succeeded, excluding lost writes. "No loss found" describes these runs; it is no guarantee.'
 )
 
 
