@@ -108,7 +108,7 @@ class Replacement(msgspec.Struct, frozen=True):
     Its value is not stored, because it may be a secret.
 
     Attributes:
-        origin: The directive's position, as `FILE:LINE`.
+        origin: The directive's position, as `FILE:LINE`; `harness` if the file omits it.
         reason: What the harness did instead, or why.
     """
 

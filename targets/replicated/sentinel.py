@@ -308,6 +308,7 @@ class Sentinel(Vanilla):
             host = self.env.processes[node]
         else:
             settings, host = self._config_directives(node), node
+            self.config.list_forced(settings)
             # Put `replicaof` in the file, where the server rewrites it. On the command line it
             # would override the rewritten role at every restart.
             followed = settings.pop("replicaof", None)
@@ -337,6 +338,15 @@ class Sentinel(Vanilla):
             f"sentinel down-after-milliseconds {PRIMARY_NAME} {options['down-after-milliseconds']}",
             f"sentinel failover-timeout {PRIMARY_NAME} {options['failover-timeout']}",
         ]  # fmt: skip
+        own = (
+            "bind",
+            "port",
+            "dir",
+            "protected-mode",
+            "sentinel announce-ip",
+            "sentinel announce-port",
+        )
+        self.sentinel_config.list_forced(own)
         lines += self._login_directives()
         login = self.options.credentials
         for name, text in (("user", login.username), ("pass", login.password)):

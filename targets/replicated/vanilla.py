@@ -259,7 +259,9 @@ class Vanilla(ObservedDatabase):
         files = {"password.conf": text.encode()} if text else {}
         data = self.starter.data_dir(node)
         argv = [str(self._binary_for(node)), *(f"{data}/{name}" for name in files)]
-        for name, arguments in self._config_directives(node).items():
+        settings = self._config_directives(node)
+        self.config.list_forced(settings)
+        for name, arguments in settings.items():
             argv += [f"--{name}", *arguments]
         return ProcessSpec(name=node, node=node, argv=argv, files=files)
 
@@ -342,8 +344,10 @@ class Vanilla(ObservedDatabase):
         lines += self._login_directives(self._user_rules, self.config.login_rules)
         if login.password:
             lines.append(f"masterauth {quote_argument(login.password)}")
+            self.config.list_forced(("requirepass", "masterauth"))
         if login.username:
             lines.append(f"masteruser {quote_argument(login.username)}")
+            self.config.list_forced(("masteruser",))
         return "".join(f"{line}\n" for line in lines)
 
     def _login_directives(
@@ -428,7 +432,7 @@ class Vanilla(ObservedDatabase):
             binary=self._binary_for(self.env.nodes[0]).name if self._binaries else None,
             options=dict(self.options.options),
             settings=self.settings_in_force(),
-            replaced=self.config.replacements,
+            replaced=[*self.config.replacements],
             warnings=self.config.warnings,
             clock_error_ms=self.clock_error_ms
             if self.starter is not None

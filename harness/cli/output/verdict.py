@@ -10,7 +10,7 @@ from typing import Final
 from harness.cli.output import screen
 from harness.cli.output.screen import Line, closing_block, copyable_line, paragraph
 from harness.cli.output.text import colour_of as colour_of
-from harness.history.record import Results, RunRecord, Verdict
+from harness.history.record import SET_BY_HARNESS, Results, RunRecord, Verdict
 from harness.history.sentences import format_count
 from harness.history.wording import label_faults
 from harness.inputs.fault_parameters import format_nemesis
@@ -383,7 +383,8 @@ def _application_lines(results: Results, record: RunRecord) -> list[str]:
 
 def _replacement_lines(record: RunRecord) -> list[str]:
     """Name the directives of the user's configuration files that did not apply."""
-    names = ", ".join(dict.fromkeys(each.name for each in record.target.replaced))
+    in_files = (each.name for each in record.target.replaced if each.origin != SET_BY_HARNESS)
+    names = ", ".join(dict.fromkeys(in_files))
     return [f"{names} (the report has the lines and reasons)"] if names else []
 
 

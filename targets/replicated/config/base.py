@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from harness.errors import EnvironmentFailed, UsageError
-from harness.history.record import Replacement, Setting
+from harness.history.record import SET_BY_HARNESS, SET_BY_OPTION, Replacement, Setting
 from targets.replicated.config.directives import (
     canonical_name,
     replacement_reason,
@@ -41,6 +41,17 @@ class Config:
         """Return a numeric setting. A malformed value is left for the server to refuse."""
         text = self.value(name) or ""
         return int(text) if text.isdecimal() and len(text) < 20 else default
+
+    def list_forced(self, names: Iterable[str]) -> None:
+        """Add the settings that the harness sets, although the file omits them, to the list."""
+        known = {canonical_name(each.name) for each in self.replacements}
+        known.update(name for name, each in self.settings.items() if each.origin == SET_BY_OPTION)
+        for name in names if self.path is not None else ():
+            if canonical_name(name) not in known:
+                reason = replacement_reason(name) or "the run needs it"
+                self.replacements.append(
+                    Replacement(name, SET_BY_HARNESS, f"not in {self.path}; {reason}")
+                )
 
     @contextlib.contextmanager
     def locating_refusals(self) -> Iterator[None]:

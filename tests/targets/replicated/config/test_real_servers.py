@@ -92,12 +92,16 @@ def test_settings_equal_those_of_a_server_that_reads_the_file(
         replies.append(pairs_to_dict(await target.ask("n1", "CONFIG", "GET", "*")))
 
     monkeypatch.setattr(Vanilla, "start", start_and_query)
-    run_and_check(tmp_path, target="redis", nodes=1, binary=str(binary), config=str(file), **SHORT)
+    _, run = run_and_check(
+        tmp_path, target="redis", nodes=1, binary=str(binary), config=str(file), **SHORT
+    )
     direct = direct_settings(binary, file)
     different = {canonical_name(name) for name in direct if direct[name] != replies[0][name]}
-    assert different <= {
-        "port", "dir", "protected-mode", "enable-debug-command", "replica-announce-ip",
-        "replica-announce-port",
+    listed = {each.name for each in run.read_record().target.replaced}
+    assert different <= listed
+    assert listed == {
+        "bind", "port", "dir", "daemonize", "protected-mode", "enable-debug-command",
+        "replica-announce-ip", "replica-announce-port",
     }  # fmt: skip
 
 
