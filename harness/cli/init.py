@@ -1,13 +1,16 @@
-"""`harness init`: writes a starter test file, and a CI workflow on request."""
+"""`harness init`: writes a starter test file or a comparison of settings, and a CI workflow."""
 
 from __future__ import annotations
 
 import json
+import math
+import os
 import re
 import shlex
 import sys
 from pathlib import Path
-from typing import Final
+from string import Template
+from typing import Any, Final
 
 import click
 
@@ -15,8 +18,15 @@ from harness.cli.file_options import DEFAULT_FILE
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.printing import echo
+from harness.registry import load
 
 WORKFLOW_PATH: Final = Path(".github/workflows/consistency.yml")
+CONFIGURATION_TEST: Final = Path(__file__).with_name("configuration_test.toml")
+# With the harness's timeouts, Sentinels that split their votes elect a leader 12 s later. A shorter
+# fault would then end without a failover, and hide the loss.
+MIN_HOLD_S: Final = 18
+FAULT_FREE_S: Final = 12  # about 4 s before the fault, and the rest for the recovery
+DEFAULT_MAX_LAG_S: Final = 10  # the servers' default of min-replicas-max-lag
 STARTER: Final = """\
 # A consistency test. Run it with `harness run`, fuzz it with `harness hunt`, or compare
 # alternatives with `harness matrix`, each followed by the name of this file.
@@ -97,18 +107,44 @@ jobs:
     examples={
         "Write test.toml": "harness init",
         "Also write a GitHub Actions workflow that runs it": "harness init --ci",
+        "Compare a configuration with remedies for data loss": "harness init --config redis.conf",
     },
 )
 @click.argument("file", type=click.Path(path_type=Path), default=DEFAULT_FILE, metavar="[FILE]")
 @click.option("--ci", is_flag=True, help=f"Also write the GitHub Actions workflow {WORKFLOW_PATH}.")
-def command(file: Path, ci: bool) -> int:
+@click.option(
+    "--config",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Write a test that compares this redis.conf with the usual remedies for data loss, and "
+    "with MemoryDB. See docs/guides/my-configuration.md.",
+)
+@click.option(
+    "--sentinel-config",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Use this sentinel.conf in the test of --config.",
+)
+def command(
+    file: Path, ci: bool, config: str | None = None, sentinel_config: str | None = None
+) -> int:
     """Write a commented test file to start from.
 
     FILE is test.toml by default. An existing file is never overwritten. With --ci, an existing test
     file is kept, and only the workflow is written.
     """
-    run = shlex.join(["harness", "run", f"./{file}" if str(file).startswith("-") else str(file)])
-    files = {} if ci and file.is_file() else {file: STARTER}
+    if config is None and sentinel_config is not None:
+        raise UsageError("--sentinel-config also needs the servers' file: pass --config redis.conf")
+    if config is not None and ci:
+        raise UsageError(
+            "--config compares variants that lose writes by design, so its workflow would always "
+            "fail: remove --ci, and see docs/guides/my-configuration.md to test one variant in CI"
+        )
+    name, test = "run", STARTER
+    if config is not None:
+        name, test = "matrix", _configuration_test(file.parent, config, sentinel_config)
+    run = shlex.join(["harness", name, f"./{file}" if str(file).startswith("-") else str(file)])
+    files = {} if ci and file.is_file() else {file: test}
     if ci:
         if "${{" in run:  # GitHub would evaluate it, even in quotes
             raise UsageError(f"{file}: a workflow cannot name this file; choose another name")
@@ -131,3 +167,39 @@ def command(file: Path, ci: bool) -> int:
         echo(f"wrote {path}")
     echo(f"next  {run}")
     return 0
+
+
+def _configuration_test(folder: Path, config: str, sentinel_config: str | None) -> str:
+    """Return the text of a comparison that will be saved in `folder`. Raises `UsageError`."""
+    from harness.db import TARGETS, TargetOptions
+
+    target: Any = load(TARGETS, "sentinel")
+    settings = target.read_config(TargetOptions(config=config))
+    replicas = max(1, settings.number("min-replicas-to-write", 0))  # never weaken the user's file
+    remedy = {"min-replicas-to-write": str(replicas)}
+    if settings.number("min-replicas-max-lag", DEFAULT_MAX_LAG_S) == 0:  # 0 disables the remedy
+        remedy["min-replicas-max-lag"] = str(DEFAULT_MAX_LAG_S)
+    options = TargetOptions(config=config, sentinel_config=sentinel_config, options=remedy)
+    hold_s = max(MIN_HOLD_S, math.ceil(target.configured_hold_s(options)))
+    files = [f"config = {_toml_path(config, folder)}"]
+    if sentinel_config is not None:
+        files.append(f"sentinel-config = {_toml_path(sentinel_config, folder)}")
+    return Template(CONFIGURATION_TEST.read_text(encoding="utf-8")).substitute(
+        files="\n".join(files),
+        hold_s=hold_s,
+        time_limit_s=hold_s + FAULT_FREE_S,
+        replicas=replicas,
+        min_replicas="\n".join(f"option.{name} = {value}" for name, value in remedy.items()),
+    )
+
+
+def _toml_path(path: str, folder: Path) -> str:
+    """Return a path as a TOML string that is absolute, or relative to `folder`."""
+    if not os.path.isfile(path):
+        raise UsageError(f"{path!r} is not a regular file: save it, because every run reads it")
+    if not os.path.isabs(path):
+        # `..` leaves the target of a linked directory, not the directory that holds the link.
+        path = os.path.relpath(Path(path).parent.resolve() / Path(path).name, folder.resolve())
+    if not path.isprintable():
+        raise UsageError(f"{path!r}: a test file cannot name this file; choose another name")
+    return json.dumps(path, ensure_ascii=False)
