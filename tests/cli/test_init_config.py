@@ -7,6 +7,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import run_command
+from harness.results import Run
+from tests.conftest import require_server_binary
 from tests.stored.command_lines import resolve_command_line
 
 FSYNC, MIN_REPLICAS = "appendfsync always", "min-replicas-to-write 1"
