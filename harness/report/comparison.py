@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from statistics import mode
 from typing import Final, NamedTuple
 
 from harness.errors import HarnessError
@@ -15,6 +15,7 @@ from harness.history.sentences import join_with_and
 from harness.judging.principal import LOSS_WINDOW, loss_window
 from harness.results import Run
 from harness.results.listing import VERDICTS, Entry
+from harness.verdicts import UNKNOWN
 from harness.violations import type_of
 
 MAX_VARIANTS_SIDE_BY_SIDE: Final = 3  # more do not fit into 100 columns
@@ -30,7 +31,7 @@ class Column(NamedTuple):
     """One target or variant of a comparison.
 
     Attributes:
-        run: Of the runs with the worst verdict, the first that lost the most writes.
+        run: The worst run; see `_severity`.
         frequency: With several seeds, the number of runs with that verdict, such as `2 of 5`.
         results: The results of `run`, by label.
         anchors: For each failed result, by label, the id of its evidence in the report of `run`.
@@ -43,7 +44,15 @@ class Column(NamedTuple):
     results: Mapping[str, PrincipalResult] = {}
     anchors: Mapping[str, str] = {}
     checks: Mapping[str, Verdict] = {}
-    has_write_concern: bool = False
+    record: RunRecord | None = None
+
+    @property
+    def has_write_concern(self) -> bool:
+        return self.record is not None and self.record.spec.write_concern != "none"
+
+    @property
+    def quoted_name(self) -> str:
+        return f'"{self.name}"' if " " in self.name else self.name
 
     @property
     def verdict(self) -> str:
@@ -121,28 +130,56 @@ def comparisons(
 
 
 def _compare(title: str, by_name: Mapping[str, Sequence[Entry]], folder: Path) -> Comparison:
-    columns, records = [], {}
+    columns: list[Column] = []
+    all_runs: list[Column] = []
     for name, runs in by_name.items():
         # A run that did not start must not hide the results of the other seeds.
         checked = [each for each in runs if each.verdict != "error"] or runs
-        run = min(checked, key=lambda each: (VERDICTS.index(each.verdict), -(each.lost or 0)))
-        count = sum(each.verdict == run.verdict for each in runs)
-        column = Column(name, run, f"{count} of {len(runs)}" if len(runs) > 1 else "")
-        with contextlib.suppress(HarnessError):
-            stored = Run(folder / run.path)
-            results, record = stored.read_results(), stored.read_record()
-            rows = {each.label: each for each in _rows(results)}
-            column = column._replace(
-                results=rows,
-                anchors={label: at for label, row in rows.items() if (at := _anchor(row, results))},
-                checks=results.claims,
-                has_write_concern=record.spec.write_concern != "none",
-            )
-            records[f'"{name}"' if " " in name else name] = record
-        columns.append(column)
+        candidates = [_read_column(name, run, folder) for run in checked]
+        column = max(candidates, key=_severity)
+        count = sum(each.verdict == column.run.verdict for each in runs)
+        columns.append(column._replace(frequency=f"{count} of {len(runs)}" if runs[1:] else ""))
+        all_runs += candidates
+    records = {each.quoted_name: each.record for each in columns if each.record}
     remarks = [CONFIRMED_REMARK] if any(each.has_write_concern for each in columns) else []
     remarks += [*_failover_timeouts(records), *dict.fromkeys(fairness_remarks(records))]
+    if any(each.run.variant for each in columns):  # only variants are meant to share a schedule
+        remarks += _unequal_schedules(all_runs)
     return Comparison(title, columns, remarks)
+
+
+def _read_column(name: str, run: Entry, folder: Path) -> Column:
+    stored = Run(folder / run.path)
+    try:
+        results, record = stored.read_results(), stored.read_record()
+    except HarnessError:
+        return Column(name, run)
+    rows = {each.label: each for each in _rows(results)}
+    anchors = {label: at for label, row in rows.items() if (at := _anchor(row, results))}
+    return Column(name, run, results=rows, anchors=anchors, checks=results.claims, record=record)
+
+
+def _severity(column: Column) -> tuple[int, ...]:
+    """Rank the seeds of a test. Even a valid run can fail checks that it did not require."""
+    shown = [column.checks[id].valid for id in ("loss", "linearizable") if id in column.checks]
+    rank = -VERDICTS.index(column.run.verdict)
+    return rank, column.run.lost or 0, shown.count(False), shown.count(UNKNOWN)
+
+
+def _unequal_schedules(runs: Sequence[Column]) -> Iterator[str]:
+    """Yield a remark on the variants whose faults had other times than most with the same seed."""
+    by_seed: dict[int, dict[str, object]] = {}
+    for each in runs:
+        if each.record and (faults := [*each.record.plan, *each.record.overtime_faults]):
+            times = [(fault.fault, fault.at_s, fault.until_s) for fault in faults]
+            length_s = each.record.extended_to_s or each.record.spec.time_limit_s
+            by_seed.setdefault(each.run.seed, {})[each.quoted_name] = (length_s, *times)
+    names = set()
+    for schedules in by_seed.values():
+        usual = mode(schedules.values())
+        names |= {name for name, schedule in schedules.items() if schedule != usual}
+    if names:
+        yield f"The fault schedule or the run's length differs on {join_with_and(sorted(names))}."
 
 
 def _failover_timeouts(records: Mapping[str, RunRecord]) -> Iterator[str]:

@@ -11,10 +11,11 @@ from harness.report.comparison import CONFIRMED_MARK, NOT_MEASURED, Column, Comp
 from harness.results.listing import Entry
 from harness.verdicts import UNKNOWN
 
-LEGEND: Final = (
-    "Window: the longest period of lost writes. Writable: the share of time in which writes "
-    'succeeded, excluding lost writes. "No loss found" describes these runs; it is no guarantee.'
-)
+LEGEND: Final = {
+    "Window": "Window: the longest period in which writes could be lost.",
+    "Writable": "Writable: the share of time in which writes succeeded, {} lost writes.",
+    "Lost writes": '"No loss found" describes these runs; it is no guarantee.',
+}
 
 
 class Cell(NamedTuple):
@@ -64,7 +65,12 @@ def variant_tables(compared: Sequence[Comparison]) -> VariantTables | None:
         cells = [Cell("n/a") if cell.text == NOT_MEASURED else cell for cell in cells]
         return VariantRow(column.name, column.run, cells)
 
-    notes = [LEGEND]
+    legend = " ".join(text for heading, text in LEGEND.items() if heading in headings)
+    # Only the check `loss` identifies the lost writes.
+    knows_losses = all("loss" in column.checks for column in columns if column.checks)
+    notes = [legend.format("excluding" if knows_losses else "which may include")] if legend else []
+    if any(c.run.verdict == "valid" and _primary_reads(c).verdict == "invalid" for c in columns):
+        notes.append("A valid run that is not linearizable did not require linearizability.")
     for remark in dict.fromkeys(remark for each in compared for remark in each.remarks):
         titles = [each.title for each in compared if remark in each.remarks]
         is_general = len(titles) == len(compared)

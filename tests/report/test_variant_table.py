@@ -6,11 +6,19 @@ import re
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from harness.cli.output import screen
 from harness.cli.output.matrix import report_matrix
 from harness.cli.output.results import Outputs
-from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo, Verdict
+from harness.history.record import (
+    EnvironmentInfo,
+    PlannedFault,
+    Results,
+    RunRecord,
+    TargetInfo,
+    Verdict,
+)
 from harness.judging import principal
 from harness.report import overview
 from harness.results import Run
@@ -20,7 +28,7 @@ from harness.spec import Spec
 NAMES = ["as it is", "min-replicas-to-write 1", "WAIT 1", "<b>|c"]
 
 
-def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evidence) -> None:
+def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evidence) -> Run:
     spec = Spec(
         workload="set", nemesis="kill", variant=name, seed=seed,
         write_concern="wait=1" if "WAIT" in name else "none",
@@ -43,6 +51,7 @@ def store(root: Path, name: str, *, lost=0, valid=None, seed=1, loss=None, **evi
     target, env = TargetInfo(target="redis", version="7"), EnvironmentInfo(environment="local")
     run.write_record(RunRecord(spec=spec, command="", target=target, environment=env))
     run.write_results(results)
+    return run
 
 
 def printed(root: Path, capsys, width: int = 100) -> str:
@@ -106,3 +115,35 @@ def test_few_variants_stand_side_by_side(tmp_path, capsys) -> None:
     text = printed(tmp_path, capsys, 200)
     assert " | as it is | WAIT 1\n" in text
     assert "| none of 9,000 acknowledged*\nLoss window | up to 12.4 s | -\n" in text
+
+
+@pytest.mark.parametrize(("valid", "text"), [(False, "not linearizable"), ("unknown", "unknown")])
+def test_a_valid_seed_hides_no_optional_check(valid, text, tmp_path, capsys) -> None:
+    for name in NAMES:
+        store(tmp_path, name)
+    run = store(tmp_path, "WAIT 1", seed=2)
+    results = run.read_results()
+    results.claims["linearizable"] = Verdict(valid=valid, judged=False, why="")
+    run.write_results(results)
+    assert f"2 of 2 valid | no loss found* | - | {text}" in printed(tmp_path, capsys)
+    assert ("did not require" in printed(tmp_path, capsys)) == (valid is False)
+
+
+def test_the_legend_promises_only_what_was_measured(tmp_path, capsys) -> None:
+    for name in NAMES:
+        run = store(tmp_path, name)
+        results = replace(run.read_results(), principal=[])
+        del results.claims["loss"]
+        run.write_results(results)
+    text = printed(tmp_path, capsys)
+    assert "may include lost writes" in text
+    assert "Window" not in text
+
+
+def test_an_unequal_schedule_is_named(tmp_path, capsys) -> None:
+    for seed in (1, 2):
+        for name in NAMES:
+            run = store(tmp_path, name, seed=seed)
+            fault = PlannedFault(fault="kill", at_s=seed, until_s=9 if name == NAMES[0] else 5)
+            run.write_record(replace(run.read_record(), plan=[fault]))
+    assert 'differs on "as it is".' in printed(tmp_path, capsys)
