@@ -82,3 +82,10 @@ def test_a_shortened_label_shows_only_whole_numbers() -> None:
         label = shortened(" ".join(numbers), max_px)
         assert set(label.split()) <= {*numbers, "…"}
         assert width(label) <= max_px + 1e-6
+
+
+def test_a_shortened_label_keeps_each_record_with_its_position() -> None:
+    records = ["162 at 1767225607972000", "165 at 1767225608069000", "189 at 1767225609176000"]
+    for max_px in range(30, 500, 5):
+        parts = shortened(", ".join(records), max_px).replace("…", ",").split(",")
+        assert {part.strip() for part in parts} <= {*records, ""}

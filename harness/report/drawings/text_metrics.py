@@ -16,7 +16,8 @@ import markupsafe
 from harness.printing import escape_unprintable
 
 FONT_SIZE_PX: Final = 12
-_NUMBER: Final = re.compile(r"-?\d+(?:(?:[.,-]|e[+-]?)\d+)*")  # or the id of a stream entry
+# Also the id of a stream entry, and `7 at 12`: a record must not get another record's position.
+_NUMBER: Final = re.compile(r"-?\d+(?:(?:[.,-]|e[+-]?| at )\d+)*")
 # Characters by width, in hundredths of an em.
 _WIDTHS: Final = {
     29: "ijlIJ'", 36: " .,:;-f/\\!|", 42: "()[]rt!", 51: "\"`_*–", 55: "csz?",
