@@ -418,7 +418,8 @@ class Translator:
         overriding = typed.get(str(option.name))
         if isinstance(value, dict):
             if not takes_names(option):
-                raise self.file.error(path, f"{path[-1]} takes a value, not a table")
+                hint = f"; did you mean [{VARIANTS}.NAME]?" if flag == "--variant" else ""
+                raise self.file.error(path, f"{path[-1]} takes a value, not a table{hint}")
             names = [v.partition("=")[0] if isinstance(v, str) else v[0] for v in overriding or ()]
             entries = self._table_arguments(setting, option)
             return [argument for name, each in entries if name not in names for argument in each]

@@ -12,7 +12,15 @@ import msgspec
 from click.core import ParameterSource
 
 from harness.campaigns.engine import Executor
-from harness.campaigns.matrix import STATE, Matrix, MatrixState, read_matrix, read_state, run_matrix
+from harness.campaigns.matrix import (
+    PASSWORD_VARIABLES,
+    STATE,
+    Matrix,
+    MatrixState,
+    read_matrix,
+    read_state,
+    run_matrix,
+)
 from harness.campaigns.workers import workers
 from harness.cli.arguments import options_of, split_arguments
 from harness.cli.completion import name_completer, name_list_completer
@@ -137,6 +145,9 @@ def command(
     if outputs.form == "text" and not screen.is_verbose():
         outputs.form = "brief"
     if resume is not None:
+        for option in params["options"]:
+            if variable := PASSWORD_VARIABLES.get(option.partition("=")[0]):
+                raise UsageError(f"--resume takes no password option: set {variable} instead")
         if any(value not in (None, ()) for value in params.values()):
             raise UsageError(
                 "--resume reuses the original options: remove --runs, --file and the options of "

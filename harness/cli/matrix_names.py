@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
@@ -13,6 +14,8 @@ from harness.cli.file_options import is_password
 from harness.printing import escape_unprintable
 
 PATH_KEYS = ("config", "sentinel-config", "binary", "plan", "database", "option.include")
+# Names reach CI dashboards, so they also hide what is only likely to be a secret, and ACL rules.
+SECRET_KEY = re.compile(r"^option\.user$|\..*(secret|token|passw|api.?key)", re.IGNORECASE)
 
 
 def named_tests(matrices: Sequence[Matrix]) -> list[Matrix]:
@@ -40,7 +43,8 @@ def named_tests(matrices: Sequence[Matrix]) -> list[Matrix]:
 
 def _settings(test: Matrix) -> dict[str, str]:
     """Return the run options of a test by key, without the login passwords."""
-    settings: dict[str, str] = {}
+    # Different faults can share a name, which abbreviates their parameters.
+    settings = {"nemesis": next(test.cells()).faults}
     for each in split_arguments(test.without_passwords().options, options_of("run")):
         earlier = [settings[each.key]] if each.accumulates and each.key in settings else []
         settings[each.key] = ",".join([*earlier, each.value])
@@ -67,7 +71,7 @@ def _labels(tests: Sequence[Mapping[str, str]]) -> list[str]:
 
 
 def _describe(key: str, value: str, alternatives: set[str | None]) -> str:
-    if is_password(key, value):
+    if is_password(key, value) or SECRET_KEY.search(key):
         value = "hidden"
     elif key in PATH_KEYS:  # a name should not depend on the location of the checkout
         folders = value.split("/")[:-1]

@@ -134,6 +134,7 @@ def test_names_are_distinct_independent_of_order_and_free_of_passwords(seed):
         ["--timeout=1", "--option=timeout=1"],
         ["--binary=/a/x", "--binary=/a/b/x", "--binary=x"],
         [f"--application-variable=DB_PASSWORD=hunter{n}" for n in (1, 2)],
+        ["--application-variable=API_TOKEN=hunter3", "--option=user=ann on >hunter4"],
         ["--option=save=", "--option=save=1 1", "--option=save=1_1", "--option=save=1\n1"],
     ]
     tests = sorted({tuple(rng.choice(a) for a in axes if rng.random() < 0.7) for _ in range(30)})
@@ -146,6 +147,16 @@ def test_names_are_distinct_independent_of_order_and_free_of_passwords(seed):
     assert found == names(rng.sample(tests, len(tests)))
     assert len(set(found.values())) == len(tests)
     assert "hunter" not in " ".join(found.values())
+
+
+def test_faults_whose_names_are_abbreviated_alike_stay_distinct():
+    named = named_tests([Matrix(nemeses=("command:key=a*", "command:key=a?"))])
+    assert len({next(each.cells()).name for each in named}) == 2
+
+
+def test_resume_names_the_variable_for_a_password(capsys):
+    assert run_command(["matrix", "--resume", "--password", "x"]) == 254
+    assert "set HARNESS_PASSWORD" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("login", ["--password hunter2", "--nodes rediss://ann:hunter2@db1"])
@@ -166,6 +177,7 @@ def test_a_password_is_not_stored_and_is_needed_to_resume(login, monkeypatch):
     ("flags", "text", "message"),
     [
         ("", "variants = ['a']", "t.toml:1: write each variant as a table"),
+        ("", "[variant.a]", "did you mean [variants.NAME]?"),
         ("", "[variants.' ']", "one line of printable text"),
         ("", "[variants.a]\nrat = 1", "t.toml:2: unknown key 'rat' (did you mean 'rate'?)"),
         ("", "[variants.a]\nseed = 1", "t.toml:2: seed applies to the whole matrix"),
