@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import webbrowser
 from pathlib import Path
 
@@ -42,6 +43,11 @@ def command(run: Path | None, opens: bool) -> int:
     if (run / "index.html").is_file() and not (run / "test.json").exists():
         _show(run / "index.html", opens)
         return 0
+    if (run / "matrix.json").is_file():
+        raise UsageError(
+            "the matrix has not finished, so it has no page: pass a run folder or, if the matrix "
+            f"was interrupted, run `harness matrix --resume {shlex.quote(str(run))}`"
+        )
     with LiveLine() as line:
         checked_run = pipeline.load_or_recheck_run(find_run(run), line)
         for warning in checked_run.results.warnings:
@@ -55,7 +61,7 @@ def command(run: Path | None, opens: bool) -> int:
 
 
 def _latest() -> Path:
-    files = [*RESULTS.glob("latest/test.json"), *RESULTS.glob("matrix/*/index.html")]
+    files = [*RESULTS.glob("latest/test.json"), *RESULTS.glob("matrix/*/matrix.json")]
     if not files:
         raise UsageError(f"./{RESULTS} has no latest run: pass a run folder, or use `harness run`")
     # Each folder is named after the time at which it was created.

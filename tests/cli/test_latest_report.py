@@ -21,6 +21,10 @@ def test_the_latest_page_is_opened(tmp_path, monkeypatch, capsys) -> None:
     for year in (2000, 3000):
         overview = tmp_path / f"results/matrix/{year}0101T000000.000000Z/index.html"
         overview.parent.mkdir(parents=True)
+        overview.with_name("matrix.json").touch()
+        if year == 3000:  # an older page must not pass for that of an unfinished matrix
+            assert run_command(["report"]) == 254
+            assert "harness matrix --resume results/matrix/3000" in capsys.readouterr().err
         overview.touch()
         assert run_command(["report"]) == run_command(["report", "--open"]) == 0
     pages = tmp_path / "results/latest/report.html", overview
