@@ -25,7 +25,9 @@ CONFIGURATION_TEST: Final = Path(__file__).with_name("configuration_test.toml")
 # With the harness's timeouts, Sentinels that split their votes elect a leader 12 s later. A shorter
 # fault would then end without a failover, and hide the loss.
 MIN_HOLD_S: Final = 18
-FAULT_FREE_S: Final = 12  # about 4 s before the fault, and the rest for the recovery
+# Up to 5.6 s pass before the fault. After it, an isolated primary accepts writes for about 10 s,
+# until the Sentinels demote it. A shorter run would understate the loss.
+FAULT_FREE_S: Final = 18
 DEFAULT_MAX_LAG_S: Final = 10  # the servers' default of min-replicas-max-lag
 STARTER: Final = """\
 # A consistency test. Run it with `harness run`, fuzz it with `harness hunt`, or compare

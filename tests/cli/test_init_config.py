@@ -62,7 +62,7 @@ def test_the_fault_outlasts_the_configured_timeouts(lag_s, down_after_s):
     )
     test = init("--sentinel-config", "sentinel.conf")
     assert test["sentinel-config"] == "sentinel.conf"
-    assert 42 < int(test["hold"][:-1]) < int(test["time-limit"][:-1]) - 6
+    assert 42 < int(test["hold"][:-1]) < int(test["time-limit"][:-1]) - 16
 
 
 @pytest.mark.parametrize("name", ["redis.conf", 'a "b" \\ $files \U0001f600.conf'])
