@@ -115,6 +115,7 @@ class Sentinel(Vanilla):
     name = "sentinel"
     announce = True
     elects = True
+    _never_promoted = {"replica-priority": "0"}
     config_flags = ("--config", "--sentinel-config")
     hunting = search_space.sentinel("")
     hunting_for = staticmethod(search_space.sentinel)
@@ -338,15 +339,8 @@ class Sentinel(Vanilla):
             f"sentinel down-after-milliseconds {PRIMARY_NAME} {options['down-after-milliseconds']}",
             f"sentinel failover-timeout {PRIMARY_NAME} {options['failover-timeout']}",
         ]  # fmt: skip
-        own = (
-            "bind",
-            "port",
-            "dir",
-            "protected-mode",
-            "sentinel announce-ip",
-            "sentinel announce-port",
-        )
-        self.sentinel_config.list_forced(own)
+        announced = ("sentinel announce-ip", "sentinel announce-port")
+        self.sentinel_config.list_forced(("bind", "port", "dir", "protected-mode", *announced))
         lines += self._login_directives()
         login = self.options.credentials
         for name, text in (("user", login.username), ("pass", login.password)):

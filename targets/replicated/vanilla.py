@@ -132,6 +132,7 @@ class Vanilla(ObservedDatabase):
     config_flags: Sequence[str] = ("--config",)
     data_files = "*.aof|*.rdb|*.manifest"
     _has_redis_info = True
+    _never_promoted: Mapping[str, str] = {}  # settings that exclude a replica from elections
     promise_under = staticmethod(guarantees.promise_under)
     settings: Mapping[str, str] = {
         "upgrade-to": "comma-separated server binaries that the `upgrade` fault switches to, in "
@@ -187,6 +188,8 @@ class Vanilla(ObservedDatabase):
             self._sync_delay_s = self.config.sync_delay_s * (len(env.nodes) - 1)  # as in a chain
             relinks_s = self.config.number("repl-timeout", 60) + RECONNECT_S + self._sync_delay_s
             self.relinks_ms = 1000 * relinks_s
+            if len(env.nodes) > 1:
+                self.config.warn_about_replicas(self._never_promoted)
         self._binaries: NodeBinaries | None = None
         if isinstance(self.starter, Remote):
             if not self.starter.shared_files and (upgrade_paths or "=" in (options.binary or "")):

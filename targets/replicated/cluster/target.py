@@ -94,6 +94,7 @@ class Cluster(Vanilla):
     hunting_for = staticmethod(search_space.cluster)
     usual_nodes = 6
     fault_commands = {**Vanilla.fault_commands, "server-failover": "INFO ROLE CLUSTER|FAILOVER"}
+    _never_promoted = {"cluster-replica-no-failover": "yes"}
     settings = {**CLUSTER_TARGET_OPTIONS, **Vanilla.settings}
 
     def __init__(self, env: Environment, options: TargetOptions) -> None:

@@ -77,7 +77,7 @@ class SentinelConfig(Config):
                 )
 
     def _read(self, path: str) -> None:
-        directives = list(ConfigReader().read(path, "--sentinel-config"))
+        directives = list(ConfigReader(self.warnings).read(path, "--sentinel-config"))
         for directive in directives:
             require_well_formed(directive)
         own = [each for each in directives if each.name == "sentinel"]

@@ -53,6 +53,7 @@ class ServerConfig(Config):
         self.has_password = False
         self._username, self._required = options.credentials.username, required
         self._secret_names: set[str] = set()
+        self._has_replication_password = False
         given = {name: _split_option(name, value) for name, value in options.options.items()}
         self._overridden = {canonical_name(name) for name in given}.difference(_CUMULATIVE)
         if self.path is not None:
@@ -77,8 +78,27 @@ class ServerConfig(Config):
         needs_replicas = self.number("min-replicas-to-write", 0) > 0
         return self.number("min-replicas-max-lag", 10) if needs_replicas else 0
 
+    def warn_about_replicas(self, never_promoted: Mapping[str, str]) -> None:
+        """Warn about a file that does not suit every node of a replicated deployment.
+
+        Args:
+            never_promoted: The settings that exclude a replica from automatic failovers.
+        """
+        if self.has_password and not self._has_replication_password:
+            self.warnings.append(
+                f"{self.path} requires a login but has no masterauth, and this run adds it; "
+                "without it, your replicas and a demoted primary cannot replicate"
+            )
+        for name, value in never_promoted.items():
+            setting = self.settings.get(name)
+            if setting and setting.value.lower() == value and setting.origin != SET_BY_OPTION:
+                self.warnings.append(
+                    f"{setting.origin}: every node receives `{name} {value}`, which prevents "
+                    "automatic failovers; pass the file of a node that may become the primary"
+                )
+
     def _read(self, path: str) -> None:
-        reader = ConfigReader()
+        reader = ConfigReader(self.warnings)
         directives = list(reader.read(path, "--config"))
         if not directives:
             self.warnings.append(f"{path} has no directives, so the server's defaults apply")
@@ -92,6 +112,8 @@ class ServerConfig(Config):
     def _add(self, directive: Directive) -> None:
         name = canonical_name(directive.name)
         self.has_password |= name == "requirepass" and any(directive.arguments)
+        if name == "masterauth":
+            self._has_replication_password = any(directive.arguments)
         if name == "sentinel":
             raise directive.error("this is a Sentinel's file; pass it with --sentinel-config")
         if name == "save" and directive.follows_include:
@@ -119,6 +141,11 @@ class ServerConfig(Config):
         self._replace(directive, "the user is copied without its passwords")
         if name == self._username:
             self.login_rules = rules
+            if [r for r in rules if r.startswith(("+", "-"))][-1:] not in ([], ["+@all"]):
+                self.warnings.append(
+                    f"{directive.origin}: replicas and the harness also log in as this restricted "
+                    "user; if the servers do not start, remove --user"
+                )
         else:
             self.kept.append(user)
 

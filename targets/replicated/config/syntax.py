@@ -83,9 +83,14 @@ def _unescape(escape: re.Match[bytes]) -> bytes:
 
 
 class ConfigReader:
-    """Reads one configuration file and the files that it names. Methods raise `UsageError`."""
+    """Reads one configuration file and the files that it names. Methods raise `UsageError`.
 
-    def __init__(self) -> None:
+    Args:
+        warnings: The list to which the reader appends its warnings.
+    """
+
+    def __init__(self, warnings: list[str] | None = None) -> None:
+        self._warnings = [] if warnings is None else warnings
         self._directory = ""  # the server's working directory, which `dir` changes at once
         self._bytes = self._files = 0
         self._follows_include = False
@@ -138,7 +143,13 @@ class ConfigReader:
         for directory in (self._directory, os.path.dirname(directive.origin)):
             if found := glob.glob(os.path.join(glob.escape(directory), pattern)):
                 return sorted(found)
-        return [] if is_pattern else [os.path.join(self._directory, name)]
+        if not is_pattern:
+            return [os.path.join(self._directory, name)]
+        self._warnings.append(
+            f"{directive.origin}: no file matches {name}; if your servers have such files, "
+            "include copies of them"
+        )
+        return []
 
     def _lines(self, path: str, named_by: str) -> Iterator[tuple[str, bytes]]:
         """Yield the origin and text of each line, except comments and empty lines."""
