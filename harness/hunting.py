@@ -168,7 +168,7 @@ class Hunting(msgspec.Struct, frozen=True, kw_only=True):
         option_percent: The chance, for each option in `domains`, that a run gets an alternative
             value. It applies to the opening runs too; with 0, only a few random runs get one.
         pinned_by: The target options that a hunt does not vary if the user sets a `Spec` field, by
-            the field's name.
+            the field's name. Those of `config` are omitted from `options` too.
         workload_domains: Values to try instead of the usual alternatives, by workload option.
         thresholds: Small values for the target options that select another code path, such as the
             size of a batch. Each simulated run gets a random subset, so any subset must be valid.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -64,13 +63,11 @@ from harness.inputs.deployment_options import (
 )
 from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
 from harness.inputs.files import read_toml
-from harness.printing import echo
 from harness.registry import load
 from harness.results import Run, plan_run
 from harness.spec import (
     APPLICATION,
     APPLICATION_TIME_LIMIT_S,
-    NONE,
     Spec,
     default_server_port,
     default_workload,
@@ -83,7 +80,6 @@ from harness.spec import (
 )
 from harness.verdicts import FAILED, worst_code
 
-AROUND_HOLD_S = 15  # for the operations before a long fault, and for a full sync after it
 GROUPS = {
     "Common options": "--target --workload --nemesis --time-limit --nodes --env --application "
     "--binary --seed --junit",
@@ -663,38 +659,14 @@ def read_application(given: dict[str, Any]) -> None:
         raise UsageError("--for already sets the length of the run: remove --time-limit")
 
 
-def configured_hold_s(given: Mapping[str, Any]) -> float:
-    """Return the default of --hold for the configuration files in the parameters `given`.
-
-    It is 0 without such a file. Raises `UsageError` for a bad file.
-    """
-    from harness.db import TARGETS, TargetOptions, features_of
-
-    files = {name: given[name] for name in ("config", "sentinel_config")}
-    if not any(files.values()):
-        return 0
-    hold_s = features_of(load(TARGETS, given["target"])).configured_hold_s
-    return hold_s(TargetOptions(options=parse_options(given["options"]), **files)) if hold_s else 0
-
-
 def read_durations(given: dict[str, Any]) -> None:
     """Set the defaults of --hold and --time-limit in the parameters `given`, in place."""
-    hold_s = given["hold_s"]
-    is_scheduled = given["storm"] or given["plan"] or given["interval_s"]
-    if hold_s is None and not is_scheduled and given["nemesis"] != NONE:
-        hold_s = configured_hold_s(given)
-    if not hold_s:
-        return
-    if click.get_current_context().get_parameter_source("time_limit_s") is ParameterSource.DEFAULT:
-        given["time_limit_s"] = max(given["time_limit_s"], hold_s + AROUND_HOLD_S)
-    if hold_s < (given["repeat_s"] or given["time_limit_s"]):
-        given["hold_s"] = hold_s
-    elif given["hold_s"] is None:
-        echo(
-            f"harness: the run is too short for faults of {hold_s:g} s, which the configured "
-            f"timeouts need; let it last {hold_s + AROUND_HOLD_S:g} s",
-            err=True,
-        )
+    if any(given[name] for name in ("hold_s", "config", "sentinel_config")):
+        from harness.running.resolution.resolving import default_durations
+
+        source = click.get_current_context().get_parameter_source("time_limit_s")
+        fields = given | {"options": parse_options(given["options"])}
+        given.update(default_durations(fields, may_lengthen=source is ParameterSource.DEFAULT))
 
 
 def read_faults(given: dict[str, Any]) -> None:

@@ -36,7 +36,7 @@ class Database:
         """Prepare a database, which starts when the `with` block is entered.
 
         Args:
-            spec: Only its target, environment, nodes, binary and options are used.
+            spec: Only its target, environment, nodes, binary, options and config files are used.
             folder: The folder for logs and data.
             password: The password of the servers.
         """

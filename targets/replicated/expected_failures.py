@@ -35,6 +35,13 @@ HARMLESS_TO_HANDOVER: Final = frozenset(
     {"server-failover", "failover", "cut-replication", "rewrite", "resync"}
 )
 DURABLE_OPTIONS: Final = {"appendonly": "yes", "appendfsync": "always"}
+SAFETY_SETTINGS: Final = (
+    "appendonly", "appendfsync", "save", "no-appendfsync-on-rewrite", "aof-load-truncated",
+    "stop-writes-on-bgsave-error", "shutdown-on-sigterm", "min-replicas-to-write",
+    "min-replicas-max-lag", "replica-read-only", "replica-serve-stale-data", "replica-priority",
+    "repl-timeout", "repl-ping-replica-period", "repl-diskless-sync-delay", "repl-diskless-load",
+    "maxmemory", "maxmemory-policy",
+)  # fmt: skip
 
 
 def saves_on_sigterm(settings: Mapping[str, str]) -> bool:

@@ -15,9 +15,9 @@ from harness.db import TargetOptions
 from harness.environments.protocol import Environment
 from harness.history.record import SET_BY_HARNESS, Setting
 from harness.inputs.suggestions import Suggestion
+from targets.replicated.expected_failures import SAFETY_SETTINGS
 from targets.replicated.guarantees import (
     DURABLE_OPTIONS,
-    PERSISTENCE_SETTINGS,
     data_loss_reason,
     data_loss_reason_of_nodes,
     query_persistence_settings,
@@ -26,13 +26,6 @@ from targets.replicated.guarantees import (
 from targets.replicated.operator import FSYNC_ALWAYS_ADVICE, OperatorFailover
 
 MAX_LAG: Final = "min-replicas-max-lag"
-SAFETY_SETTINGS: Final = (
-    *PERSISTENCE_SETTINGS, "no-appendfsync-on-rewrite", "aof-load-truncated",
-    "stop-writes-on-bgsave-error", "shutdown-on-sigterm", "min-replicas-to-write", MAX_LAG,
-    "replica-read-only", "replica-serve-stale-data", "replica-priority", "repl-timeout",
-    "repl-ping-replica-period", "repl-diskless-sync-delay", "repl-diskless-load", "maxmemory",
-    "maxmemory-policy",
-)  # fmt: skip
 CLUSTER_SETTINGS: Final = (
     "cluster-node-timeout", "cluster-replica-validity-factor", "cluster-replica-no-failover",
     "cluster-require-full-coverage", "cluster-allow-reads-when-down",

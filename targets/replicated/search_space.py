@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from harness.hunting import Hunting, HuntScenario, Variant
 from harness.redis.version import Version
-from targets.replicated.expected_failures import DURABLE_OPTIONS, WEAKNESSES
+from targets.replicated.expected_failures import DURABLE_OPTIONS, SAFETY_SETTINGS, WEAKNESSES
 
 Options = Mapping[str, str]
 
@@ -58,6 +58,7 @@ PERSISTENCE: Final = (*DURABLE_OPTIONS, "no-appendfsync-on-rewrite")
 PINNED_OPTIONS: Final = {
     **dict.fromkeys(("application", "driver", "max_loss_s"), PERSISTENCE),
     "write_concern": (*PERSISTENCE, "chained"),
+    "config": SAFETY_SETTINGS,
 }
 # Servers need many seconds for the default of thousands of slots, nearly all of which are empty.
 SLOTS_IN_USE: Final = {"count": "1", "aimed": "true"}

@@ -23,7 +23,7 @@ from harness.nemesis.protocol import Fault
 from harness.registry import load, names
 from harness.running.building.assembly import RunParts, assemble
 from harness.running.building.plan import WIDENING_DIVISOR
-from harness.running.resolution.resolving import WORKLOADS, protocols_of
+from harness.running.resolution.resolving import WORKLOADS, default_durations, protocols_of
 from harness.spec import ALL, APPLICATION, DEFAULT_WORKLOAD, NONE, Spec
 from harness.workloads.consistency import can_check
 
@@ -125,7 +125,8 @@ class SearchSpace:
         """Return every workload, fault and alternative setting, as `name=value` strings."""
         named = [f"workload={name}" for name in self.workloads]
         named += [f"fault={name}" for name in self.available_faults]
-        return [*named, *dict.fromkeys(f"{name}={value}" for name, value in self._alternatives())]
+        varied = (f"{n}={v}" for n, v in self._alternatives() if n not in self._left_to_file())
+        return [*named, *dict.fromkeys(varied)]
 
     def choices_in(self, spec: Spec) -> list[str]:
         """Return the `choices` that a spec makes."""
@@ -151,7 +152,7 @@ class SearchSpace:
             fields.pop("fault_parameters", None)
         paced = self.time_scale.options if self.time_scale else {}
         options = [
-            self.hunting.options,
+            {n: text for n, text in self.hunting.options.items() if n not in self._left_to_file()},
             paced,
             fields.get("options", {}),
             fixed.get("options", {}),
@@ -169,6 +170,9 @@ class SearchSpace:
             merged.pop("rest_s", None)
         if self.time_scale is None:
             merged = _default_timing(nemesis) | merged
+            # Only the user's own --interval keeps faults from outlasting configured timeouts.
+            asked = merged | {"interval_s": fixed.get("interval_s")}
+            merged |= default_durations(asked, may_lengthen="time_limit_s" not in fixed)
         else:
             faults = [self.faults.get(name) for name in nemesis.split(",")]
             # With --storm the faults overlap, so their number does not affect the run's length.
@@ -188,6 +192,10 @@ class SearchSpace:
             return spec
         is_simulated = spec.environment == SIMULATED
         return replace(spec, overtime_s=SIMULATED_OVERTIME_S if is_simulated else REAL_OVERTIME_S)
+
+    def _left_to_file(self) -> Collection[str]:
+        """Return the target options that a hunt never sets, because --config decides them."""
+        return self.hunting.pinned_by.get("config", ()) if self.fixed.get("config") else ()
 
     def _without_conflicts(self, fields: Fields, run: Fields) -> Fields:
         """Return generated fields, except those that conflict with the rest of the run."""
@@ -348,7 +356,8 @@ class SearchSpace:
         """Return whether the user's options may make a scenario's write concern unattainable."""
         given = self.fixed.get("options", {})
         return "write_concern" in scenario.settings and any(
-            given.get(name, value) != value for name, value in scenario.options.items()
+            given.get(name, value) != value or name in self._left_to_file()
+            for name, value in scenario.options.items()
         )
 
 

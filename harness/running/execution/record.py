@@ -13,6 +13,7 @@ from harness.judging.requirements import resolve_requirements
 from harness.running.building.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.running.execution.compatibility import compatibility_of
+from harness.running.resolution.resolving import AROUND_HOLD_S, configured_hold_s
 from harness.workloads.base import Scripted
 
 
@@ -27,6 +28,8 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
     sooner = target.features.sooner
     loss_warning = data_loss_warning(run)
     info, servers = target.describe(), compatibility_of(run)
+    if warning := _short_faults_warning(run):
+        info = msgspec.structs.replace(info, warnings=[*info.warnings, warning])
     return RunRecord(
         spec=spec,
         command=spec.command(),
@@ -62,6 +65,20 @@ def start_history_clock(run: RunContext) -> None:
         now = datetime.fromtimestamp(run.env.now() / 1e9, UTC)
     record = msgspec.structs.replace(run.folder.read_record(), clients_began=now.isoformat())
     run.folder.write_record(record)
+
+
+def _short_faults_warning(run: RunContext) -> str | None:
+    """Return a warning if the faults end before the timeouts of the configuration files."""
+    if run.spec.hold_s is not None:
+        return None
+    needed_s = configured_hold_s(msgspec.structs.asdict(run.spec))
+    durations_s = [each.until_s - each.at_s for each in run.parts.plan.faults if needed_s]
+    if not durations_s or max(durations_s) >= needed_s:
+        return None
+    return (
+        "the faults may end before the configured timeouts expire; pass "
+        f"--hold {needed_s:g} --time-limit {needed_s + AROUND_HOLD_S:g}"
+    )
 
 
 def _resolved_spec(run: RunContext) -> ResolvedSpec:

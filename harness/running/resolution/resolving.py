@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from harness.client import WriteConcern
-from harness.db import TARGETS, Database, features_of
+from harness.db import TARGETS, Database, TargetOptions, features_of
 from harness.environments.nodes import node_names
 from harness.environments.protocol import ENVIRONMENTS, EnvironmentClass
 from harness.errors import UsageError
@@ -43,6 +43,7 @@ from harness.workloads.consistency import require_checkable
 from harness.workloads.unrecorded import Unrecorded
 from harness.workloads.values import Values
 
+AROUND_HOLD_S = 15  # for the operations before a long fault, and for a full sync after it
 WORKLOADS = Group[type[Workload]]("harness.workloads")
 BINDINGS = Group[type[Workload]]("harness.bindings")
 WORKERS = Group[type[Worker]]("harness.workers")
@@ -88,6 +89,34 @@ def resolved(spec: Spec) -> Spec:
     return _with_defaults(spec, load(TARGETS, spec.target), load(ENVIRONMENTS, spec.environment))
 
 
+def configured_hold_s(fields: Mapping[str, Any]) -> float:
+    """Return how long a fault must last to outlast the timeouts of configuration files, or 0.
+
+    `fields` are those of a `Spec`. Raises `UsageError` for a bad file.
+    """
+    files: dict[str, Any] = {name: fields.get(name) for name in ("config", "sentinel_config")}
+    if not any(files.values()) or fields["nemesis"] == NONE:
+        return 0
+    hold_s = features_of(load(TARGETS, fields["target"])).configured_hold_s
+    return hold_s(TargetOptions(options=fields["options"], **files)) if hold_s else 0
+
+
+def default_durations(fields: Mapping[str, Any], *, may_lengthen: bool) -> dict[str, float]:
+    """Return the `hold_s` and `time_limit_s` that suit a spec's fields, if faults are held.
+
+    The result is empty if the run is too short for that. Raises `UsageError` for a bad file.
+    """
+    hold_s, limit_s = fields.get("hold_s"), fields["time_limit_s"]
+    if hold_s is None and not any(map(fields.get, ("storm", "plan", "interval_s"))):
+        hold_s = configured_hold_s(fields)
+    if not hold_s:
+        return {}
+    if may_lengthen:
+        limit_s = max(limit_s, hold_s + AROUND_HOLD_S)
+    fits = hold_s < (fields.get("repeat_s") or limit_s)
+    return {"hold_s": hold_s, "time_limit_s": limit_s} if fits else {}
+
+
 def _with_defaults(spec: Spec, target: type[Database], environment: EnvironmentClass) -> Spec:
     # Each node of an embedded database has its own data, unless the library replicates it.
     is_embedded = spec.database is not None and spec.database.embedded_processes
@@ -123,6 +152,8 @@ def resolve(
     rules.check_environment_class(spec, environment)
     rules.check_config_files(spec, target, environment)
     if plan is None:
+        if durations := default_durations(msgspec.structs.asdict(spec), may_lengthen=False):
+            spec = msgspec.structs.replace(spec, **durations)
         faults = named_faults(spec)
     else:
         kinds = dict.fromkeys(each.fault for each in plan)

@@ -97,3 +97,16 @@ def test_a_hunt_waits_only_for_direct_replicas(chained: str, redis_server: Path)
     fixed = {"environment": "local", "binary": str(redis_server), "options": {"chained": chained}}
     concerns = [s.settings.get("write_concern") for s in SearchSpace("redis", fixed, ()).scenarios]
     assert ("wait=2" in concerns) == (chained == "no")
+
+
+@pytest.mark.real
+def test_a_hunt_tests_the_users_configuration(redis_server: Path, tmp_path: Path) -> None:
+    (file := tmp_path / "redis.conf").write_text("appendonly no\nmin-replicas-to-write 1\n")
+    fixed = {"environment": "local", "binary": str(redis_server), "config": str(file)}
+    space = SearchSpace("redis", fixed, ())
+    assert "appendfsync=no" not in space.choices()
+    for scenario in space.scenarios:
+        fields = {"workload": "set", "nemesis": scenario.nemesis, "options": scenario.options}
+        spec = space.build_spec(fields)
+        assert not spec.options.keys() & {"appendonly", "appendfsync", "save", "repl-timeout"}
+        assert spec.nemesis == "none" or (spec.hold_s, spec.time_limit_s) == (13, 28)

@@ -79,6 +79,26 @@ def test_includes_apply_in_place_and_in_sorted_order() -> None:
     assert config.value("save") == "1 1 2 2"
     assert config.settings["min-replicas-max-lag"].origin == "d/b.conf:2"
     assert config.value("hz") is None
+    (warning,) = config.warnings
+    assert warning.startswith("r.conf:4: no file matches absent*;")
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        ("requirepass a", "has no masterauth"),
+        ("requirepass a\nprimaryauth a", None),
+        ("slave-priority 0", "r.conf:1: every node receives `replica-priority 0`"),
+        ("slave-priority 0\nreplica-priority 1", None),
+        ("user app +@all -@dangerous", "restricted user"),
+        ("user app +@all ~*", None),
+    ],
+)
+def test_a_file_that_does_not_suit_replicas_is_reported(text: str, warning: str | None) -> None:
+    config = server(text, credentials=Credentials(username="app"))
+    config.warn_about_replicas({"replica-priority": "0"})
+    assert len(config.warnings) == bool(warning)
+    assert all(warning in each for each in config.warnings)
 
 
 def test_an_option_replaces_the_lines_of_its_setting() -> None:
@@ -204,6 +224,13 @@ def test_durations_follow_the_timeouts(flags: str, hold_s: int | None, time_limi
 def test_a_file_is_never_ignored(fields: dict) -> None:
     with pytest.raises(UsageError, match="config cannot be used with"):
         resolve(Spec(config="r.conf", **fields))
+
+
+@pytest.mark.parametrize(("time_limit_s", "hold_s"), [(60, 27), (20, None)])
+def test_the_library_holds_faults_too(time_limit_s: int, hold_s: int | None) -> None:
+    path = write("r.conf", "")
+    spec = Spec(target="cluster", nemesis="kill", config=path, time_limit_s=time_limit_s)
+    assert resolve(spec).spec.hold_s == hold_s
 
 
 def test_variants_have_distinct_directories() -> None:
