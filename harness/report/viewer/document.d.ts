@@ -457,7 +457,7 @@ declare namespace data {
    * Its value is not stored, because it may be a secret.
    *
    * Attributes:
-   *     origin: The directive's position, as `FILE:LINE`.
+   *     origin: The directive's position, as `FILE:LINE`; `harness` if the file omits it.
    *     reason: What the harness did instead, or why.
    */
   interface Replacement {
