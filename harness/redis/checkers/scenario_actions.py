@@ -86,7 +86,13 @@ def _mask_rounded_integers(reply: Any) -> Any:
     """Return a script's replies, masking integers so large that Lua may have rounded them."""
     if not isinstance(reply, dict):
         return reply
-    return {"of": [UNKNOWN if type(r) is int and abs(r) >= 2**53 else r for r in reply["of"]]}
+    return {"of": [UNKNOWN if _may_be_rounded(each) else each for each in reply["of"]]}
+
+
+def _may_be_rounded(reply: Any) -> bool:
+    if isinstance(reply, list | tuple):  # such as the reply to BITFIELD
+        return any(map(_may_be_rounded, reply))
+    return type(reply) is int and abs(reply) >= 2**53
 
 
 class _ConnectionActions:

@@ -119,6 +119,9 @@ CASES = {
     "Lua has doubles": (
         "a 0-1 SET k 9007199254740992 => OK\na 2-3 EVAL INCR k => <:9007199254740992>\n"
         "a 4-5 GET k => {}", ["9007199254740993"], ["9007199254740992"]),
+    "Lua also rounds the integers in an array": (
+        "a 0-1 EVAL BITFIELD k INCRBY u63 0 9007199254740993 => <[:{}]>",
+        ["9007199254740992"], ["1"]),
 }  # fmt: skip
 
 
