@@ -102,6 +102,8 @@ class SearchSpace:
         if (database := fixed.get("database")) and database.embedded_processes:
             self.fixed.setdefault("nodes", 1)  # further nodes would be unrelated databases
         self.unsupported = set(unsupported)
+        if fixed.get("config") and "nemesis" not in fixed:
+            self.unsupported.add("fault=config-set")  # it would override the user's file
         found = self._find_workloads()
         self.workloads = [w for w in found if f"workload={w}" not in unsupported] or found
         # Preloading keys needs a plug-in that maps the workload to the database's commands; a plain

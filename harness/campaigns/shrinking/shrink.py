@@ -205,6 +205,7 @@ def _spec_without_faults(record: RunRecord) -> Spec:
         record.spec,
         nemesis=nemesis,
         plan=None,
+        hold_s=None,
         overtime_s=0.0,
         time_limit_s=record.extended_to_s or record.spec.time_limit_s,
     )

@@ -104,7 +104,7 @@ def test_a_hunt_tests_the_users_configuration(redis_server: Path, tmp_path: Path
     (file := tmp_path / "redis.conf").write_text("appendonly no\nmin-replicas-to-write 1\n")
     fixed = {"environment": "local", "binary": str(redis_server), "config": str(file)}
     space = SearchSpace("redis", fixed, ())
-    assert "appendfsync=no" not in space.choices()
+    assert not {"appendfsync=no", "fault=config-set"} & {*space.choices()}
     for scenario in space.scenarios:
         fields = {"workload": "set", "nemesis": scenario.nemesis, "options": scenario.options}
         spec = space.build_spec(fields)
