@@ -284,6 +284,10 @@ class Translator:
         settings = dict(settings)
         self._ignored.append([])
         self._drop_overridden(settings, typed)
+        has_faults = {"--nemesis", "--plan"} & settings.keys() or {"nemesis", "plan"} & typed.keys()
+        is_single_run = self._name == "run" and self.variants and not has_faults
+        if is_single_run and "nemesis" in self.file.content.get("matrix", {}):
+            self._ignore(("matrix", "nemesis"), "only `harness matrix` injects these faults")
         if self._name != "up":  # there, `harness fault` selects the faults later
             self._select_faults(settings, typed)
         own: list[str] = []

@@ -28,6 +28,7 @@ MIN_HOLD_S: Final = 18
 # Up to 5.6 s pass before the fault. After it, an isolated primary accepts writes for about 10 s,
 # until the Sentinels demote it. A shorter run would understate the loss.
 FAULT_FREE_S: Final = 18
+REPLICAS: Final = 2  # the scenarios and the WAIT variants assume this number
 DEFAULT_MAX_LAG_S: Final = 10  # the servers' default of min-replicas-max-lag
 STARTER: Final = """\
 # A consistency test. Run it with `harness run`, fuzz it with `harness hunt`, or compare
@@ -178,6 +179,12 @@ def _configuration_test(folder: Path, config: str, sentinel_config: str | None) 
     target: Any = load(TARGETS, "sentinel")
     settings = target.read_config(TargetOptions(config=config))
     replicas = max(1, settings.number("min-replicas-to-write", 0))  # never weaken the user's file
+    if replicas > REPLICAS:
+        raise UsageError(
+            f"{settings.settings['min-replicas-to-write'].origin}: the comparison has {REPLICAS} "
+            f"replicas, but writes need {replicas}; lower the value in a copy, or test this file "
+            f"with `harness run --target sentinel --nodes {replicas + 1} --config FILE`"
+        )
     remedy = {"min-replicas-to-write": str(replicas)}
     if settings.number("min-replicas-max-lag", DEFAULT_MAX_LAG_S) == 0:  # 0 disables the remedy
         remedy["min-replicas-max-lag"] = str(DEFAULT_MAX_LAG_S)

@@ -15,7 +15,11 @@ from harness.printing import escape_unprintable
 
 PATH_KEYS = ("config", "sentinel-config", "binary", "plan", "database", "option.include")
 # Names reach CI dashboards, so they also hide what is only likely to be a secret, and ACL rules.
-SECRET_KEY = re.compile(r"^option\.user$|\..*(secret|token|passw|api.?key)", re.IGNORECASE)
+SECRET_KEY = re.compile(
+    r"^option\.(user|rename-command)$"
+    r"|\..*(secret|token|pass|pwd|auth|credential|(api|access|private).?key)",
+    re.IGNORECASE,
+)
 
 
 def named_tests(matrices: Sequence[Matrix]) -> list[Matrix]:

@@ -225,8 +225,8 @@ class Vanilla(ObservedDatabase):
         mode = config.settings.get("cluster-enabled")
         if mode and mode.value.lower() == "yes" and mode.origin != SET_BY_OPTION:
             raise UsageError(
-                f"{mode.origin}: this file is for a cluster; pass --target cluster, or --option "
-                "cluster-enabled=no"
+                f"{mode.origin}: this file is for a cluster; pass --target cluster to `harness "
+                "run`, or remove this line from a copy"
             )
         return config
 

@@ -82,15 +82,32 @@ def test_the_configuration_is_found_from_the_test_file(name, parent):
         ("--config missing.conf", "missing.conf"),
         ("--config bad.conf", "bad.conf:2"),
         ("--config redis.conf --sentinel-config bad.conf", "bad.conf:2"),
+        ("--config large.conf", "large.conf:1: the comparison has 2 replicas"),
         ("--sentinel-config redis.conf", "pass --config"),
         ("--config redis.conf --ci", "remove --ci"),
     ],
 )
 def test_bad_input_writes_nothing(arguments, message, capsys):
+    Path("large.conf").write_text("min-replicas-to-write 3")
     Path("bad.conf").write_text('\nloglevel "notice\n')
     assert run_command(["init", *arguments.split()]) == 254
     assert message in capsys.readouterr().err
     assert not Path("test.toml").exists()
+
+
+@pytest.mark.parametrize("faults", [[], ["--nemesis", "kill"]])
+def test_a_single_run_warns_that_it_lacks_the_faults_of_the_matrix(faults, capsys):
+    init()
+    resolve_command_line(["run", "test.toml", "--variant", "MemoryDB", *faults])
+    assert ("only `harness matrix` injects" in capsys.readouterr().err) == (not faults)
+
+
+@pytest.mark.system
+def test_a_run_with_held_faults_can_be_minimized():
+    run = "run --target redis-model --env simulated --workload set --rate 30 --seed 1"
+    faults = "--nemesis partition-primary,failover --hold 6 --time-limit 12"
+    assert run_command(f"{run} {faults}".split()) == 1
+    assert run_command(["shrink", "results/latest"]) == 0
 
 
 def assert_known_losses(results: Path) -> None:

@@ -135,6 +135,7 @@ def test_names_are_distinct_independent_of_order_and_free_of_passwords(seed):
         ["--binary=/a/x", "--binary=/a/b/x", "--binary=x"],
         [f"--application-variable=DB_PASSWORD=hunter{n}" for n in (1, 2)],
         ["--application-variable=API_TOKEN=hunter3", "--option=user=ann on >hunter4"],
+        ["--application-variable=REDISCLI_AUTH=hunter5", "--option=rename-command=KEYS hunter6"],
         ["--option=save=", "--option=save=1 1", "--option=save=1_1", "--option=save=1\n1"],
     ]
     tests = sorted({tuple(rng.choice(a) for a in axes if rng.random() < 0.7) for _ in range(30)})
