@@ -89,3 +89,8 @@ def test_a_shortened_label_keeps_each_record_with_its_position() -> None:
     for max_px in range(30, 500, 5):
         parts = shortened(", ".join(records), max_px).replace("…", ",").split(",")
         assert {part.strip() for part in parts} <= {*records, ""}
+
+
+def test_adjacent_ellipses_merge() -> None:
+    text = "read: …, 12 at 1767225602477000, 15 at 1767225602627000, …"
+    assert shortened(text, 150) == "read: …"

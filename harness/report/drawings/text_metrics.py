@@ -63,6 +63,8 @@ def shortened(text: str, max_px: float) -> str:
         head = start if start < head < end else head
         tail = end if start < tail < end else tail
     before, after = text[:head].rstrip(), text[tail:].lstrip()
+    # The text may already have an ellipsis on either side.
+    before, after = re.sub("…,?$", "", before), re.sub("^,? ?…", "", after)
     # Without spaces, `12…34` would look like one long number.
     return f"{before}{' ' * before[-1:].isdigit()}…{' ' * bool(_NUMBER.match(after))}{after}"
 
