@@ -28,6 +28,7 @@ import pytest
 from harness.cli import hunt, run
 from harness.cli.commands import cli
 from harness.environments.ports import LOOPBACK, PortReservations
+from harness.errors import UsageError
 from harness.running.resolution.resolving import resolve
 from tests.conftest import ROOT, processes_using_folder, require_server_binary
 from tests.repository.pages import (
@@ -444,7 +445,12 @@ def test_a_command_that_is_not_run_is_resolved(
     if name not in ("run", "hunt") or not options:
         # The arguments may be placeholders or the reader's files, so only options are checked.
         context = click.Context(command, parent=group)
-        command.make_parser(context).parse_args(options)
+        if name == "matrix":  # also accepts the options of `run`
+            command._split(context, options)
+            with pytest.raises((click.UsageError, UsageError)):
+                command._split(context, ["--no-such-option", *options])
+        else:
+            command.make_parser(context).parse_args(options)
         return
     with command.make_context(name, options, parent=group) as context:
         if name == "run":
