@@ -30,6 +30,10 @@ INLINE_BYTES_MAX = 64 * 1024
 # Limits for clients that have not authenticated.
 UNAUTHENTICATED_ARGUMENTS_MAX = 10
 UNAUTHENTICATED_BULK_BYTES_MAX = 16 * 1024
+# The native parser gets a copy of buffered input. Bounding the copy keeps parsing linear when
+# inline commands, which it does not parse, alternate with other commands.
+_NATIVE_WINDOW_BYTES = 64 * 1024
+_NATIVE_ARGUMENTS_MAX = 1024  # arguments of an incomplete command that are parsed in one call
 
 
 class Simple(bytes):
@@ -456,8 +460,8 @@ class RequestParser:
     """An incremental parser that splits a byte stream into commands.
 
     Requests arrive in pieces of any size. Parsing a command from its start for each piece would
-    take quadratic time, so the parser retains the arguments that it has parsed. Nearly all requests
-    arrive whole, and the native core splits those.
+    take quadratic time, so the parser retains the arguments that it has parsed. The native core
+    parses whole commands and runs of whole arguments; Python parses only what lies between them.
 
     Attributes:
         trusted: Whether the client has authenticated. Until then, size limits are lower.
@@ -475,6 +479,7 @@ class RequestParser:
         # The number of arguments that the current command's header announced; 0 between commands.
         self._argument_count = 0
         self._length = -1  # length of the current argument; -1 until its header is read
+        self._native_arguments = 0  # the most arguments to try natively, in the current `feed`
 
     @property
     def begun(self) -> bool:
@@ -496,11 +501,14 @@ class RequestParser:
                 self.buffered += len(data)
                 # A long argument is still incomplete, so there is nothing to parse.
                 return commands
-        position = 0
+        position, self._native_arguments = 0, _NATIVE_ARGUMENTS_MAX
         try:
             while self.error is None:
                 before = position
-                position = self._parse_next(position, commands)
+                if self.trusted and self._length < 0:
+                    position = self._parse_natively(position, commands)
+                if position == before:
+                    position = self._parse_next(position, commands)
                 if position == before:
                     break
         except _NotResp as e:
@@ -509,6 +517,28 @@ class RequestParser:
         del self._buffer[:position]
         self.buffered = len(self._buffer) + self._argument_bytes
         return commands
+
+    def _parse_natively(self, position: int, commands: list[Command]) -> int:
+        """Parse whole commands, or whole arguments of a begun command; return the new position."""
+        end = position + _NATIVE_WINDOW_BYTES
+        if not self._argument_count:
+            if not self._buffer.startswith(b"*", position):
+                return position
+            found, size = whole_commands(bytes(memoryview(self._buffer)[position:end]))
+            commands += found
+            return position + size
+        # A made-up header turns the next arguments into a command. The last argument is left to
+        # `_parse_next`, which completes the real command.
+        missing = self._argument_count - len(self._arguments)
+        while (count := min(missing - 1, self._native_arguments)) > 2:
+            header = b"*%d\r\n" % count
+            found, size = whole_commands(header + memoryview(self._buffer)[position:end])
+            if len(found) == 1:  # a second command in place of an argument is a protocol error
+                self._arguments += found[0]
+                self._argument_bytes += sum(map(len, found[0]))
+                return position + size - len(header)
+            self._native_arguments = count // 2
+        return position
 
     def _parse_next(self, position: int, commands: list[Command]) -> int:
         """Parse the next line or argument if it is complete; return the new position."""
