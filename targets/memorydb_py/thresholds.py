@@ -95,6 +95,9 @@ class Thresholds(ServerThresholds):
     )
 
     # --- snapshots and slot migrations
+    snapshot_log_bytes: int = threshold(
+        32 << 20, "least growth of the log that causes a snapshot by its size", small=(10_000,)
+    )
     restore_step_keys: int = threshold(
         2000, "keys loaded from a snapshot before other tasks run", small=(1, 3)
     )
