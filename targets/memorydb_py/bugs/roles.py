@@ -8,8 +8,10 @@ from collections.abc import Iterable, Sequence
 from harness.redis.resp import Command
 from targets.bugs import Bugs, Hit, OriginalMethod
 from targets.engine.python import PythonEngine
+from targets.memorydb_py.log.interface import Batch, Id
 from targets.memorydb_py.node.appends import AppendPipeline
 from targets.memorydb_py.node.election import ElectionWin, PrimaryElection
+from targets.memorydb_py.node.follower import Follower
 from targets.memorydb_py.node.lease import NS_PER_MS
 from targets.memorydb_py.node.shard import Shard
 
@@ -80,6 +82,17 @@ def memory_kept(right: OriginalMethod, hit: Hit, engine: PythonEngine) -> None:
     """A demoted primary replays the log on top of its old data instead of discarding that data."""
     if len(engine.keys):
         hit()
+
+
+@BUGS.replaces(Follower, "_replaces_kept_write")
+def uncommitted_writes_kept(
+    right: OriginalMethod, hit: Hit, follower: Follower, batch: Batch
+) -> bool:
+    """A demoted primary keeps its data although the log has refused some of its writes."""
+    if right(follower, batch):
+        hit()
+        follower._last_kept_write = Id(follower._last_kept_write.epoch, batch.first - 1)
+    return False
 
 
 # --- the contents of log entries

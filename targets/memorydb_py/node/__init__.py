@@ -10,9 +10,9 @@ it can commit, and the primary's memory runs ahead of the log.
 Clients must never observe uncommitted data. Suppose only the writer waited: A's SET executes, B
 reads the value, the primary crashes, and its successor never had the write. A reply therefore also
 waits for other clients' uncommitted writes that it reveals. It waits only for its own keys;
-otherwise every read would be as slow as a write whenever any client writes. A primary whose append
-is refused cannot undo single writes, because the engine keeps no old values, so it rebuilds its
-data from a snapshot and the log.
+otherwise every read would be as slow as a write whenever any client writes. A demoted primary
+cannot undo single writes, because the engine keeps no old values. If the log lacks one of its
+writes, it therefore rebuilds its data from a snapshot and the log.
 
 - `node`: the components of a node, and request dispatch.
 - `admission`: whether this node may execute a command now.

@@ -4,7 +4,8 @@ A message is delivered when its log entry is committed, on the primary as on rep
 are not connected at that time miss it.
 
 A subscriber of a node that rebuilds its data receives the messages that were committed meanwhile,
-or is disconnected if a snapshot skips them. The same holds on a node that has just started.
+or is disconnected if a snapshot skips them. The same holds on a node that has just started. A
+demoted primary that keeps its data disconnects its subscribers if writes in flight commit later.
 """
 
 from __future__ import annotations

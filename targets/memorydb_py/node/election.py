@@ -65,7 +65,7 @@ class PrimaryElection:
     # --- the backoff
 
     def restart_backoff(self) -> None:
-        """Restart the wait before a campaign when the node rebuilds its data.
+        """Restart the wait before a campaign when the node is demoted or rebuilds its data.
 
         Another node may have just got a lease.
         """

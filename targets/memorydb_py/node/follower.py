@@ -3,13 +3,17 @@
 A snapshot is trusted only after it matches the running checksum, which the primary writes to the
 log with each lease renewal. That checksum covers everything that the primary wrote, so it also
 verifies that this node applied the same entries.
+
+A demoted primary may start from its own data instead. It skips the entries that it has already
+executed, and serves nothing until it has found all of them in the log. If one is missing, it
+rebuilds. docs/design/memorydb-rules.md has the safety argument.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from harness.host import Host
 from harness.points import sometimes
@@ -17,7 +21,7 @@ from targets.engine.protocol import Engine, Outcome, RdbLoadingEngine
 from targets.engine.serialization.rdb import Malformed
 from targets.memorydb_py import entries
 from targets.memorydb_py.entries import InapplicableEntry, check_applied
-from targets.memorydb_py.log.interface import ZERO, Batch, TransactionLog
+from targets.memorydb_py.log.interface import ZERO, Batch, Id, TransactionLog
 from targets.memorydb_py.node.election import PrimaryElection
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.tracker import LogProgress, Tracker
@@ -31,6 +35,13 @@ from targets.memorydb_py.snapshots.recovery import (
 )
 from targets.memorydb_py.snapshots.snapshot import Snapshot, load_into_engine, snapshot_name
 from targets.servers.engine_queue import EngineSteps, EngineWorkQueue
+
+
+class Checkpoint(NamedTuple):
+    """The last entry of a committed batch, and the running checksum up to that entry."""
+
+    id: Id
+    checksum: int
 
 
 class FollowerListener(Protocol):
@@ -53,7 +64,7 @@ class FollowerListener(Protocol):
         ...
 
     def on_demotion(self) -> None:
-        """Prepare for the data to be discarded. The outcome of uncommitted writes is unknown."""
+        """Prepare for a possible rebuild. The outcome of uncommitted writes is unknown."""
         ...
 
 
@@ -91,6 +102,8 @@ class Follower:
         self._unconfirmed_snapshot: str | None = None
         self._rejected_snapshots: dict[str, None] = {}
         self._catch_up_position = 0  # the log's tail when the rebuild began; 0 if not known yet
+        # If the node has kept the data that it had as the primary, the last write in that data.
+        self._last_kept_write = ZERO
         # The last entry whose pub/sub messages were delivered or skipped; None if not known yet.
         self._messages_delivered_upto: int | None = None
         self._loop = asyncio.get_running_loop()
@@ -98,6 +111,71 @@ class Follower:
 
     def _spawn_task(self, work: Coroutine[Any, Any, None]) -> None:
         self._tasks = [t for t in self._tasks if not t.done()] + [self._loop.create_task(work)]
+
+    def _rewind(self, to: Checkpoint, last_kept_write: Id = ZERO) -> int:
+        """Stop following the log and return to an earlier position; return the new generation."""
+        self._progress.generation += 1
+        self.ready, self._catch_up_position = False, 0
+        self._last_kept_write = last_kept_write
+        # Pub/sub messages up to the old commit position were already delivered. The replay must not
+        # repeat them.
+        if self._messages_delivered_upto is not None:
+            self._messages_delivered_upto = max(
+                self._messages_delivered_upto, self._tracker.committed
+            )
+        self._tracker.reset(to.id.n)
+        self._progress.reset_to(to.id, to.checksum)
+        self._election.restart_backoff()
+        self._log.unfollow()
+        return self._progress.generation
+
+    # --- keeping a demoted primary's data
+
+    def start_from_own_data(self, checkpoint: Checkpoint, last_write: Id) -> None:
+        """Follow the log from `checkpoint`, and keep the data if `last_write` proves committed.
+
+        The data must be exactly the result of the entries up to `last_write`. Both positions belong
+        to the epoch in which this node was the primary.
+        """
+        self.ready = False
+        self._spawn_task(self._resume(checkpoint, last_write))
+
+    async def _resume(self, checkpoint: Checkpoint, last_write: Id) -> None:
+        progress, generation = self._progress, self._rewind(checkpoint, last_write)
+        self._log.follow(progress.n, self._enqueue_batch, self._on_trimmed)
+        previous_tail = None
+        while True:
+            tail = await self._log.tail()
+            if progress.generation != generation or self.ready:
+                return
+            self._catch_up_position = max(tail.n, last_write.n)
+            self._become_ready_if_caught_up()
+            if tail.n >= last_write.n:
+                return
+            # Appends in flight may still commit. But if one has failed and the shard has no other
+            # node, no further entry will ever arrive.
+            if tail == previous_tail:
+                self._discard_kept_data()
+                return
+            previous_tail = tail
+            await asyncio.sleep(self._settings.backoff_ms / 1000)
+
+    def _replaces_kept_write(self, batch: Batch) -> bool:
+        """Return whether another primary's batch has taken the position of a write in the data."""
+        return batch.first <= self._last_kept_write.n and batch.epoch != self._last_kept_write.epoch
+
+    def _skip_kept_write(self, n: int) -> None:
+        """Skip entry n, which this node executed as the primary."""
+        if self._messages_delivered_upto is not None and n > self._messages_delivered_upto:
+            sometimes("a demoted primary found an unacknowledged write in the log")
+            # Only executing the entry again would yield its messages and keyspace events.
+            self._messages_delivered_upto = n
+            self._listener.on_messages_skipped()
+
+    def _discard_kept_data(self) -> None:
+        sometimes("a demoted primary discarded data with writes that the log lacks")
+        self._host.log(f"role: rebuilds its data, as entry {self._last_kept_write} did not commit")
+        self._restart_rebuild()
 
     # --- rebuilding
 
@@ -109,21 +187,8 @@ class Follower:
     async def _rebuild(self, after_s: float) -> None:
         if after_s:
             await asyncio.sleep(after_s)
-        progress = self._progress
-        progress.generation += 1
-        generation = progress.generation
-        self.ready, self._catch_up_position = False, 0
-        # Pub/sub messages up to the old commit position were already delivered. The replay must not
-        # repeat them.
-        if self._messages_delivered_upto is not None:
-            self._messages_delivered_upto = max(
-                self._messages_delivered_upto, self._tracker.committed
-            )
-        self._tracker.reset()
-        progress.reset_to()
+        progress, generation = self._progress, self._rewind(Checkpoint(ZERO, 0))
         self._moves.reset()
-        self._election.restart_backoff()
-        self._log.unfollow()
         async with self._engine_queue.exclusive():
             cleared = self._engine.clear()
             if cleared is not None:
@@ -222,6 +287,9 @@ class Follower:
         else:
             self.ready = True
             self._logger.forget_logged_lines()
+            if self._last_kept_write != ZERO:
+                sometimes("a demoted primary kept its data")
+                self._host.log("role: keeps its data, as all its writes are committed")
             # No node can hold a lease on an empty log.
             if progress.id == ZERO:
                 self._election.waive_backoff()
@@ -244,8 +312,14 @@ class Follower:
             return  # the batch belongs to an earlier rebuild or role
         if batch.last <= progress.n:
             return
-        topology_changed = False
+        if self._replaces_kept_write(batch):
+            self._discard_kept_data()
+            return
+        topology_changed, kept_upto = False, self._last_kept_write.n
         for n, entry in enumerate(self._decode_batch(batch), batch.first):
+            if n <= kept_upto and not isinstance(entry, entries.LeadershipEntry):
+                self._skip_kept_write(n)
+                continue
             if isinstance(entry, entries.MigrationEntry):
                 try:
                     topology_changed = self._moves.apply(n, entry) or topology_changed

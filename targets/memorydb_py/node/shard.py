@@ -17,10 +17,10 @@ from harness.host import Host
 from harness.points import sometimes
 from targets.engine.protocol import Engine
 from targets.memorydb_py import entries
-from targets.memorydb_py.log.interface import TransactionLog
+from targets.memorydb_py.log.interface import ZERO, Id, TransactionLog
 from targets.memorydb_py.node.appends import AppendPipeline
 from targets.memorydb_py.node.election import PrimaryElection
-from targets.memorydb_py.node.follower import Follower, FollowerListener
+from targets.memorydb_py.node.follower import Checkpoint, Follower, FollowerListener
 from targets.memorydb_py.node.lease import Lease
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.tracker import LogProgress, Tracker
@@ -83,6 +83,8 @@ class Shard:
         self._host = host
         self._thresholds = settings.thresholds
         self._listener = owner
+        self._engine_queue = lane
+        self._checkpoint = Checkpoint(ZERO, 0)  # from where to follow the log after a demotion
         self.election = PrimaryElection(host, log, self.progress, settings)
         self.lease = Lease(host, settings, self._append_renewal)
         self.appends = AppendPipeline(
@@ -92,7 +94,7 @@ class Shard:
             tracker,
             settings.renew_ms,
             owner.on_commit,
-            self.demote,
+            self._step_down,
             settings.thresholds,
         )
         self.follower = Follower(host, engine, log, self.progress, tracker, self.moves,
@@ -135,6 +137,7 @@ class Shard:
         if progress.n < entry.last:
             progress.advance_past(entry)
         progress.generation += 1
+        self._checkpoint = Checkpoint(progress.id, progress.checksum)
         self.tracker.reset(entry.last)
         self.parent_epoch = won.parent_epoch
         self.role, self.election.leader = "primary", self._host.name
@@ -152,7 +155,9 @@ class Shard:
         if self.lease.is_past_renewal:
             sometimes("a lease ended and could not be renewed")
             self._host.log("role: the lease ended long ago and can't be renewed")
-            self.demote()
+            # Unless another node was elected, these writes still commit, which saves a rebuild.
+            self.appends.send_batch(everything=True)
+            self._step_down()
         else:
             # Renewals are slow to commit behind a large backlog.
             has_backlog = self.appends.under_way > self._thresholds.long_lease_backlog_bytes
@@ -160,14 +165,32 @@ class Shard:
 
     async def _append_renewal(self, lease_ms: int) -> bool:
         """Append a renewal of the lease; return whether it was committed."""
-        return await self.appends.append_leadership_entry(
+        progress = self.progress
+        self.appends.send_batch(everything=True)  # so that the checksum covers `progress.id`
+        generation, before = progress.generation, Checkpoint(progress.id, progress.checksum)
+        committed = await self.appends.append_leadership_entry(
             lambda checksum: entries.Renew(checksum, lease_ms)
         )
+        if committed and progress.generation == generation:
+            self._checkpoint = before
+        return committed
 
     # --- demotion
 
-    def demote(self) -> None:
-        """Step down and rebuild the data, which may contain writes that will never commit."""
+    def _step_down(self) -> None:
+        """Become a replica because the lease has ended. Never call this from within a command."""
+        # Unfinished work, such as a paused script, has made changes that are in no entry yet. A
+        # migration applies some entries only after they commit, which a demotion cancels.
+        is_unfinished = self._engine_queue.busy or self.moves.has_open_migrations
+        self.demote(data_matches_entries=not is_unfinished)
+
+    def demote(self, *, data_matches_entries: bool = False) -> None:
+        """Become a replica, and rebuild the data unless it equals a committed prefix of the log.
+
+        Args:
+            data_matches_entries: Whether the data is exactly the result of the appended entries. If
+                so, the node keeps the data provided that those entries commit.
+        """
         if self.role == "replica":
             return
         if self.tracker.waiting:
@@ -177,7 +200,11 @@ class Shard:
         self.log.positions(None)
         self._listener.on_demotion()
         self.election.leader = None
-        self.follower.start_rebuild()
+        if data_matches_entries:
+            last_write = Id(self.progress.epoch, self.appends.last_write)
+            self.follower.start_from_own_data(self._checkpoint, last_write)
+        else:
+            self.follower.start_rebuild()
         self.lease.relinquish()
         self.appends.reset()
 
@@ -204,5 +231,5 @@ class Shard:
             sometimes("the log did not answer when a primary handed over")
             self._host.log("role: the log did not answer: the lease may not have been released")
             done = False
-        self.demote()
+        self._step_down()
         return done

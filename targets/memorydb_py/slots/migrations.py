@@ -129,12 +129,18 @@ class IncomingMigration:
 
 
 class MigrationState:
-    """The slots that a shard owns, and its outgoing and incoming migrations by name."""
+    """The slots that a shard owns, and its outgoing and incoming migrations by name.
+
+    Attributes:
+        awaiting_ownership: On a primary, the incoming migrations whose keys are merged, but whose
+            slots are added only when their `Own` entry commits.
+    """
 
     def __init__(self, engine: Engine) -> None:
         self.slots = Ownership()
         self.outgoing: dict[str, OutgoingMigration] = {}
         self.incoming: dict[str, IncomingMigration] = {}
+        self.awaiting_ownership: dict[str, None] = {}
         self._engine = engine
 
     def reset(self) -> None:
@@ -142,6 +148,7 @@ class MigrationState:
         self.slots.set(None)
         self.outgoing.clear()
         self.incoming.clear()
+        self.awaiting_ownership.clear()
 
     def apply(self, n: int, entry: entries.MigrationEntry) -> bool:
         """Apply entry n; return whether slot ownership changed. Raises `InapplicableEntry`."""
@@ -175,7 +182,7 @@ class MigrationState:
 
     @property
     def has_open_migrations(self) -> bool:
-        return bool(self.outgoing or self.incoming)
+        return bool(self.outgoing or self.incoming or self.awaiting_ownership)
 
     @property
     def trim_limit(self) -> int:

@@ -83,10 +83,12 @@ class Imports:
                 await self._tasks.wait_for_lease(max(estimated_elements, len(its.copied)))
                 sometimes("a primary began to take over slots")
                 n = self._tasks.append(entries.Own(move))
+                node.shard.moves.awaiting_ownership[move] = None
                 slots = node.shard.moves.merge_staged_keys(move)
                 await self._tasks.wait_until_committed(n)
                 # Serve the slots only now that the log entry that takes ownership is committed.
                 node.shard.slots.add(slots)
+                del node.shard.moves.awaiting_ownership[move]
                 node.news.announce_change()
                 self._jobs.set_state(job, "success")
             else:

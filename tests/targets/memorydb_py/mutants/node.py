@@ -6,6 +6,7 @@ from tests.targets.memorydb_py.mutants.mutant import Mutant
 
 WRITES = "node/test_writes.py"
 LEASES = "node/test_leases.py"
+DEMOTION = "node/test_demotion.py"
 REPLICAS = "node/test_replicas.py"
 TRIMMING = "snapshots/test_trimming.py"
 SNAPSHOTS = "snapshots/test_snapshots.py"
@@ -115,6 +116,48 @@ MUTANTS = {
         "self._engine.clear()",
         "None",
         f"{LEASES}::test_uncommitted_write_is_never_visible_on_any_node",
+    ),
+    "keeps-refused-writes": Mutant(
+        "Follower._apply_batch",
+        "self._replaces_kept_write(batch)",
+        "False",
+        f"{DEMOTION}::test_data_is_kept_exactly_if_all_writes_commit",
+    ),
+    "repeats-kept-writes": Mutant(
+        "Follower._apply_batch",
+        "n <= kept_upto",
+        "False",
+        f"{DEMOTION}::test_data_is_kept_exactly_if_all_writes_commit",
+    ),
+    "serves-unconfirmed-writes": Mutant(
+        "Follower._resume",
+        "max(tail.n, last_write.n)",
+        "tail.n",
+        f"{DEMOTION}::test_write_whose_append_fails_is_hidden_and_then_discarded",
+    ),
+    "skips-messages-silently": Mutant(
+        "Follower._skip_kept_write",
+        "self._listener.on_messages_skipped()",
+        "None",
+        f"{DEMOTION}::test_subscriber_is_disconnected_only_if_it_would_miss_a_message",
+    ),
+    "keeps-half-a-script": Mutant(
+        "Shard._step_down",
+        "self._engine_queue.busy",
+        "False",
+        f"{DEMOTION}::test_writes_of_an_unfinished_script_are_discarded",
+    ),
+    "keeps-half-an-export": Mutant(
+        "MigrationState.has_open_migrations",
+        "self.outgoing",
+        "False",
+        f"{DEMOTION}::test_demotion_during_a_transfer_of_slots",
+    ),
+    "keeps-half-an-import": Mutant(
+        "MigrationState.has_open_migrations",
+        "self.awaiting_ownership",
+        "False",
+        f"{DEMOTION}::test_demotion_during_a_transfer_of_slots",
     ),
     "goes-on": Mutant(
         "AppendPipeline._on_append_result",
