@@ -97,6 +97,7 @@ class TargetOptions:
             is the run's own prefix.
         config: The path of the servers' configuration file; see `Features.config_flags`.
         sentinel_config: The path of the Sentinels' configuration file.
+        acl_file: The path of the file with the servers' ACL users.
     """
 
     binary: str | None = None
@@ -115,6 +116,7 @@ class TargetOptions:
     max_recovery_s: float | None = None
     config: str | None = None
     sentinel_config: str | None = None
+    acl_file: str | None = None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -178,7 +180,7 @@ class Features:
         by_command: The class to use instead when --command is passed.
         by_sentinels: The target to use instead when Sentinels monitor the running servers.
         creates_user: The servers that the harness starts get the user that --user names.
-        config_flags: The supported flags among --config and --sentinel-config.
+        config_flags: The supported flags among --config, --acl-file and --sentinel-config.
         configured_hold_s: Returns how long a fault must last to outlast the timeouts in those
             files, or 0. Raises `UsageError` for a bad file.
 

@@ -80,6 +80,7 @@ FLAGS = {
     "consistency": "consistency",
     "config": "config",
     "sentinel_config": "sentinel-config",
+    "acl_file": "acl-file",
     "variant": "variant",
 }
 
@@ -185,6 +186,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         gate: The ids of the only checks that decide the exit code; empty for all required checks.
         config: The path of the servers' configuration file.
         sentinel_config: The path of the Sentinels' configuration file.
+        acl_file: The path of the file with the servers' ACL users.
         variant: A label that distinguishes tests with the same target, workload and faults.
         hold_s: The minimum time for which the faults of a cycle stay in effect; None for the
             target's failover time.
@@ -256,6 +258,7 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
     gate: tuple[str, ...] = ()
     config: str | None = None
     sentinel_config: str | None = None
+    acl_file: str | None = None
     variant: str | None = None
     hold_s: float | None = None
 

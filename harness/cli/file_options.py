@@ -51,14 +51,14 @@ WHOLE_MATRIX_OPTIONS: Final = frozenset(
 )  # fmt: skip
 VARIANTS: Final = "variants"
 TABLES: Final = (*COMMANDS, FAULTS, VARIANTS)
-RELATIVE_TO_FILE: Final = ("--config", "--sentinel-config")
+RELATIVE_TO_FILE: Final = ("--config", "--sentinel-config", "--acl-file")
 NOT_IN_FILES: Final = ("resume", "file")
 # Keys that no server has as a setting. Others do overlap, such as `timeout` and `port`.
 OFTEN_MISPLACED: Final = (
     *MATRIX_AXES, "time-limit", "seed", "runs", "junit", "nodes", "expect", "env", "rate",
     "concurrency", "application", "max-unavailable", "max-loss", "max-recovery", "max-p99",
     "require-ok", "write-concern", "application-must-pass", "fail-on", "may-lose", "must-keep",
-    "gate", "config", "sentinel-config", "unset",
+    "gate", "config", "sentinel-config", "acl-file", "unset",
 )  # fmt: skip
 APPLICATION_FLAGS: Final = (
     "--application",

@@ -13,7 +13,15 @@ from harness.cli.arguments import join_arguments, options_of, split_arguments
 from harness.cli.file_options import is_password
 from harness.printing import escape_unprintable
 
-PATH_KEYS = ("config", "sentinel-config", "binary", "plan", "database", "option.include")
+PATH_KEYS = (
+    "config",
+    "sentinel-config",
+    "acl-file",
+    "binary",
+    "plan",
+    "database",
+    "option.include",
+)
 # Names reach CI dashboards, so they also hide what is only likely to be a secret, and ACL rules.
 SECRET_KEY = re.compile(
     r"^option\.(user|rename-command)$"

@@ -32,6 +32,7 @@ from harness.cli.parameters import (
     warn_if_repeated,
 )
 from harness.cli.server_options import (
+    ACL_FILE_OPTION,
     ANSWERS_AS_OPTION,
     BINARY_OPTION,
     CONFIG_FILE_OPTION,
@@ -387,6 +388,7 @@ def require_single_value(
 @ANSWERS_AS_OPTION
 @USER_OPTION
 @PASSWORD_OPTION
+@ACL_FILE_OPTION
 @SENTINEL_USER_OPTION
 @SENTINEL_PASSWORD_OPTION
 @TLS_OPTION

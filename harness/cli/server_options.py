@@ -17,8 +17,8 @@ from harness.inputs.env_options import Option
 SERVER_GROUPS = {
     "Servers": "--config --sentinel-config --option --binary --command --database --without "
     "--answers-as --port --bug",
-    "Authentication and TLS": "--user --password --sentinel-user --sentinel-password --tls "
-    "--tls-ca --tls-cert --tls-key --key-prefix",
+    "Authentication and TLS": "--user --password --acl-file --sentinel-user --sentinel-password "
+    "--tls --tls-ca --tls-cert --tls-key --key-prefix",
     "Environments": " ".join(
         ["--env", *(option.flag for option in DECLARED_OPTIONS), "--env-option"]
     ),
@@ -102,6 +102,13 @@ PASSWORD_OPTION = click.option(
     show_envvar=True,
     metavar="PASSWORD",
     help="Password of the servers. It is never written to the results.",
+)
+ACL_FILE_OPTION = click.option(
+    "--acl-file",
+    type=click.Path(readable=False),
+    metavar="FILE",
+    help="Start --target memorydb with the users of this Redis ACL file. Your programs receive the "
+    "login of --user.",
 )
 SENTINEL_USER_OPTION = click.option(
     "--sentinel-user",

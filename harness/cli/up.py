@@ -22,6 +22,7 @@ from harness.cli.gate_options import GATE_OPTION
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Time
 from harness.cli.server_options import (
+    ACL_FILE_OPTION,
     ANSWERS_AS_OPTION,
     BINARY_OPTION,
     CONFIG_FILE_OPTION,
@@ -122,6 +123,7 @@ SECRET_VARIABLES = (
 @ANSWERS_AS_OPTION
 @USER_OPTION
 @PASSWORD_OPTION
+@ACL_FILE_OPTION
 @SENTINEL_USER_OPTION
 @SENTINEL_PASSWORD_OPTION
 @TLS_OPTION

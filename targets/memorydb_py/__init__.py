@@ -17,6 +17,7 @@ The other modules connect the server to the harness:
 
 - `target.py`: the target `MemoryDB`; start here.
 - `configuration.py`: the values of `--option`.
+- `logins.py`: the users of `--user` and `--acl-file`.
 - `deployment.py`: which processes exist, and how each is started.
 - `topology.py`: the primary and the slots of each shard.
 - `split_brain.py`: the proof that two nodes serve as one shard's primary during start-up.

@@ -150,7 +150,7 @@ async def run_node(
     context = NodeContext(
         nodes=given.nodes, shard=shard, slots=given.slots, usage=resource_usage,
         users=given.users, has_sockets=given.tls is None,
-        read_users=None if given.acl_file is None else given.acl_file.read_bytes,
+        read_users=given.acl_file.read_bytes if given.acl_file and not given.no_acl_load else None,
         is_exposed=not is_loopback(given.listen[0]),
         objects=None if objects is None else ShardObjectStore(objects, shard),
     )  # fmt: skip

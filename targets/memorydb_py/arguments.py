@@ -112,6 +112,7 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
         f"[the environment variable {PASSWORD_ENV_VAR}]")
     add("--acl-file", type=Path, metavar="FILE",
         help="file with a node's ACL users, one per line in the format of ACL LIST")
+    add("--no-acl-load", action="store_true", help="read --acl-file only once, and reject ACL LOAD")
     add("--tls-cert", type=Path, metavar="FILE",
         help="a node's TLS certificate; clients must then connect with TLS")
     add("--tls-key", type=Path, metavar="FILE",

@@ -34,12 +34,14 @@ class Configuration(NamedTuple):
         shards: The number of shards.
         settings: The settings of the nodes.
         given: The node options and thresholds that were set explicitly, as text.
+        users: The ACL file of the nodes, which replaces the setting `requirepass`; empty for none.
     """
 
     snapshots: int
     shards: int
     settings: Settings
     given: Mapping[str, str]
+    users: bytes = b""
 
 
 def parse_configuration(
@@ -57,7 +59,7 @@ def parse_configuration(
         )
     every = _parse_int_option("snapshots", given.pop("snapshots", str(snapshots)), 0, 2**40)
     shards = _parse_int_option("shards", given.pop("shards", "1"), 1, nodes)
-    if options.credentials.password:
+    if options.credentials.password and not (options.credentials.username or options.acl_file):
         given["requirepass"] = options.credentials.password
     try:
         return Configuration(every, shards, Settings.parse(given), given)

@@ -87,6 +87,7 @@ class ProcessSpecs:
         self.settings = configuration.settings
         self._env = env
         self._parts = parts
+        self._users = configuration.users
         # Release 0.5 accepts `append-bytes` only as a flag of an AZ.
         self._user_options = {n: v for n, v in configuration.given.items() if n != "append-bytes"}
         self._snapshot_interval = configuration.snapshots
@@ -192,7 +193,7 @@ class ProcessSpecs:
         nodes = {n: at for n, at in self.node_addresses().items() if n in shard.nodes}
         slots = [(first, last, 0) for first, last in shard.slots]
         context = NodeContext(
-            nodes=nodes, shard=shard.name, slots=slots,
+            nodes=nodes, shard=shard.name, slots=slots, users=self._users,
             objects=None if objects is None else ShardObjectStore(objects, shard.name),
             # The harness must find deliberate bugs from outside, so with such a bug the server does
             # not check its own replies for uncommitted data.
@@ -215,9 +216,12 @@ class ProcessSpecs:
             if option != "requirepass":
                 argv += ["--option", f"{option}={value}"]
         env = self._secret_env()
-        if settings.requirepass:
+        if settings.requirepass or self._users:  # an inherited password would override the users'
             env[PASSWORD_ENV_VAR] = settings.requirepass
-        return ProcessSpec(name=name, node=name, argv=argv, main=main, env=env)
+        files = {"users.acl": self._users} if self._users else {}
+        if files:  # ACL LOAD would reread this copy, and report success without the user's edits
+            argv += ["--acl-file", *files, "--no-acl-load"]
+        return ProcessSpec(name=name, node=name, argv=argv, main=main, env=env, files=files)
 
     # --- helpers for all kinds of process
 

@@ -28,7 +28,7 @@ from harness.history.elections import (
 from harness.history.events import Digests, LogEntry
 from harness.history.record import Promise, TargetInfo
 from harness.host import RealHost
-from harness.redis.client import RedisConnection
+from harness.redis.client import Credentials, RedisConnection
 from harness.topology import Shard, Topology, split_slots
 from targets.bugs import ActiveBug
 from targets.control import ControlPath
@@ -54,6 +54,7 @@ from targets.memorydb_py.deployment import (
 from targets.memorydb_py.invariants import VIOLATION_PREFIX
 from targets.memorydb_py.log.inspect import AzLogReplicas, LogCreator
 from targets.memorydb_py.log.interface import LogCopies
+from targets.memorydb_py.logins import create_logins
 from targets.memorydb_py.node.commands.information import VERSION
 from targets.memorydb_py.operator import OperatorCommands
 from targets.memorydb_py.processes import SECRET_ENV_VAR, Parts
@@ -76,6 +77,7 @@ class MemoryDB(OperatorCommands):
     Attributes:
         parts: The factory for the components of each process.
         module: The Python module that real processes run with `python -m`.
+        application_login: The login for the user's programs, if the harness starts the nodes.
     """
 
     name = "memorydb"
@@ -99,6 +101,9 @@ class MemoryDB(OperatorCommands):
     clock_error_ms = 10
     lag_unit = "entries"
 
+    creates_user = True
+    config_flags: Sequence[str] = ("--acl-file",)
+    application_login: Credentials | None = None
     settings = OPTION_DESCRIPTIONS
     bugs = BUGS.descriptions()
     hunting = HUNTING
@@ -117,9 +122,12 @@ class MemoryDB(OperatorCommands):
         self.starter = env if isinstance(env, CanStart) else None
         self.parts = copy.copy(self.parts)  # a copy per run, because it holds the run's secret
         self._active_bug = ActiveBug(BUGS, options.bug, simulated=env.simulated)
-        self.control = ControlPath(env, options.credentials, keep=True)
         if isinstance(env, CanStart):
             configuration = parse_configuration(options, nodes=len(env.nodes))
+            logins = create_logins(options, configuration.settings.version)
+            configuration = configuration._replace(users=logins.users)
+            self.options = replace(options, credentials=logins.harness)
+            self.application_login = logins.application
             self.parts.thresholds = configuration.settings.thresholds
             if not env.simulated:
                 self.parts.secret = secrets.token_hex(16).encode()
@@ -127,6 +135,7 @@ class MemoryDB(OperatorCommands):
         else:
             configuration = _attached_configuration(options, env)
             self.parts.secret = os.environ.get(SECRET_ENV_VAR, "").encode(errors="surrogateescape")
+        self.control = ControlPath(env, self.options.credentials, keep=True)
         self.lease_ms = configuration.settings.lease_ms
         self.takeover_ms = configuration.settings.takeover_ms
         self.sooner = (

@@ -187,6 +187,7 @@ declare namespace data {
    *     gate: The ids of the only checks that decide the exit code; empty for all required checks.
    *     config: The path of the servers' configuration file.
    *     sentinel_config: The path of the Sentinels' configuration file.
+   *     acl_file: The path of the file with the servers' ACL users.
    *     variant: A label that distinguishes tests with the same target, workload and faults.
    *     hold_s: The minimum time for which the faults of a cycle stay in effect; None for the
    *         target's failover time.
@@ -258,6 +259,7 @@ declare namespace data {
     gate: Array<string>;
     config: string | null;
     sentinel_config: string | null;
+    acl_file: string | null;
     variant: string | null;
     hold_s: number | null;
   }

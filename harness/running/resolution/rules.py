@@ -115,6 +115,7 @@ def check_config_files(spec: Spec, target: type[Database], environment: Environm
     for flag, path, targets in (
         ("--config", spec.config, "redis, valkey, sentinel or cluster"),
         ("--sentinel-config", spec.sentinel_config, "sentinel"),
+        ("--acl-file", spec.acl_file, "memorydb"),
     ):
         if path is None:
             continue

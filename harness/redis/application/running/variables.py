@@ -56,7 +56,8 @@ def variables(
     Raises:
         UsageError: A placeholder is invalid.
     """
-    credentials = credentials_of(target)
+    # A target with restricted users has separate logins for applications and for the harness.
+    credentials = getattr(target, "application_login", None) or credentials_of(target)
     topology = target.topology()
     nodes = [node for shard in topology.shards for node in shard.nodes]
     first = next(iter(topology.primaries), nodes[0])

@@ -15,8 +15,17 @@ from targets.engine.table import CommandSpec
 from targets.memorydb_py.node.access.selector import CommandTable, Denial, Selector
 
 DEFAULT_USER = b"default"
+ALL_PERMISSIONS = (b"~*", b"&*", b"+@all")
 _HASH = re.compile(rb"[0-9a-f]{64}")
 _REASONS = ("command", "key", "channel")  # in increasing priority for the error reply
+
+
+class AclFileError(ValueError):
+    """An invalid line of an ACL file."""
+
+    def __init__(self, line: int, reason: str) -> None:
+        super().__init__(f"line {line}: {reason}")
+        self.line, self.reason = line, reason
 
 
 def _hash_password(password: bytes) -> bytes:
@@ -140,7 +149,7 @@ class Users(dict[bytes, User]):
     def __init__(
         self, table: CommandTable, password: str = "", file: bytes = b"", *, unique: bool = False
     ) -> None:
-        """Create the users. Raises ValueError that names an invalid line.
+        """Create the users. Raises `AclFileError`.
 
         Args:
             password: The password of the default user.
@@ -149,7 +158,7 @@ class Users(dict[bytes, User]):
         """
         super().__init__()
         self._table = table
-        self.default = self.set_user(DEFAULT_USER, (b"on", b"nopass", b"~*", b"&*", b"+@all"))
+        self.default = self.set_user(DEFAULT_USER, (b"on", b"nopass", *ALL_PERMISSIONS))
         self._in_file: set[bytes] = set()
         for number, tokens in enumerate(
             map(bytes.split, file.removeprefix(BOM_UTF8).splitlines()), 1
@@ -157,7 +166,7 @@ class Users(dict[bytes, User]):
             try:
                 self._parse_acl_line(tokens, unique=unique)
             except ValueError as e:
-                raise ValueError(f"line {number}: {e}") from None
+                raise AclFileError(number, str(e)) from None
         if password:
             self.set_default_password(password)
 

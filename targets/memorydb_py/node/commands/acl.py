@@ -98,7 +98,10 @@ def _acl_load(node: Node, session: Connection, command: Command) -> None:
 def _reload_acl_file(node: Node) -> None:
     context = node.context
     if context.read_users is None:
-        raise Error("ERR This node is not configured to use an ACL file: start it with --acl-file")
+        raise Error(
+            "ERR This node is not configured to use an ACL file that it can reload: start it by "
+            "hand with --acl-file"
+        )
     try:
         text = context.read_users()
         node.guard.users.load(text, node.settings.requirepass, may_be_open=not context.is_exposed)
