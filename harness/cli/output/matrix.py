@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import textwrap
 from collections.abc import Mapping, Sequence
 from itertools import zip_longest
 from pathlib import Path
@@ -20,7 +19,6 @@ from harness.report.variant_table import VariantTables, shows_failure, variant_t
 from harness.results import Run
 from harness.results.listing import Entry
 
-PIPED_WIDTH: Final = 100
 MIN_CELL_WIDTH: Final = len("linearizable")  # so that 80 columns need not split a table
 
 
@@ -114,13 +112,11 @@ def _print_variants(variants: VariantTables | None) -> None:
         echo()
         echo(Styled(title, bold=True))
         padded = [[*map(str.ljust, head, widths)], *rows]
-        for line in screen.table_lines(padded, PIPED_WIDTH, min_width=MIN_CELL_WIDTH):
+        for line in screen.table_lines(padded, screen.PIPED_WIDTH, min_width=MIN_CELL_WIDTH):
             echo(line)
     echo()
     for note in variants.notes:
-        piped = textwrap.wrap(note, PIPED_WIDTH, break_on_hyphens=False)
-        for line in screen.wrap_text(note) if screen.is_terminal() else piped:
-            echo(line)
+        screen.echo_table_note(note)
 
 
 def _print_comparisons(compared: Sequence[Comparison], folder: Path) -> None:
@@ -128,7 +124,7 @@ def _print_comparisons(compared: Sequence[Comparison], folder: Path) -> None:
     for each in compared:
         echo()
         echo(Styled(each.title, bold=True))
-        for line in screen.table_lines(_side_by_side_rows(each), PIPED_WIDTH):
+        for line in screen.table_lines(_side_by_side_rows(each), screen.PIPED_WIDTH):
             echo(line)
         for remark in each.remarks:
             screen.echo_prose(remark)

@@ -19,6 +19,7 @@ Line = Sequence[str | Styled]  # one output line, as the arguments of `echo`
 
 INDENT: Final = 10  # the column in which the text after a label begins
 MAX_WIDTH: Final = 120  # columns; longer rows of prose are hard to read
+PIPED_WIDTH: Final = 100  # columns of tables and their notes in a pipe or a CI log
 MIN_TEXT_WIDTH: Final = 20
 # Rows per sentence in the final verdict block, so that the block fits on a screen.
 MAX_REASON_ROWS: Final = 4
@@ -122,6 +123,13 @@ def table_lines(
         for row in rows
         for line in zip_longest(*map(textwrap.wrap, row, widths), fillvalue="")
     ]
+
+
+def echo_table_note(text: str) -> None:
+    """Print prose that accompanies a table, wrapped to the terminal or to `PIPED_WIDTH`."""
+    piped = textwrap.wrap(text, PIPED_WIDTH, break_on_hyphens=False)
+    for line in wrap_text(text) if is_terminal() else piped:
+        echo(line)
 
 
 def closing_block(

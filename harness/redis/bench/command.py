@@ -129,11 +129,12 @@ def _print_comparison(results: Results) -> None:
     if rows:
         echo()
         screen.echo_prose("Do the servers compare as in section 6 of the MemoryDB paper?")
-        for line in screen.table_lines([("property", "paper", "measured", "agrees"), *rows]):
+        heading = ("property", "paper", "measured", "agrees")
+        for line in screen.table_lines([heading, *rows], screen.PIPED_WIDTH):
             echo(line)
-        screen.echo_prose(
+        screen.echo_table_note(
             "The paper measured the AWS service. Here the servers and their clients share one "
             "machine, so other load on it changes the results."
         )
     if results.stand_in:
-        screen.echo_prose(f"note  {results.stand_in}")
+        screen.echo_table_note(f"note  {results.stand_in}")

@@ -277,3 +277,15 @@ def test_the_terminal_shows_the_papers_figures_and_a_stand_in(monkeypatch, capsy
     assert "property paper measured agrees Peak writes 0.62 0.50 yes" in out
     assert "Valkey 9.1.0 stands in for Redis" in out
     assert "--binary" not in out
+
+
+def test_the_piped_comparison_fits_100_columns_and_loses_no_word(monkeypatch, capsys) -> None:
+    monkeypatch.delenv(VARIABLE["redis"], raising=False)
+    points = sample_results().points
+    valkey = [msgspec.structs.replace(p, server="valkey") for p in points if p.server == "redis"]
+    results = sample_results(points=[*points, *valkey], versions={"redis": "Valkey 9.1.0"})
+    _print_comparison(results)
+    out = capsys.readouterr().out
+    assert max(map(len, out.splitlines())) <= 100
+    for row in compare_with_paper(results):
+        assert {*row.paper.split(), *row.here.split()} <= {*out.split()}
