@@ -18,6 +18,7 @@ from harness.history.routine_failures import WATCH_ABORT
 from harness.history.table import depends_only_on_key
 from harness.redis.bindings import cold_keys, log_claims
 from harness.redis.bindings.read_variants import VARIANT_COMMANDS, describe_read, send_read
+from harness.redis.checkers.log_audit import auditable_from_columns
 from harness.redis.client import Form, RedisConnection, replies, transaction, with_role
 from harness.redis.requirements import WATCHING, UsesCommands
 from harness.workloads.base import WorkloadOptions
@@ -72,6 +73,7 @@ class RedisRegister(Register, UsesCommands):
     def wrote(self, op: Op) -> bool:
         return bool(self.effects(op))
 
+    @auditable_from_columns
     def effects(self, op: Op) -> list[tuple[str, ...]]:
         """Return the SET that an operation leaves in the transaction log, as a list.
 
@@ -85,6 +87,7 @@ class RedisRegister(Register, UsesCommands):
         written = value if op.f == "write" else value[1]
         return [("SET", f"{self.options.prefix}r{key}", str(written))]
 
+    @auditable_from_columns
     def shown(self, op: Op) -> list[tuple[str, ...]]:
         """Return the logged SET whose value an operation observed, if any, as a list."""
         key, value = op.value

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Container, Sequence
+from itertools import compress, islice
 from typing import Any, Final, Protocol, runtime_checkable
 
 import msgspec
@@ -20,6 +21,7 @@ from harness.history.keyed_values import key_of
 from harness.history.operations import Op, Pair
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
+from harness.history.table import Function
 from harness.models.transactions import in_group
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE, SlowFsyncIntervals
 from harness.violations import TYPES, ViolationType
@@ -28,6 +30,7 @@ from harness.violations import TYPES, ViolationType
 EFFECT_ID_LENGTH = 3
 
 MAX_EXAMPLES: Final = 20
+BATCH_ROWS: Final = 8192
 UNLOGGED: Final = TYPES["write-not-logged"]
 FAILED_WRITE_LOGGED: Final = TYPES["failed-write-logged"]
 LOGGED_TWICE: Final = TYPES["write-logged-twice"]
@@ -44,6 +47,16 @@ class HasAccompanyingEffects(Protocol):
         """Return the write commands that must share a log entry with the operation's first
         write."""
         ...
+
+
+def auditable_from_columns(method: Function) -> Function:
+    """Mark `effects` or `shown` as reading only `f` and a value [key, payload].
+
+    The payload may be a tuple instead of a list. `f` alone must decide whether an invocation has
+    effects. The mark is on the method, so that an override does not inherit it.
+    """
+    vars(method)["from_columns"] = True
+    return method
 
 
 class _LogIndex:
@@ -160,7 +173,12 @@ class LogAudit:
         """
         attempted, examples, torn = 0, [], []
         workload, committed = self._workload, logged.entry_of
-        for p in recorded.table:
+        remaining = recorded.table
+        if self._successes_agree(recorded, logged):
+            successes = recorded.primary_table.succeeded()
+            attempted = len(successes.where(lambda p: workload.effects(p.invoke)))
+            remaining = remaining.where(lambda p: p.type != "ok" or not recorded.on_primary(p))
+        for p in remaining:
             op = p.outcome
             attempted += bool(workload.effects(p.invoke))
             effects = workload.effects(op)
@@ -189,6 +207,33 @@ class LogAudit:
             _report_operation(findings, TORN_ENTRY, p, entries=count)
             examples.append(_evidence_example(TORN_ENTRY, p.outcome, commands))
         return attempted, examples
+
+    def _successes_agree(self, recorded: Recorded, logged: _LogIndex) -> bool:
+        """Return whether the columns prove that the primary's successes agree with the log.
+
+        This decodes no operation, and examines equal operations only once. The check of
+        linearizability has already built the columns.
+        """
+        effects, shown = self._workload.effects, self._workload.shown
+        if self._beside or not all(hasattr(each, "from_columns") for each in (effects, shown)):
+            return False
+        columns = recorded.columns(independent=True, primary=True)
+        fields = columns.key, columns.f, columns.shape, columns.a, columns.b, columns.c
+        rows = zip(zip(*fields, strict=True), range(len(columns)), strict=True)
+        successes = compress(rows, map(OPEN.__ne__, columns.ret))
+        committed, repeats = logged.entry_of, logged.repeats
+        # Equal operations are close in time, so batches bound the memory and repeat little work.
+        while distinct := dict(islice(successes, BATCH_ROWS)):
+            for row in distinct.values():
+                value = [columns.keys[columns.key[row]], columns.value(row)]
+                op = Op(0, 0, "ok", 0, columns.names[columns.f[row]], value)
+                written = effects(op)
+                if written and (len(written) > 1 or written[0] in repeats):
+                    return False
+                for effect in written + shown(op):
+                    if effect not in committed:
+                        return False
+        return True
 
     def _check_commit_times(self, findings: Findings, recorded: Recorded) -> None:
         """Report replies that reflect a write and were sent before that write could be durable.
