@@ -12,6 +12,7 @@ from harness.errors import UsageError
 from harness.inputs.credentials import Credentials
 from harness.redis.version import Version
 from targets.engine.command_table import server_command_table
+from targets.memorydb_py.node.access.selector import CommandTable
 from targets.memorydb_py.node.access.users import (
     ALL_PERMISSIONS,
     DEFAULT_USER,
@@ -56,7 +57,7 @@ def create_logins(options: TargetOptions, version: Version) -> Logins:
 
 
 def _read_users(path: str | None, version: Version) -> Users:
-    table = {**server_command_table(version), **own_commands(version)}
+    table: CommandTable = {**server_command_table(version), **own_commands(version)}
     if path is None:
         return Users(table)
     try:
