@@ -101,7 +101,8 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     add("--objects", type=parse_address, metavar="HOST:PORT",
         help="address of the object store process, to use instead of --snapshots")
     add("--every", type=int, default=100_000, metavar="ENTRIES",
-        help="number of log entries between snapshots [%(default)s]")
+        help="number of log entries after which a snapshot is due, unless the log's size causes "
+        "a snapshot earlier [%(default)s]")
     add("--append-bytes", type=int, metavar="BYTES",
         help="the same as --option append-bytes=BYTES")
     add("--secret-file", type=Path, metavar="FILE",

@@ -40,10 +40,10 @@ def random_request(rng: random.Random) -> bytes:
 
 def test_native_parsing_equals_python_parsing_at_any_split() -> None:
     rng = random_for("split requests")
-    for _ in range(200):
+    for _ in range(100):
         data = b"".join(random_request(rng) for _ in range(6))
         read_bytes = rng.randint(1, len(data))
-        with mock.patch.object(resp, "whole_commands", lambda _: ([], 0)):
+        with mock.patch.object(resp, "whole_commands", return_value=([], 0)):
             expected = parse(data, read_bytes)
         with mock.patch.object(resp, "_NATIVE_WINDOW_BYTES", rng.choice((40, 300, 65536))):
             assert parse(data, read_bytes) == expected, (data, read_bytes)

@@ -2,5 +2,5 @@
 
 A separate process follows the log and writes snapshots to an object store, from which nodes
 recover. `snapshotter` is that process, `object_store` the store and `snapshot` the file format.
-`recovery` finds the newest usable snapshot.
+`schedule` decides when a snapshot is due, and `recovery` finds the newest usable snapshot.
 """

@@ -31,6 +31,7 @@ from targets.memorydb_py.snapshots.recovery import (
     find_newest_usable_snapshot,
     usable_snapshots,
 )
+from targets.memorydb_py.snapshots.schedule import SnapshotSchedule
 from targets.memorydb_py.snapshots.snapshot import (
     Snapshot,
     build_snapshot,
@@ -55,7 +56,7 @@ class SnapshotSettings:
     """The configuration of the snapshotter.
 
     Attributes:
-        every: The number of log entries between snapshots.
+        every: The number of log entries after which a snapshot is due; see `schedule`.
         version: The oldest engine version among the nodes that must read the snapshots.
     """
 
@@ -92,7 +93,7 @@ class Snapshotter:
         self._host = host
         self._log = log
         self._objects = objects
-        self._every = settings.every
+        self._schedule = SnapshotSchedule(log, objects, settings.every, settings.thresholds)
         self._version = settings.version
         self._thresholds = settings.thresholds
         self._new_engine = engine
@@ -109,8 +110,10 @@ class Snapshotter:
                 stored = snapshots_newest_first(await self._objects.names())
                 await self._delete_obsolete_snapshots(stored)
                 tail = (await self._log.tail()).n
-                trusted = (n for n, name in stored if name not in self._distrusted)
-                if tail - max((n for n in trusted if n <= tail), default=0) >= self._every:
+                trusted = [
+                    (n, name) for n, name in stored if n <= tail and name not in self._distrusted
+                ]
+                if await self._schedule.is_due(trusted, tail):
                     needed_after = await self.take_snapshot()
                     if needed_after is not None:
                         await self.trim_log(needed_after)
@@ -145,14 +148,18 @@ class Snapshotter:
             replica.moves.encode(),
         )  # fmt: skip
         name = snapshot_name(snapshot.id)
+        keys, needed_after = len(replica.engine.keys), replica.moves.trim_limit
+        # Verification builds another copy of the data, so free this copy first.
+        replica.engine.clear()
+        del start
         error = await self._verify_snapshot(snapshot.file)
         if error is not None:
             self._host.log(f"snapshots: {name} is not stored: {error}")
             return None
         await self._objects.put(name, snapshot.file)
-        size = f"{len(replica.engine.keys)} keys, {len(snapshot.file)} bytes"
-        self._host.log(f"snapshots: {name}, {size}")
-        return replica.moves.trim_limit
+        self._schedule.record_snapshot(name, len(snapshot.file))
+        self._host.log(f"snapshots: {name}, {keys} keys, {len(snapshot.file)} bytes")
+        return needed_after
 
     async def trim_log(self, needed_after: int) -> None:
         """Trim the log up to the second-newest usable snapshot, and delete older snapshots.
@@ -186,6 +193,7 @@ class Snapshotter:
         replica = self._new_shadow_replica()
         await replica.start_from_snapshot(restored)
         await replica.replay_log(self._log, upto=None)
+        replica.engine.clear()  # an idle process may not collect garbage for a long time
         return replica.wrong
 
     def _new_shadow_replica(self) -> ShadowReplica:

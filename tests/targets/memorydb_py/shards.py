@@ -19,6 +19,7 @@ from targets.memorydb_py.node.settings import ENGINE_VERSION, Settings
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.snapshots.object_store import ObjectStore
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings, Snapshotter
+from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 from tests.support.exploration import amount
 from tests.targets.memorydb_py.logs import AZS, Logs, fail_if_trimmed
 
@@ -147,9 +148,11 @@ class Shards(Logs):
         machine = self.world.machines[f"m{name[1:]}"]
         self.processes[name] = self.world.start(name, machine, main)
 
-    def start_snapshotter(self, every: int, version: int = ENGINE_VERSION) -> None:
+    def start_snapshotter(
+        self, every: int, version: int = ENGINE_VERSION, thresholds: Thresholds = DEFAULTS
+    ) -> None:
         async def main(host: Any) -> None:
-            settings = SnapshotSettings(every=every, version=version)
+            settings = SnapshotSettings(every=every, version=version, thresholds=thresholds)
             assert self.objects is not None
             log, engine = Parts().log(host, AZS, "s1"), partial(Parts().engine, host)
             await Snapshotter(host, log, self.objects, settings, engine).run()

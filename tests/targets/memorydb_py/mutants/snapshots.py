@@ -6,6 +6,7 @@ from tests.targets.memorydb_py.mutants.mutant import Mutant
 
 TRIMMING = "snapshots/test_trimming.py"
 SNAPSHOTS = "snapshots/test_snapshots.py"
+SCHEDULE = "snapshots/test_schedule.py"
 FAILING = "snapshots/test_failing_stores.py"
 
 MUTANTS = {
@@ -38,6 +39,18 @@ MUTANTS = {
         "RETAINED_SNAPSHOTS - 1",
         "0",
         f"{TRIMMING}::test_second_newest_snapshot_remains_usable_for_recovery",
+    ),
+    "log-bytes-ignored": Mutant(
+        "LogMeter.reaches",
+        "len(batch.payload)",
+        "0",
+        f"{SCHEDULE}::test_overwrites_keep_the_log_small",
+    ),
+    "burst-retained": Mutant(
+        "SnapshotSchedule.is_due",
+        "await meters[fallback].reaches(2 * size, newest)",
+        "False",
+        f"{SCHEDULE}::test_a_burst_is_trimmed_without_further_writes",
     ),
     "damaged-counts": Mutant(
         "recovery.usable_snapshots",
