@@ -9,6 +9,7 @@ also recovers from the whole log, without snapshots.
 from __future__ import annotations
 
 import argparse
+import contextlib
 import subprocess
 import sys
 import tempfile
@@ -27,9 +28,11 @@ VALUE_BYTES = 100
 class LocalShard:
     """Starts and kills the processes of one shard on this machine, by name."""
 
-    def __init__(self, where: Path) -> None:
+    def __init__(self, where: Path, nodes: int = 1) -> None:
         self._folder = where
-        self.node, *azs = free_ports(4)
+        ports = free_ports(3 + nodes)
+        azs, self.node = ports[:3], ports[3]
+        self.ports = {f"n{i + 1}": port for i, port in enumerate(ports[3:])}
         self._azs = [f"az{i + 1}=127.0.0.1:{port}" for i, port in enumerate(azs)]
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         for az in self._azs:
@@ -43,18 +46,22 @@ class LocalShard:
         with (self._folder / f"{name}.log").open("ab") as log:
             self._processes[name] = subprocess.Popen([*argv, *more], stdout=log, stderr=log)
 
+    def spawn_node(self, name: str, *more: str) -> None:
+        """Start a node without waiting for it."""
+        nodes = [f"--node={node}=127.0.0.1:{port}" for node, port in self.ports.items()]
+        self._start_process("node", name, f"127.0.0.1:{self.ports[name]}", *nodes, *more)
+
     def start_node(self, *more: str) -> float:
-        """Start the node; return the seconds until it serves."""
+        """Start the first node; return the seconds until it serves."""
         began = time.monotonic()
-        address = f"127.0.0.1:{self.node}"
-        self._start_process("node", "n1", address, "--node", f"n1={address}", *more)
+        self.spawn_node("n1", *more)
         while not is_primary_serving(self.node):
             time.sleep(0.05)
         return time.monotonic() - began
 
-    def start_snapshotter(self) -> None:
+    def start_snapshotter(self, every: int = 1000) -> None:
         self._start_process("snapshotter", "s1", "127.0.0.1:1", "--snapshots", self.snapshot_folder,
-                    "--every", "1000")  # fmt: skip
+                    "--every", str(every))  # fmt: skip
 
     @property
     def snapshot_folder(self) -> str:
@@ -67,6 +74,16 @@ class LocalShard:
     def kill_all(self) -> None:
         for name in self._processes:
             self.kill(name)
+
+    def output(self, name: str) -> str:
+        return (self._folder / f"{name}.log").read_text()
+
+    def disk_mb(self, name: str) -> int:
+        size = 0
+        for file in (self._folder / name).rglob("*"):
+            with contextlib.suppress(FileNotFoundError):  # a segment may be trimmed meanwhile
+                size += file.stat().st_size
+        return size >> 20
 
     def peak_memory_mb(self, name: str) -> int:
         """Return the peak memory of a process so far."""
