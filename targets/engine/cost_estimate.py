@@ -1,30 +1,37 @@
-"""Estimates the cost of a command before it runs, as the number of elements that it may visit.
+"""Estimates the work of a command or transaction before it runs.
 
 A primary cannot renew its lease while it executes a command, so it takes a longer lease before long
-work. When in doubt the estimate is high: an overestimate costs a renewal, but an underestimate
-costs the lease. A script is not estimated as a whole, because it pauses regularly; the server
-estimates each command that the script calls.
+work. An underestimate costs the lease, and an overestimate delays a failover by seconds. Estimates
+therefore follow what a command visits (`cost_rules`), plus any index that it must build first.
+Their unit is an element of average cost, `cost_rules.ELEMENT_NS`.
 
-Most commands are known by name to be cheap (`cheap_command_names`), and are not estimated at all.
+A script is not estimated as a whole, because it pauses regularly; the server estimates each command
+that the script calls. Most commands are known by name to be cheap (`cheap_command_names`), and are
+estimated only in a transaction.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-from harness.redis.resp import Command
+from harness.redis.resp import Command, Error
+from targets.engine.cost_rules import RULES, Request, weigh
 from targets.engine.state import State
 from targets.engine.table import CommandSpec
-from targets.engine.values import Stream
+from targets.engine.values import Scannable
 
-BYTES_PER_ELEMENT: Final = 256  # string bytes that cost as much as one element
-MAX_DIGITS: Final = 20  # the most digits that a 64-bit number has
-_KEYSPACE_COMMANDS: Final = ("KEYS", "FLUSHALL", "FLUSHDB")
-# Commands whose cost is bounded by their optional count argument.
-_COUNTED_POPS: Final = ("LPOP", "RPOP", "SPOP", "ZPOPMIN", "ZPOPMAX")
 # Commands that Redis flags as fast, although they may visit or free many elements.
-_NOT_BRIEF: Final = frozenset({*_COUNTED_POPS, "XADD", "XCLAIM", "XAUTOCLAIM", "UNLINK", "GETDEL"})
+_NOT_BRIEF: Final = frozenset({
+    "LPOP", "RPOP", "SPOP", "ZPOPMIN", "ZPOPMAX", "XADD", "XCLAIM", "XAUTOCLAIM", "UNLINK",
+    "GETDEL",
+})  # fmt: skip
+# The index that each command builds on first use.
+_INDEXES: Final = {
+    **dict.fromkeys(("SCAN", "RANDOMKEY"), "keys"),
+    **dict.fromkeys(("CLUSTER|COUNTKEYSINSLOT", "CLUSTER|GETKEYSINSLOT"), "slots"),
+    **dict.fromkeys(("SSCAN", "HSCAN", "ZSCAN", "SPOP", "SRANDMEMBER", "HRANDFIELD"), "members"),
+}
 
 
 def cheap_command_names(commands: Mapping[bytes, CommandSpec[Any]]) -> frozenset[str]:
@@ -33,68 +40,47 @@ def cheap_command_names(commands: Mapping[bytes, CommandSpec[Any]]) -> frozenset
     return frozenset(fast - _NOT_BRIEF | {"SET"})
 
 
-def estimate_work(state: State, command: Command, spec: CommandSpec[Any]) -> int:
-    """Return roughly how many elements a command may visit."""
-    if spec.nested:
-        return 1
-    if spec.name in _KEYSPACE_COMMANDS:
-        return len(state)
-    if spec.name == "SCAN":
-        return _scan_work(state, command)
-    keys = spec.keys_of(command)
-    if spec.name in _COUNTED_POPS or spec.name == "XADD":
-        limit = (
-            _max_trimmed_entries(state, command)
-            if spec.name == "XADD"
-            else _count_argument(command, 2, 1)
-        )
-        return 1 + min(limit, _total_elements(state, keys))
-    if spec.name == "LCS":
-        # LCS fills a table whose size is the product of the two string lengths.
-        first, second = (_total_elements(state, [key]) for key in keys)
-        return BYTES_PER_ELEMENT * first * second
-    return 1 + _total_elements(state, keys)
+def estimate_work(state: State, command: Command, spec: CommandSpec[Any], time_ms: int = 0) -> int:
+    """Estimate a command's work at about `time_ms`, in elements. The data is not changed."""
+    return _visiting_work(Request(state, command, spec, time_ms)) + _indexing_work(
+        state, command, spec
+    )
 
 
-def _count_argument(command: Command, at: int, default: int) -> int:
-    """Return the count argument at index `at`, or `default` if it is absent."""
-    if len(command) <= at:
-        return default
-    return _parse_digits(command[at]) if command[at].isdigit() else 0  # the command will fail
+def estimate_transaction(
+    state: State, commands: Iterable[tuple[Command, CommandSpec[Any]]], time_ms: int
+) -> int:
+    """Estimate a transaction's work. An index is built only once, and a value can change keys."""
+    work = 0
+    indexing: dict[tuple[object, ...], int] = {}
+    sources: dict[bytes, bytes] = {}  # the current key of the value that each key will receive
+    for queued, spec in commands:
+        command = tuple(sources.get(arg, arg) for arg in queued) if sources else queued
+        work += _visiting_work(Request(state, command, spec, time_ms))
+        if spec.name in _INDEXES:
+            index = (_INDEXES[spec.name], *spec.keys_of(command))
+            indexing[index] = _indexing_work(state, command, spec)
+        elif spec.name in ("RENAME", "RENAMENX", "COPY"):
+            sources[queued[2]] = command[1]
+    return work + sum(indexing.values())
 
 
-def _parse_digits(digits: bytes) -> int:
-    """Parse a number, truncating its digits to stay within Python's conversion limit."""
-    return int(digits[:MAX_DIGITS])
+def _visiting_work(request: Request) -> int:
+    rule = RULES.get(request.spec.name)
+    try:
+        return 1 if rule is None else 1 + rule(request)
+    except (Error, IndexError, ValueError):
+        return 1  # an argument is missing or malformed, so the command will fail
 
 
-def _scan_work(state: State, command: Command) -> int:
-    """Estimate the cost of SCAN: COUNT keys, or all keys if it must first build its index."""
-    args = [arg.upper() for arg in command]
-    count = _count_argument(command, args.index(b"COUNT") + 1, 0) if b"COUNT" in args else 10
-    return min(count, len(state)) if state.has_scan_index else len(state)
-
-
-def _max_trimmed_entries(state: State, command: Command) -> int:
-    """Return how many entries of its stream an XADD may remove."""
-    stream = state.values.get(command[1])
-    args = [arg.upper() for arg in command[2:6]]
-    if not isinstance(stream, Stream) or not {b"MAXLEN", b"MINID"} & {*args}:
-        return 0
-    at = args.index(b"MAXLEN" if b"MAXLEN" in args else b"MINID")
-    limit = next((arg for arg in args[at + 1 :] if arg not in (b"~", b"=")), b"")
-    first, _, second = limit.partition(b"-")
-    if not first.isdigit() or (second and not second.isdigit()):
-        return 0  # the command will fail
-    if args[at] == b"MAXLEN":
-        return max(0, len(stream) + 1 - _parse_digits(first))
-    return int(stream.entries.bisect_left((_parse_digits(first), _parse_digits(second or b"0"))))
-
-
-def _total_elements(state: State, keys: Sequence[bytes]) -> int:
-    size = 0
-    for key in keys:
-        value = state.values.get(key)
-        if value is not None:
-            size += len(value) // BYTES_PER_ELEMENT if type(value) is bytes else len(value)
-    return size
+def _indexing_work(state: State, command: Command, spec: CommandSpec[Any]) -> int:
+    match _INDEXES.get(spec.name):
+        case "keys" if not state.has_scan_index:
+            return weigh(len(state), ns=800)
+        case "slots" if not state.has_slot_index:
+            return weigh(len(state), ns=1000)
+        case "members":
+            value = state.values.get(command[1])
+            if isinstance(value, Scannable) and value.scanned is None:
+                return weigh(len(value), ns=800)
+    return 0

@@ -198,7 +198,7 @@ class Call(Outcome):
         state, pairs = self.state, zip(keys, values, strict=True)
         if (
             type(self) is Call
-            and not state.has_scan_index
+            and not (state.has_scan_index or state.has_slot_index)
             and state.expires.keys().isdisjoint(keys)
         ):
             state.values.update(pairs)

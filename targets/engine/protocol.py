@@ -7,7 +7,16 @@ server's process. An engine can also be a separate process, since `execute` may 
 from __future__ import annotations
 
 import random
-from collections.abc import Awaitable, Callable, Container, Iterable, Iterator, Mapping, Sequence
+from collections.abc import (
+    Awaitable,
+    Callable,
+    Collection,
+    Container,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from harness.redis.resp import Command, Error
@@ -249,6 +258,13 @@ class KeySpace(Protocol):
         ...
 
 
+@runtime_checkable
+class SlotIndex(Protocol):
+    """A key space that finds the keys of a slot without visiting the other keys."""
+
+    def keys_in_slot(self, slot: int) -> Collection[bytes]: ...
+
+
 class Engine(Protocol):
     """Executes commands.
 
@@ -324,7 +340,16 @@ class CostEstimatingEngine(Protocol):
     brief: frozenset[str]
 
     def work(self, command: Command, spec: CommandSpec[Any]) -> int:
-        """Return roughly how many elements a command may visit. The arity must be valid."""
+        """Estimate a command's work, in elements of about 4 µs each. The arity must be valid."""
+        ...
+
+
+@runtime_checkable
+class TransactionEstimatingEngine(Protocol):
+    """A `CostEstimatingEngine` that considers how the commands of a transaction interact."""
+
+    def transaction_work(self, commands: Iterable[tuple[Command, CommandSpec[Any]]]) -> int:
+        """Return the work of executing the commands in order, in the unit of `work`."""
         ...
 
 

@@ -11,7 +11,7 @@ from harness.redis.resp import Command, Error
 from harness.redis.version import Version
 from targets.engine.command_table import server_command_table
 from targets.engine.commands import commands_of
-from targets.engine.cost_estimate import cheap_command_names, estimate_work
+from targets.engine.cost_estimate import cheap_command_names, estimate_transaction, estimate_work
 from targets.engine.encodings import Encodings
 from targets.engine.execution import Call
 from targets.engine.keyspace_events import NotifyingCall
@@ -139,8 +139,12 @@ class PythonEngine:
         return self._values, self._expires
 
     def work(self, command: Command, spec: CommandSpec[Any]) -> int:
-        """Return roughly how many elements a command may visit."""
-        return estimate_work(self._state, command, spec)
+        """Estimate a command's work, in elements of about 4 µs each."""
+        return estimate_work(self._state, command, spec, self._call.time_ms)
+
+    def transaction_work(self, commands: Iterable[tuple[Command, CommandSpec[Any]]]) -> int:
+        """Return the work of executing the commands in order, in the unit of `work`."""
+        return estimate_transaction(self._state, commands, self._call.time_ms)
 
     def clear(self) -> None:
         """Delete all keys and functions. Cached scripts remain, as in a Redis full resync."""

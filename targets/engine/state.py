@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterator
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Any
 from zlib import crc32
@@ -12,6 +13,7 @@ from sortedcontainers import SortedKeyList
 
 from harness.redis.known_bugs import KnownBug
 from harness.redis.version import Version
+from harness.topology import slot_of
 from targets.engine.encodings import DEFAULT, Encodings
 from targets.engine.values import Library, Value
 from targets.engine.version import REFERENCE, last_tested
@@ -66,10 +68,12 @@ class State:
     encodings: Encodings = DEFAULT
     bugs: ImitatedBugs = field(default_factory=ImitatedBugs, kw_only=True)
     thresholds: ServerThresholds = field(default=SERVER_DEFAULTS, kw_only=True)
-    # the index for SCAN, built on first use
+    # the index for SCAN and RANDOMKEY, built on first use
     _scan_index: SortedKeyList[bytes] | None = None
     # A heap of (expiry time, key). An entry is stale if `expires` no longer agrees with it.
     _expiry_heap: list[tuple[int, bytes]] = field(default_factory=list)
+    # the keys of each slot, built on first use
+    _slot_index: defaultdict[int, dict[bytes, None]] | None = field(default=None, init=False)
 
     # --- the key space
 
@@ -118,6 +122,8 @@ class State:
         """Store a value, preserving the key's TTL."""
         if self._scan_index is not None and key not in self.values:
             self._scan_index.add(key)
+        if self._slot_index is not None and key not in self.values:
+            self._slot_index[slot_of(key)][key] = None
         self.values[key] = value
 
     def drop(self, key: bytes) -> None:
@@ -126,6 +132,21 @@ class State:
         self.expires.pop(key, None)
         if self._scan_index is not None:
             self._scan_index.remove(key)
+        if self._slot_index is not None:
+            del self._slot_index[slot_of(key)][key]
+
+    @property
+    def has_slot_index(self) -> bool:
+        """Whether the index for `keys_in_slot` has been built."""
+        return self._slot_index is not None
+
+    def keys_in_slot(self, slot: int) -> Collection[bytes]:
+        """Return the keys of a slot. The index is built on first use, then maintained."""
+        if self._slot_index is None:
+            self._slot_index = defaultdict(dict)
+            for key in self.values:
+                self._slot_index[slot_of(key)][key] = None
+        return self._slot_index.get(slot, ())
 
     @property
     def has_scan_index(self) -> bool:
@@ -143,4 +164,4 @@ class State:
         self.values.clear()
         self.expires.clear()
         self._expiry_heap.clear()
-        self._scan_index = None
+        self._scan_index = self._slot_index = None

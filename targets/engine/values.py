@@ -2,27 +2,54 @@
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Iterator, Mapping
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Final, NamedTuple
+from zlib import crc32
 
-from sortedcontainers import SortedDict, SortedList
+from sortedcontainers import SortedDict, SortedKeyList, SortedList
 
 List = deque[bytes]
 
+EAGER_ORDER_MEMBERS: Final = 1000  # sorting this many members takes under a millisecond
 
-class Hash(dict[bytes, bytes]):
+
+class Scannable:
+    """A collection with an index for scans and random picks, built on first use.
+
+    Attributes:
+        scanned: The index: the names ordered by CRC-32, or None. Commands that add or remove names
+            maintain it with `index_names` and `unindex_name`.
+    """
+
+    scanned: SortedKeyList[bytes] | None = None
+
+    def scan_order(self) -> SortedKeyList[bytes]:
+        if self.scanned is None:
+            self.scanned = SortedKeyList(self, key=crc32)
+        return self.scanned
+
+    def index_names(self, names: Iterable[bytes]) -> None:
+        if self.scanned is not None:
+            for name in names:
+                if name not in self.scanned:
+                    self.scanned.add(name)
+
+    def unindex_name(self, name: bytes) -> None:
+        if self.scanned is not None:
+            self.scanned.discard(name)
+
+
+class Hash(dict[bytes, bytes], Scannable):
     """A hash, with fields in insertion order.
 
     Attributes:
-        scanned: The field order of a scan in progress; see `scanning`.
         ends: The expiry time of each field that has a TTL, in Unix milliseconds.
         lapsed: Whether fields have expired that a server may still count until it reclaims them.
             Only the checkers' models set this flag.
     """
 
-    scanned: list[bytes] | None = None
     lapsed = False
 
     @property
@@ -41,20 +68,17 @@ class VectorSet(Hash):
     """A Redis 8 vector set, stored as hash fields. Only checkers use it: `models.vectors`."""
 
 
-class Set(dict[bytes, None]):
+class Set(dict[bytes, None], Scannable):
     """A set that keeps insertion order, so that random picks depend only on the seed."""
 
-    scanned: list[bytes] | None = None
 
-
-class SortedSet:
+class SortedSet(Scannable):
     """Members with scores, ordered by score and then by member.
 
     The order is built lazily: the checkers' models copy a set for each command, and most commands
-    do not need it.
+    do not need it. A growing set builds it at `EAGER_ORDER_MEMBERS`, so that a server never sorts a
+    large set for one ZRANK.
     """
-
-    scanned: list[bytes] | None = None
 
     def __init__(self) -> None:
         self.scores: dict[bytes, float] = {}
@@ -63,8 +87,11 @@ class SortedSet:
     @property
     def order(self) -> SortedList[tuple[float, bytes]]:
         if self._order is None:
-            self._order = SortedList((score, member) for member, score in self.scores.items())
+            self._order = self._sorted_members()
         return self._order
+
+    def _sorted_members(self) -> SortedList[tuple[float, bytes]]:
+        return SortedList((score, member) for member, score in self.scores.items())
 
     def __len__(self) -> int:
         return len(self.scores)
@@ -78,6 +105,10 @@ class SortedSet:
         self.scores[member] = score
         if self._order is not None:
             self._order.add((score, member))
+        elif len(self.scores) == EAGER_ORDER_MEMBERS:
+            self._order = self._sorted_members()
+        if self.scanned is not None:
+            self.scanned.add(member)
 
     def discard(self, member: bytes) -> bool:
         """Remove a member; return whether it existed."""
@@ -86,6 +117,7 @@ class SortedSet:
             return False
         if self._order is not None:
             self._order.remove((score, member))
+        self.unindex_name(member)
         return True
 
     def rank(self, member: bytes) -> int | None:
@@ -136,7 +168,12 @@ class ConsumerGroup:
         self.consumers: SortedDict[bytes, int] = SortedDict()
 
     def pending_of(self, consumer: bytes) -> list[StreamId]:
-        return [i for i, pending in self.pending.items() if pending.consumer == consumer]
+        # The underlying dict is several times faster to iterate than the sorted view.
+        return sorted(i for i, pending in dict.items(self.pending) if pending.consumer == consumer)
+
+    def pending_counts(self) -> Counter[bytes]:
+        """Return the number of pending entries of each consumer."""
+        return Counter(pending.consumer for pending in dict.values(self.pending))
 
 
 class StreamBlock:

@@ -23,6 +23,9 @@ CONSTANTS = {
         __main__.PROBE_BYTES __main__.GC_THRESHOLD_OBJECTS __main__.BACKLOG
         disk_writability._PROBE_BYTES functions.MAX_CACHED_LIBRARIES interpreter.MAX_GARBAGE_BYTES
     """,
+    "it only advances work that the first read of any sorted set would do": """
+        values.EAGER_ORDER_MEMBERS
+    """,
     "safety depends on the value": """
         settings.BACKOFF_MARGIN_MS snapshotter.RETAINED_SNAPSHOTS
     """,
@@ -45,8 +48,8 @@ CONSTANTS = {
     """,
     "a factor in an estimate of work, which is compared with a threshold or an option": """
         admission.BYTES_PER_ELEMENT appends.ENTRY_OVERHEAD_BYTES imports.MIN_BYTES_PER_ELEMENT
-        node.MAX_FAST_COMMAND_NS scripts.COMMANDS_PER_PAUSE cost_estimate.BYTES_PER_ELEMENT
-        libraries.TABLE_COST
+        node.MAX_FAST_COMMAND_NS scripts.COMMANDS_PER_PAUSE cost_rules.STRING_CHUNK_BYTES
+        cost_rules.ELEMENT_NS cost_rules.PROBE_NS libraries.TABLE_COST
     """,
     "a limit that rejects input, so a lower value would fail correct clients": """
         wire.FRAME_BYTES_MAX wire.MAX_UNAUTHENTICATED_BYTES clients.PAUSE_MS_MAX
@@ -83,7 +86,7 @@ CONSTANTS = {
         admission.FUNCTIONS_MIN_VERSION migration._NODE_ID_LENGTH subscriptions._ALL_ARGS_KEY_SPEC
         lease.NS_PER_MS lease.LONG_LEASES_MIN_VERSION exports.MIGRATION_MIN_VERSION
         settings.ENGINE_VERSION ownership.EVERY_SLOT snapshot.NEWEST_FORMAT
-        commands._FIELD_EXPIRY_SINCE cost_estimate.MAX_DIGITS field_expiry.MISSING
+        commands._FIELD_EXPIRY_SINCE field_expiry.MISSING
         field_expiry.CONDITION_NOT_MET field_expiry.DONE field_expiry.DELETED geohash.LONGITUDE_MAX
         geohash.LATITUDE_MAX geohash.EARTH_RADIUS_M geohash.BITS_PER_COORDINATE
         hyperloglog.INDEX_BITS hyperloglog.REGISTERS hyperloglog.HEADER_BYTES hyperloglog.DENSE

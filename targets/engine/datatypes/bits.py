@@ -81,7 +81,7 @@ class _BitRange(NamedTuple):
     last: int
 
 
-def _parse_bit_range(args: Command, size: int, *, unit_first: bool = False) -> _BitRange:
+def parse_bit_range(args: Command, size: int, *, unit_first: bool = False) -> _BitRange:
     """Parse `start [end [BYTE | BIT]]` for a string of `size` bytes.
 
     With `unit_first`, the unit is validated before the end, as BITPOS does.
@@ -151,7 +151,7 @@ def _bitcount(call: Call, cmd: Command) -> Any:
         and (integer(cmd[2]) > integer(cmd[3]))
     ):
         return 0
-    span = _parse_bit_range(cmd[2:], len(value))
+    span = parse_bit_range(cmd[2:], len(value))
     return 0 if span.first > span.last else _extract_bits(value, span).bit_count()
 
 
@@ -164,14 +164,14 @@ def _bitpos(call: Call, cmd: Command) -> Any:
         if len(cmd) > 6:
             raise BadSyntax
         if len(cmd) > 3:
-            _parse_bit_range(cmd[3:], 0, unit_first=True)
+            parse_bit_range(cmd[3:], 0, unit_first=True)
     value = call.lookup_typed(cmd[1], bytes)
     if value is None:
         return -1 if bit else 0
     if len(cmd) > (6 if call.version.since((7, 0), (0, 0)) else 5):
         raise BadSyntax
     span = (
-        _parse_bit_range(cmd[3:], len(value), unit_first=True)
+        parse_bit_range(cmd[3:], len(value), unit_first=True)
         if len(cmd) > 3
         else _BitRange(0, len(value) * 8 - 1)
     )
@@ -255,7 +255,7 @@ class _BitfieldOperation(NamedTuple):
 _ARG_COUNTS: Final = {b"GET": 2, b"SET": 3, b"INCRBY": 3}
 
 
-def _parse_bitfield_operations(args: list[bytes]) -> Iterable[_BitfieldOperation]:
+def parse_bitfield_operations(args: list[bytes]) -> Iterable[_BitfieldOperation]:
     overflow = b"WRAP"
     while args:
         kind = args.pop(0).upper()
@@ -314,7 +314,7 @@ def _apply_overflow(o: _BitfieldOperation, number: int) -> int | None:
 
 @COMMANDS.command("BITFIELD", -2, "write denyoom", ONE)
 def _bitfield(call: Call, cmd: Command) -> Any:
-    operations = list(_parse_bitfield_operations(list(cmd[2:])))
+    operations = list(parse_bitfield_operations(list(cmd[2:])))
     before = _string_or_empty(call, cmd[1])
     ends = [o.offset + o.width for o in operations if o.kind != b"GET"]
     value = bytearray(before.ljust((max(ends, default=0) + 7) >> 3, b"\0"))
@@ -343,7 +343,7 @@ def _bitfield(call: Call, cmd: Command) -> Any:
 
 @COMMANDS.command("BITFIELD_RO", -2, "readonly fast", ONE)
 def _bitfield_ro(call: Call, cmd: Command) -> Any:
-    operations = list(_parse_bitfield_operations(list(cmd[2:])))
+    operations = list(parse_bitfield_operations(list(cmd[2:])))
     if any(o.kind != b"GET" for o in operations):
         raise Error("ERR BITFIELD_RO only supports the GET subcommand")
     value = _string_or_empty(call, cmd[1])

@@ -364,6 +364,7 @@ def _hsetex(call: Call, cmd: Command) -> Any:
         return 0
     if b"FXX" in o.conditions and not all(f in value for f in names):
         return 0
+    value.index_names(names)
     for f, arg in zip(names, pairs[1::2], strict=True):
         value[f] = arg
         if expiry_ms is not None:

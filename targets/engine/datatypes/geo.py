@@ -1,14 +1,15 @@
 """Geospatial commands, on sorted sets whose scores are geohashes.
 
-A search scans all members, whereas Redis scans the geohash boxes around the shape. This has two
+A search scans the geohash boxes around the shape, but not the same boxes as Redis. This has two
 visible effects. Without ASC or DESC, results are in score order here and in box order in Redis. And
 a search radius close to the earth's radius finds every member here, but not in Redis.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any, Final
 
 from harness.redis import known_bugs
@@ -234,6 +235,38 @@ def _distance_if_inside(
     return distance if s.radius is not None and distance <= s.radius else None
 
 
+def _candidates(s: _SearchQuery, value: SortedSet) -> tuple[int, Iterator[tuple[float, bytes]]]:
+    """Return the number of members near the shape, and their (score, member) in score order."""
+    assert s.center is not None
+    radius, order = s.radius or 0.0, value.order
+    east, north = (radius, radius) if s.width is None else (s.width / 2, s.height / 2)
+    spans = [
+        (order.bisect_left((low, b"")), order.bisect_left((high, b"")))
+        for low, high in geohash.covering_ranges(*s.center, east, north)
+    ]
+    members = chain.from_iterable(order.islice(start, end) for start, end in spans)
+    return sum(end - start for start, end in spans), members
+
+
+def preview_search(call: Call, cmd: Command) -> tuple[Iterator[bool], int, int]:
+    """Parse any search command for a cost estimate; raises `Error`.
+
+    Returns whether each candidate matches (lazily), the number of matches at which the search
+    stops (0 for never), and the number of candidates.
+    """
+    name = cmd[0].upper()
+    if name.startswith(b"GEORADIUS"):
+        s = _parse_georadius(call, cmd, reading=name.endswith(b"_RO"), by_member=b"MEMBER" in name)
+    else:
+        s = _parse_geosearch(call, cmd, storing=name.endswith(b"STORE"))
+    if s.source is None or s.center is None:
+        return iter(()), 0, 0
+    (x, y), (count, members) = s.center, _candidates(s, s.source)
+    positions = (geohash.decode(geohash.from_score(score)) for score, _ in members)
+    matches = (_distance_if_inside(s, x, y, each) is not None for each in positions)
+    return matches, s.count if s.any else 0, count
+
+
 def _find_matches(
     call: Call, s: _SearchQuery, value: SortedSet
 ) -> list[tuple[float, float, bytes]]:
@@ -241,9 +274,8 @@ def _find_matches(
     assert s.center is not None
     x, y = s.center
     found = []
-    for score, member in value.order:
-        if not 0 <= score < 1 << 2 * geohash.BITS_PER_COORDINATE:
-            continue  # Redis scans only score ranges that are valid geohashes
+    _, members = _candidates(s, value)
+    for score, member in members:
         position = geohash.decode(geohash.from_score(score))
         if x == geohash.LONGITUDE_MAX and position[0] < 0 and call.has_bug(known_bugs.DATE_LINE):
             continue  # Redis does not wrap around from the last cell to the first
@@ -309,22 +341,26 @@ def _store_results(call: Call, s: _SearchQuery, found: list[tuple[float, float, 
     return len(found)
 
 
+def _parse_georadius(call: Call, cmd: Command, *, reading: bool, by_member: bool) -> _SearchQuery:
+    value = call.lookup_typed(cmd[1], SortedSet)
+    s = _SearchQuery(value)
+    rest = 3 if by_member else 4
+    if by_member and value is not None:
+        _center_on_member(s, cmd[2])
+    if not by_member:
+        s.center = _parse_position(cmd[2], cmd[3])
+    # For a missing key, Redis does not parse the radius.
+    if not by_member or value is not None:
+        _parse_radius(call, s, cmd[rest], cmd[rest + 1])
+    _parse_search_options(
+        call, s, list(cmd[rest + 2 :]), searching=False, storing=False, reading=reading
+    )
+    return s
+
+
 def _make_georadius_command(*, reading: bool, by_member: bool) -> Callable[[Call, Command], Any]:
     def run(call: Call, cmd: Command) -> Any:
-        value = call.lookup_typed(cmd[1], SortedSet)
-        s = _SearchQuery(value)
-        rest = 3 if by_member else 4
-        if by_member and value is not None:
-            _center_on_member(s, cmd[2])
-        if not by_member:
-            s.center = _parse_position(cmd[2], cmd[3])
-        # For a missing key, Redis does not parse the radius.
-        if not by_member or value is not None:
-            _parse_radius(call, s, cmd[rest], cmd[rest + 1])
-        _parse_search_options(
-            call, s, list(cmd[rest + 2 :]), searching=False, storing=False, reading=reading
-        )
-        return _run_search(call, s)
+        return _run_search(call, _parse_georadius(call, cmd, reading=reading, by_member=by_member))
 
     return run
 
@@ -360,9 +396,11 @@ COMMANDS.command("GEORADIUSBYMEMBER_RO", -5, "readonly", ONE)(
 )
 
 
-def _parse_and_run_geosearch(call: Call, key: bytes, args: list[bytes], store: bytes | None) -> Any:
+def _parse_geosearch(call: Call, cmd: Command, *, storing: bool) -> _SearchQuery:
+    store = cmd[1] if storing else None
+    key, *args = cmd[1 + storing :]
     s = _SearchQuery(call.lookup_typed(key, SortedSet))
-    _parse_search_options(call, s, args, searching=True, storing=store is not None, reading=False)
+    _parse_search_options(call, s, args, searching=True, storing=storing, reading=False)
     s.store = store
     if s.center is None and s.member is None:
         raise Error("ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCH")
@@ -371,14 +409,14 @@ def _parse_and_run_geosearch(call: Call, key: bytes, args: list[bytes], store: b
     if store is not None and (s.with_dist or s.with_hash or s.with_coord):
         raise Error("ERR GEOSEARCHSTORE is not compatible with WITHDIST, WITHHASH and WITHCOORD "
                     "options")  # fmt: skip
-    return _run_search(call, s)
+    return s
 
 
 @COMMANDS.command("GEOSEARCH", -7, "readonly", ONE)
 def _geosearch(call: Call, cmd: Command) -> Any:
-    return _parse_and_run_geosearch(call, cmd[1], list(cmd[2:]), None)
+    return _run_search(call, _parse_geosearch(call, cmd, storing=False))
 
 
 @COMMANDS.command("GEOSEARCHSTORE", -8, "write denyoom", (1, 2, 1))
 def _geosearchstore(call: Call, cmd: Command) -> Any:
-    return _parse_and_run_geosearch(call, cmd[2], list(cmd[3:]), cmd[1])
+    return _run_search(call, _parse_geosearch(call, cmd, storing=True))

@@ -93,3 +93,33 @@ def distance(
     return (
         2.0 * EARTH_RADIUS_M * math.asin(math.sqrt(u * u + math.cos(lat1) * math.cos(lat2) * v * v))
     )
+
+
+def covering_ranges(
+    longitude: float, latitude: float, east_m: float, north_m: float
+) -> list[tuple[int, int]]:
+    """Return ascending, half-open ranges of geohashes that cover a box, or a circle within it.
+
+    The box extends `east_m` and `north_m` metres to both sides of the position.
+    """
+    north = min(180.0, math.degrees(north_m / EARTH_RADIUS_M))
+    # A distance spans the most degrees of longitude at the edge that is nearest to a pole.
+    narrowing = math.cos(math.radians(min(LATITUDE_MAX, abs(latitude) + north)))
+    sine = math.sin(min(math.pi, east_m / EARTH_RADIUS_M) / 2) / narrowing
+    east = math.degrees(2 * math.asin(min(1.0, sine)))
+    scale = 1 << BITS_PER_COORDINATE
+
+    def cells(centre: float, reach: float, maximum: float) -> tuple[int, int]:
+        low, high = ((centre + side + maximum) / (2 * maximum) * scale for side in (-reach, reach))
+        return math.floor(low) - 1, math.ceil(high)  # with a margin for rounding errors
+
+    left, right = cells(longitude, east, LONGITUDE_MAX)
+    bottom, top = cells(latitude, north, LATITUDE_MAX)
+    # Use cells so coarse that at most five span each side. Longitudes wrap around.
+    shift = max(right - left, top - bottom, 2).bit_length() - 2
+    prefixes = {
+        _spread_bits(up) | _spread_bits(across % (scale >> shift)) << 1
+        for up in range(max(0, bottom) >> shift, (min(scale - 1, top) >> shift) + 1)
+        for across in range(left >> shift, (right >> shift) + 1)
+    }
+    return [(prefix << 2 * shift, prefix + 1 << 2 * shift) for prefix in sorted(prefixes)]

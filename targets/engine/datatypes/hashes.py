@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, TypeVar
 
 from harness.redis.resp import OK, BadSyntax, Command, Error, Map, Pairs
 from targets.engine.datatypes.strings import add_long_double, parse_long_double
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, NOT_A_FLOAT, integer
 from targets.engine.table import ONE
-from targets.engine.values import Hash
+from targets.engine.values import Hash, Set
 
 COMMANDS: Commands = Commands()
+T = TypeVar("T")
 
 
 def lookup_hash(call: Call, key: bytes) -> Hash:
@@ -30,6 +31,7 @@ def lookup_hash(call: Call, key: bytes) -> Hash:
 def delete_field(value: Hash, field: bytes) -> bool:
     """Delete a field and its TTL; return whether it existed."""
     value.ends.pop(field, None)
+    value.unindex_name(field)
     return value.pop(field, None) is not None
 
 
@@ -46,6 +48,7 @@ def _set_fields(call: Call, cmd: Command) -> int:
     value = lookup_hash(call, cmd[1])
     before = len(value)
     value.update(zip(cmd[2::2], cmd[3::2], strict=True))
+    value.index_names(cmd[2::2])
     if value.ends:
         for field in cmd[2::2]:
             value.ends.pop(field, None)
@@ -136,6 +139,7 @@ def _hincrby(call: Call, cmd: Command) -> Any:
     if not -INT64 <= after < INT64:
         raise Error("ERR increment or decrement would overflow")
     value[cmd[2]] = b"%d" % after
+    value.index_names(cmd[2:3])
     call.put(cmd[1], value)
     return after
 
@@ -150,6 +154,7 @@ def _hincrbyfloat(call: Call, cmd: Command) -> Any:
         parse_long_double(value.get(cmd[2], b"0"), "ERR hash value is not a float"), by
     )
     value[cmd[2]] = after
+    value.index_names(cmd[2:3])
     call.put(cmd[1], value)
     # Propagate the result, so that replicas do not repeat the floating-point arithmetic.
     call.propagate_instead((b"HSET", cmd[1], cmd[2], after))
@@ -160,7 +165,7 @@ def _hincrbyfloat(call: Call, cmd: Command) -> Any:
 def _hrandfield(call: Call, cmd: Command) -> Any:
     count, with_values = parse_random_count(cmd, b"WITHVALUES")
     value = lookup_hash(call, cmd[1])
-    fields = random_members(call, list(value), 1 if count is None else count)
+    fields = random_names(call, value, 1 if count is None else count)
     if count is None:
         return fields[0] if fields else None
     return Pairs((f, value[f]) for f in fields) if with_values else fields
@@ -180,7 +185,13 @@ def parse_random_count(cmd: Command, option: bytes) -> tuple[int | None, bool]:
     return count, len(cmd) == 4
 
 
-def random_members(call: Call, members: Sequence[bytes], count: int) -> list[bytes]:
+def random_names(call: Call, value: Hash | Set, count: int) -> list[bytes]:
+    """Return `random_members` of a hash or set, without copying a large collection."""
+    is_large = len(value) > max(count, call.state.thresholds.unpaged_scan_elements)
+    return random_members(call, value.scan_order() if is_large else list(value), count)
+
+
+def random_members(call: Call, members: Sequence[T], count: int) -> list[T]:
     """Return up to `count` distinct random members or, if it is negative, -count with repeats."""
     if not members:
         return []

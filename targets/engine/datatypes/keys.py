@@ -10,7 +10,7 @@ from __future__ import annotations
 import copy
 from typing import Any
 
-from harness.redis.globs import matches_glob
+from harness.redis.globs import glob_matcher
 from harness.redis.resp import OK, BadSyntax, Command, Error, Simple
 from targets.engine.execution import NO_SUCH_KEY, Call, Commands
 from targets.engine.parsing import INT64, integer, quote_for_error
@@ -73,14 +73,17 @@ def _dbsize(call: Call, cmd: Command) -> Any:
 @COMMANDS.command("RANDOMKEY", 1, "readonly")
 def _randomkey(call: Call, cmd: Command) -> Any:
     call.whole = True
-    keys = list(call.state.values)
+    state = call.state
+    is_large = len(state) > state.thresholds.unpaged_scan_elements
+    keys = state.keys_in_scan_order() if is_large else list(state.values)
     for _ in range(100):
         if not keys:
             return None
         key = call.context.rng.choice(keys)
         if call.peek(key) is not None:
             return key
-        keys.remove(key)
+        if not is_large:
+            keys.remove(key)
     return None
 
 
@@ -91,7 +94,7 @@ def _keys(call: Call, cmd: Command) -> Any:
     An expired key is omitted only if `Call.peek` deletes or hides it.
     """
     call.whole = True
-    found = [key for key in call.state.values if matches_glob(key, cmd[1])]
+    found = list(filter(glob_matcher(cmd[1]), call.state.values))
     expired = {key for key in found if call.state.is_expired(key, call.time_ms)}
     return [key for key in found if key not in expired or call.peek(key) is not None]
 

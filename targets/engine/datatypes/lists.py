@@ -14,8 +14,10 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
+from operator import indexOf
 from typing import Any
 
 from harness.redis import known_bugs
@@ -119,7 +121,27 @@ def slice_bounds(first: int, last: int, size: int) -> tuple[int, int]:
 def _lrange(call: Call, cmd: Command) -> Any:
     first, last = integer(cmd[2]), integer(cmd[3])
     value = call.lookup_typed(cmd[1], deque) or ()
-    return list(islice(value, *slice_bounds(first, last, len(value))))
+    return _slice(value, *slice_bounds(first, last, len(value)))
+
+
+def _slice(value: Sequence[bytes], start: int, end: int) -> list[bytes]:
+    """Return a slice of a list, walking from the nearer end."""
+    size = len(value)
+    if start <= size - end:
+        return list(islice(value, start, end))
+    return list(islice(reversed(value), size - end, size - start))[::-1]
+
+
+def match_distances(
+    value: List, wanted: bytes, *, from_tail: bool, max_len: int = 0
+) -> Iterator[int]:
+    """Yield how far each match is from one end, among `max_len` elements (0 for all)."""
+    elements = islice(reversed(value) if from_tail else value, max_len or None)
+    distance = -1
+    with suppress(ValueError):  # no further match
+        while True:
+            distance += 1 + indexOf(elements, wanted)
+            yield distance
 
 
 @COMMANDS.command("LINDEX", 3, "readonly", ONE)
@@ -167,19 +189,19 @@ def _lrem(call: Call, cmd: Command) -> Any:
     value = call.lookup_typed(cmd[1], deque)
     if value is None:
         return 0
-    left = abs(count) or len(value)
-    remaining: list[bytes] = []
-    for each in reversed(value) if count < 0 else value:
-        if left and each == cmd[3]:
-            left -= 1
-        else:
-            remaining.append(each)
-    removed = len(value) - len(remaining)
-    if removed:
-        value.clear()
-        value.extend(reversed(remaining) if count < 0 else remaining)
+    matches = match_distances(value, cmd[3], from_tail=count < 0)
+    distances = list(islice(matches, min(abs(count), len(value)) or None))
+    # Rotating each match to the end visits no element beyond the last match.
+    direction, pop = (1, value.pop) if count < 0 else (-1, value.popleft)
+    visited = 0
+    for distance in distances:
+        value.rotate(direction * (distance - visited))
+        pop()
+        visited = distance + 1
+    if distances:
+        value.rotate(-direction * (visited - len(distances)))
         call.touch_or_delete_empty(cmd[1], value)
-    return removed
+    return len(distances)
 
 
 @COMMANDS.command("LTRIM", 4, "write", ONE)
@@ -187,10 +209,12 @@ def _ltrim(call: Call, cmd: Command) -> Any:
     first, last = integer(cmd[2]), integer(cmd[3])
     value = call.lookup_typed(cmd[1], deque)
     if value is not None:
-        remaining = list(islice(value, *slice_bounds(first, last, len(value))))
-        if len(remaining) != len(value):
-            value.clear()
-            value.extend(remaining)
+        start, end = slice_bounds(first, last, len(value))
+        if end - start != len(value):
+            for _ in range(len(value) - end):
+                value.pop()
+            for _ in range(start):
+                value.popleft()
             call.touch_or_delete_empty(cmd[1], value)
     return OK
 
@@ -238,21 +262,9 @@ def _matching_indices(
         count: The number of matches; 0 for all, None for one.
         max_len: The number of elements to scan; 0 for all.
     """
-    size = len(value)
-    found: list[int] = []
-    skip = abs(rank) - 1
-    for n, each in enumerate(reversed(value) if rank < 0 else value):
-        if max_len and n >= max_len:
-            break
-        if each != wanted:
-            continue
-        if skip:
-            skip -= 1
-            continue
-        found.append(size - 1 - n if rank < 0 else n)
-        if count != 0 and len(found) == (count or 1):
-            break
-    return found
+    matches = match_distances(value, wanted, from_tail=rank < 0, max_len=max_len)
+    distances = islice(islice(matches, abs(rank) - 1, None), 1 if count is None else count or None)
+    return [len(value) - 1 - each if rank < 0 else each for each in distances]
 
 
 # --- moving elements between lists

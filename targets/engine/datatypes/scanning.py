@@ -4,8 +4,7 @@ A scan visits names in order of their CRC-32, and its cursor is the CRC-32 to co
 therefore returns every name that exists throughout the scan. An offset as the cursor would miss a
 name whenever an earlier one is deleted.
 
-SCAN reads a sorted index of the keys. The other commands sort a collection's names on the first
-call, keep that list until the scan ends, and skip names that have been removed since.
+The first scan of the keys, or of a large collection, builds a sorted index that writes maintain.
 """
 
 from __future__ import annotations
@@ -107,16 +106,11 @@ def _scan_collection(call: Call, cmd: Command, kind: type, bare_by: bytes | None
     if kind is Hash:
         value = lookup_hash(call, cmd[1])  # without its expired fields
     options = _parse_scan_options(list(cmd[3:]), bare_by=bare_by)
-    names: Sequence[bytes] = (
-        [member for _, member in value.order] if kind is SortedSet else list(value)
-    )
-    next_cursor = 0
     if len(value) > call.state.thresholds.unpaged_scan_elements:
-        if cursor == 0 or value.scanned is None:
-            value.scanned = sorted(value, key=crc32)
-        next_cursor, names = _next_page(value.scanned, cursor, options.page_size)
-        if next_cursor == 0:
-            value.scanned = None
+        next_cursor, names = _next_page(value.scan_order(), cursor, options.page_size)
+    else:
+        next_cursor = 0
+        names = [member for _, member in value.order] if kind is SortedSet else list(value)
     present = value.scores if kind is SortedSet else value
     found = [name for name in names if name in present and options.matches_pattern(name)]
     return next_cursor, found, None if options.bare else value

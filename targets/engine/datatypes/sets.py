@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
+from itertools import islice
 from typing import Any
 
 from harness.redis.resp import BadSyntax, Command, Error, Members
-from targets.engine.datatypes.hashes import random_members
+from targets.engine.datatypes.hashes import random_names
 from targets.engine.datatypes.lists import NOT_POSITIVE
 from targets.engine.execution import Call, Commands
 from targets.engine.parsing import INT64, integer
@@ -28,6 +29,7 @@ def _sadd(call: Call, cmd: Command) -> Any:
     before = len(value)
     value.update(dict.fromkeys(cmd[2:]))
     if len(value) > before:
+        value.index_names(cmd[2:])
         call.put(cmd[1], value)
     return len(value) - before
 
@@ -35,6 +37,7 @@ def _sadd(call: Call, cmd: Command) -> Any:
 def _remove_members(call: Call, key: bytes, value: Set, members: Sequence[bytes]) -> None:
     for member in members:
         del value[member]
+        value.unindex_name(member)
     call.touch_or_delete_empty(key, value)
 
 
@@ -62,7 +65,7 @@ def _spop(call: Call, cmd: Command) -> Any:
     if count == 0:
         return Members()
     everything = count is not None and count >= len(value)
-    members = random_members(call, list(value), 1 if count is None else count)
+    members = random_names(call, value, 1 if count is None else count)
     _remove_members(call, key, value, members)
     # Propagate the members that were chosen, since a replica would choose others.
     if everything:
@@ -81,7 +84,7 @@ def _srandmember(call: Call, cmd: Command) -> Any:
     count = integer(cmd[2]) if len(cmd) == 3 else None
     if count == -INT64:
         raise Error("ERR value is out of range")
-    members = random_members(call, list(_set_or_empty(call, cmd[1])), 1 if count is None else count)
+    members = random_names(call, _set_or_empty(call, cmd[1]), 1 if count is None else count)
     if count is None:
         return members[0] if members else None
     return members
@@ -122,6 +125,7 @@ def _smove(call: Call, cmd: Command) -> Any:
     into = Set() if into is None else into
     if cmd[3] not in into:
         into[cmd[3]] = None
+        into.index_names(cmd[3:])
         call.put(cmd[2], into)
     return 1
 
@@ -200,8 +204,13 @@ TOO_MANY_KEYS = Error("ERR Number of keys can't be greater than number of args")
 @COMMANDS.command("SINTERCARD", -3, "readonly", movable=numkeys_finder(1))
 def _sintercard(call: Call, cmd: Command) -> Any:
     keys, limit = parse_intercard_arguments(cmd, TOO_MANY_KEYS)
-    found = len(_combine_sets(call, keys, _intersection))
-    return min(found, limit) if limit else found
+    return intersection_size([_set_or_empty(call, key) for key in keys], limit)
+
+
+def intersection_size(sets: Sequence[Collection[bytes]], limit: int) -> int:
+    """Count the common members, stopping at `limit` unless it is 0."""
+    common = (1 for m in min(sets, key=len) if all(m in s for s in sets))
+    return sum(islice(common, limit or None))
 
 
 def parse_intercard_arguments(cmd: Command, too_many: Error) -> tuple[Sequence[bytes], int]:

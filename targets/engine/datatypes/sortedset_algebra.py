@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from harness.redis.resp import BadSyntax, Command, Error
-from targets.engine.datatypes.sets import parse_intercard_arguments
+from targets.engine.datatypes.sets import intersection_size, parse_intercard_arguments
 from targets.engine.datatypes.sortedsets import members_reply, store_scores
 from targets.engine.execution import WRONG_TYPE, Call, Commands
 from targets.engine.parsing import floating, integer, quote_for_error
 from targets.engine.table import ONE, numkeys_finder
-from targets.engine.values import Set, SortedSet
+from targets.engine.values import Set, SortedSet, Value
 
 COMMANDS: Commands = Commands()
 
@@ -100,22 +100,39 @@ def _parse_set_operation(
     return SetOperationArguments(keys, weights, aggregate, scores, counts)
 
 
+def scores_of(value: Value | None) -> Mapping[bytes, float | None]:
+    """Return an input's scores without copying them. Members of a plain set map to None."""
+    if isinstance(value, SortedSet):
+        return value.scores
+    return value if isinstance(value, Set) else {}
+
+
 def _weighted_operands(
-    call: Call, operation: SetOperationArguments, *, raw: bool = False
+    call: Call, operation: SetOperationArguments, *, intersect: bool = False
 ) -> list[dict[bytes, float]]:
     """Return the weighted scores of each input key. Members of a plain set have the score 1.
 
-    A weighted score of NaN becomes 0, unless `raw` is set.
+    The smallest input comes first, as in Redis, because the order affects floating-point sums.
+
+    Args:
+        intersect: Whether to visit only the smallest input's members, and to retain a weighted
+            score of NaN, which otherwise becomes 0.
     """
-    operands: list[dict[bytes, float]] = []
-    for key, weight in zip(operation.keys, operation.weights, strict=True):
-        value = call.peek(key)
-        if value is None:
-            operands.append({})
-        elif isinstance(value, SortedSet) and not operation.counts:
-            operands.append({m: _weighted_score(s, weight, raw) for m, s in value.scores.items()})
-        elif isinstance(value, SortedSet | Set):
-            operands.append(dict.fromkeys(value, weight))
+    inputs = [scores_of(call.peek(key)) for key in operation.keys]
+    smallest = min(inputs, key=len)
+    operands = []
+    for scores, weight in sorted(
+        zip(inputs, operation.weights, strict=True), key=lambda each: len(each[0])
+    ):
+        visited = {m: scores[m] for m in smallest if m in scores} if intersect else scores
+        operands.append(
+            {
+                m: weight
+                if s is None or operation.counts
+                else _weighted_score(s, weight, intersect)
+                for m, s in visited.items()
+            }
+        )
     return operands
 
 
@@ -126,8 +143,7 @@ def _weighted_score(score: float, weight: float, raw: bool) -> float:
 
 def _union_scores(call: Call, operation: SetOperationArguments) -> dict[bytes, float]:
     result: dict[bytes, float] = {}
-    # Redis aggregates from the smallest input up, and the order affects floating-point sums.
-    for scores in sorted(_weighted_operands(call, operation), key=len):
+    for scores in _weighted_operands(call, operation):
         for member, score in scores.items():
             before = result.get(member)
             result[member] = score if before is None else operation.aggregate(before, score)
@@ -139,7 +155,7 @@ def _intersection_scores(call: Call, operation: SetOperationArguments) -> dict[b
 
     As in Redis, a weighted score that is NaN becomes 0 only in the smallest input.
     """
-    first, *others = sorted(_weighted_operands(call, operation, raw=True), key=len)
+    first, *others = _weighted_operands(call, operation, intersect=True)
     first = {m: 0.0 if math.isnan(s) else s for m, s in first.items()}
     result = {}
     for member, score in first.items():
@@ -151,8 +167,12 @@ def _intersection_scores(call: Call, operation: SetOperationArguments) -> dict[b
 
 
 def _difference_scores(call: Call, operation: SetOperationArguments) -> dict[bytes, float]:
-    first, *others = _weighted_operands(call, operation)
-    return {m: s for m, s in first.items() if not any(m in scores for scores in others)}
+    first, *others = (scores_of(call.peek(key)) for key in operation.keys)
+    return {
+        m: 1.0 if s is None else s
+        for m, s in first.items()
+        if not any(m in scores for scores in others)
+    }
 
 
 def _sorted_members_reply(scores: dict[bytes, float], with_scores: bool) -> Any:
@@ -181,9 +201,7 @@ def _zdiff(call: Call, cmd: Command) -> Any:
 def _zintercard(call: Call, cmd: Command) -> Any:
     _input_keys(call, cmd, 1)
     keys, limit = parse_intercard_arguments(cmd, BadSyntax())
-    operation = SetOperationArguments(keys, [1.0] * len(keys), _sum_scores, False)
-    found = len(_intersection_scores(call, operation))
-    return min(found, limit) if limit else found
+    return intersection_size([scores_of(call.peek(key)) for key in keys], limit)
 
 
 def _destination_and_input_keys(cmd: Command) -> Sequence[bytes]:

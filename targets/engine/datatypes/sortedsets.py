@@ -266,7 +266,7 @@ class RangeQuery(NamedTuple):
     limit: tuple[int, int] | None
 
 
-def _parse_range_query(
+def parse_range_query(
     low: bytes,
     high: bytes,
     args: Sequence[bytes],
@@ -320,18 +320,25 @@ _RANGE_RESOLVERS: dict[str, Callable[[SortedSet, bytes, bytes], IndexRange]] = {
 
 def _select_range(value: SortedSet, query: RangeQuery) -> list[tuple[float, bytes]]:
     """Return the matching (score, member) pairs in the requested order."""
+    return list(value.order.islice(*selected_indices(value, query), query.reverse))
+
+
+def selected_indices(value: SortedSet, query: RangeQuery) -> IndexRange:
+    """Return the indices of the members that a query selects, after its LIMIT."""
     if query.by == "rank" and query.reverse:
         first, last = slice_bounds(integer(query.low), integer(query.high), len(value))
         start, end = len(value) - last, len(value) - first
     else:
         start, end = _RANGE_RESOLVERS[query.by](value, query.low, query.high)
-    found = list(value.order.islice(start, end, query.reverse))
     if query.limit is None or query.by == "rank":
-        return found
+        return IndexRange(start, end)
     offset, count = query.limit
-    if offset < 0:
-        return []
-    return found[offset:] if count < 0 else found[offset : offset + count]
+    remaining = end - start - offset
+    if offset < 0 or remaining <= 0:
+        return IndexRange(0, 0)
+    count = remaining if count < 0 else min(count, remaining)
+    start = end - offset - count if query.reverse else start + offset
+    return IndexRange(start, start + count)
 
 
 def members_reply(found: Iterable[tuple[float, bytes]], scores: bool) -> Any:
@@ -348,42 +355,42 @@ def _range_reply(call: Call, key: bytes, query: RangeQuery) -> Any:
 
 @COMMANDS.command("ZRANGE", -4, "readonly", ONE)
 def _zrange(call: Call, cmd: Command) -> Any:
-    return _range_reply(call, cmd[1], _parse_range_query(cmd[2], cmd[3], cmd[4:]))
+    return _range_reply(call, cmd[1], parse_range_query(cmd[2], cmd[3], cmd[4:]))
 
 
 @COMMANDS.command("ZREVRANGE", -4, "readonly", ONE)
 def _zrevrange(call: Call, cmd: Command) -> Any:
-    query = _parse_range_query(cmd[2], cmd[3], cmd[4:], by="rank", reverse=True)
+    query = parse_range_query(cmd[2], cmd[3], cmd[4:], by="rank", reverse=True)
     return _range_reply(call, cmd[1], query)
 
 
 @COMMANDS.command("ZRANGEBYSCORE", -4, "readonly", ONE)
 def _zrangebyscore(call: Call, cmd: Command) -> Any:
-    query = _parse_range_query(cmd[2], cmd[3], cmd[4:], by="score", reverse=False)
+    query = parse_range_query(cmd[2], cmd[3], cmd[4:], by="score", reverse=False)
     return _range_reply(call, cmd[1], query)
 
 
 @COMMANDS.command("ZREVRANGEBYSCORE", -4, "readonly", ONE)
 def _zrevrangebyscore(call: Call, cmd: Command) -> Any:
-    query = _parse_range_query(cmd[2], cmd[3], cmd[4:], by="score", reverse=True)
+    query = parse_range_query(cmd[2], cmd[3], cmd[4:], by="score", reverse=True)
     return _range_reply(call, cmd[1], query)
 
 
 @COMMANDS.command("ZRANGEBYLEX", -4, "readonly", ONE)
 def _zrangebylex(call: Call, cmd: Command) -> Any:
-    query = _parse_range_query(cmd[2], cmd[3], cmd[4:], by="lex", reverse=False)
+    query = parse_range_query(cmd[2], cmd[3], cmd[4:], by="lex", reverse=False)
     return _range_reply(call, cmd[1], query)
 
 
 @COMMANDS.command("ZREVRANGEBYLEX", -4, "readonly", ONE)
 def _zrevrangebylex(call: Call, cmd: Command) -> Any:
-    query = _parse_range_query(cmd[2], cmd[3], cmd[4:], by="lex", reverse=True)
+    query = parse_range_query(cmd[2], cmd[3], cmd[4:], by="lex", reverse=True)
     return _range_reply(call, cmd[1], query)
 
 
 @COMMANDS.command("ZRANGESTORE", -5, "write denyoom", (1, 2, 1))
 def _zrangestore(call: Call, cmd: Command) -> Any:
-    query = _parse_range_query(cmd[3], cmd[4], cmd[5:], scores_allowed=False)
+    query = parse_range_query(cmd[3], cmd[4], cmd[5:], scores_allowed=False)
     _check_bounds(query)
     found = _select_range(_sorted_set_or_empty(call, cmd[2]), query)
     return store_scores(call, cmd[1], {member: score for score, member in found})
@@ -546,7 +553,7 @@ def _bzmpop(call: Call, cmd: Command) -> Any:
 def _zrandmember(call: Call, cmd: Command) -> Any:
     count, with_scores = parse_random_count(cmd, b"WITHSCORES")
     value = _sorted_set_or_empty(call, cmd[1])
-    members = random_members(call, [m for _, m in value.order], 1 if count is None else count)
+    members = [m for _, m in random_members(call, value.order, 1 if count is None else count)]
     if count is None:
         return members[0] if members else None
     if with_scores:

@@ -12,6 +12,7 @@ they can still compute, hence the conditions on `version`.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Any, NamedTuple
 
 from harness.redis import known_bugs
@@ -433,7 +434,8 @@ def _xautoclaim(call: Call, cmd: Command) -> Any:
     replies: list[Any] = []
     deleted: list[bytes] = []
     effects: list[Command] = []
-    waiting = iter(list(group.pending.irange(start)))
+    # One more id than can be examined is the next cursor.
+    waiting = iter(list(islice(group.pending.irange(start), max_claims * EXAMINED_PER_CLAIM + 1)))
     left = max_claims
     for entry_id in _take_ids(waiting, max_claims * EXAMINED_PER_CLAIM):
         pending = group.pending[entry_id]
@@ -503,10 +505,10 @@ def _xpending_summary(group: ConsumerGroup) -> list[Any]:
     pending = group.pending
     if not pending:
         return [0, None, None, NIL_ARRAY]
-    counts = [(name, len(group.pending_of(name))) for name in group.consumers]
+    counts = group.pending_counts()
     return [
         len(pending),
         id_text(pending.peekitem(0)[0]),
         id_text(pending.peekitem(-1)[0]),
-        [[name, b"%d" % count] for name, count in counts if count],
+        [[name, b"%d" % counts[name]] for name in group.consumers if counts[name]],
     ]

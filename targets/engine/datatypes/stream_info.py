@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import islice
 from typing import Any
 
 from harness.redis.resp import Command, Error, Map
@@ -69,7 +70,8 @@ def _full_group_reply(
     call: Call, stream: Stream, name: bytes, group: ConsumerGroup, limit: int
 ) -> Map:
     pending = [
-        [id_text(entry_id), p.consumer, p.time_ms, p.count] for entry_id, p in group.pending.items()
+        [id_text(entry_id), p.consumer, p.time_ms, p.count]
+        for entry_id, p in islice(group.pending.items(), limit or None)
     ]
     return Map(
         [
@@ -77,8 +79,8 @@ def _full_group_reply(
             (b"last-delivered-id", id_text(group.last_id)),
             (b"entries-read", None if group.read == ENTRIES_READ_UNKNOWN else group.read),
             (b"lag", reported_lag(call, stream, group)),
-            (b"pel-count", len(pending)),
-            (b"pending", pending[: limit or None]),
+            (b"pel-count", len(group.pending)),
+            (b"pending", pending),
             (
                 b"consumers",
                 [_full_consumer_reply(group, consumer, limit) for consumer in group.consumers],
@@ -88,13 +90,14 @@ def _full_group_reply(
 
 
 def _full_consumer_reply(group: ConsumerGroup, consumer: bytes, limit: int) -> Map:
-    pending = [(entry_id, group.pending[entry_id]) for entry_id in group.pending_of(consumer)]
+    ids = group.pending_of(consumer)
+    pending = [(entry_id, group.pending[entry_id]) for entry_id in ids[: limit or None]]
     return Map([
         (b"name", consumer),
         (b"seen-time", group.consumers[consumer]),
-        (b"pel-count", len(pending)),
+        (b"pel-count", len(ids)),
         (b"pending", [
-            [id_text(entry_id), p.time_ms, p.count] for entry_id, p in pending[: limit or None]
+            [id_text(entry_id), p.time_ms, p.count] for entry_id, p in pending
         ]),
     ])  # fmt: skip
 
@@ -125,10 +128,11 @@ def _xinfo_consumers(call: Call, cmd: Command) -> Any:
             f"NOGROUP No such consumer group '{quote_for_error(cmd[3])}' for key name "
             f"'{quote_for_error(cmd[2])}'"
         )
+    counts = group.pending_counts()
     return [
         Map([
             (b"name", consumer),
-            (b"pending", len(group.pending_of(consumer))),
+            (b"pending", counts[consumer]),
             (b"idle", max(0, call.time_ms - seen)),
         ])
         for consumer, seen in group.consumers.items()

@@ -18,7 +18,13 @@ from typing import Any, Final, Protocol
 from harness.points import sometimes
 from harness.redis.resp import Command, Error
 from harness.topology import slot_of
-from targets.engine.protocol import CostEstimatingEngine, Engine, ScriptingEngine
+from targets.engine.protocol import (
+    CostEstimatingEngine,
+    DirectStringAccess,
+    Engine,
+    ScriptingEngine,
+    TransactionEstimatingEngine,
+)
 from targets.engine.table import (
     ONE,
     CommandSpec,
@@ -35,6 +41,7 @@ from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
 from targets.memorydb_py.slots.ownership import crosses_slots
+from targets.memorydb_py.thresholds import DEFAULTS
 from targets.servers.statistics import Statistics
 
 # The commands that Amazon MemoryDB does not offer, for `--option restricted-commands=1`. They are
@@ -178,6 +185,14 @@ class AdmissionControl:
         self._routing = node.routing
         self._appends, self._tracker = node.shard.appends, node.shard.tracker
         self._estimating = node.engine if isinstance(node.engine, CostEstimatingEngine) else None
+        self._transaction_work = (
+            node.engine.transaction_work
+            if isinstance(node.engine, TransactionEstimatingEngine)
+            else None
+        )
+        self._values = (
+            node.engine.strings()[0] if isinstance(node.engine, DirectStringAccess) else {}
+        )
         self.brief = frozenset() if self._estimating is None else self._estimating.brief
         self.plain = {
             spec.name
@@ -199,6 +214,7 @@ class AdmissionControl:
             self.serving
             and self.whole
             and spec.name in self.plain
+            and self.is_brief(command, spec)
             and size <= self._thresholds.large_request_bytes
             and size <= self._node.settings.max_record_bytes
             and self.overload_error() is None
@@ -220,9 +236,19 @@ class AdmissionControl:
             return False
         if writes and self._appends.is_full and self._postpone_for_backpressure(session, command):
             return False
-        if spec.name in self.brief and size <= self._thresholds.large_request_bytes:
+        if self.is_brief(command, spec) and size <= self._thresholds.large_request_bytes:
             return True
-        work = self._estimate_elements(session, command, spec)
+        return self.admits_work(session, command, spec)
+
+    def is_brief(self, command: Command, spec: CommandSpec[Any]) -> bool:
+        """Return whether a command needs no estimate. A SET needs one if it frees a collection."""
+        if spec.name == "SET" and type(self._values.get(command[1], b"")) is not bytes:
+            return False
+        return spec.name in self.brief and len(command) < DEFAULTS.long_work_elements
+
+    def admits_work(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> bool:
+        """Return whether the lease outlasts a command. If not, the command has been postponed."""
+        work = self._estimate_elements(command, spec) + self._request_elements(session, command)
         return work < self._thresholds.long_work_elements or not self._postpone_for_long_lease(
             session, command, work
         )
@@ -254,7 +280,7 @@ class AdmissionControl:
                 and self._postpone_for_backpressure(session, (b"EXEC",))
             ):
                 return False
-            work = sum(self._estimate_elements(session, c, spec) for c, spec in known)
+            work = self._estimate_transaction(session, known)
             if work >= self._thresholds.long_work_elements and self._postpone_for_long_lease(
                 session, (b"EXEC",), work
             ):
@@ -432,18 +458,22 @@ class AdmissionControl:
         return True
 
     def estimate_script_command(self, command: Command, spec: CommandSpec[Any]) -> int:
-        """Estimate how many elements an engine command processes if a script calls it now."""
-        if self._estimating is None or spec.name in self.brief:
-            return 0
-        return self._estimating.work(command, spec)
+        """Estimate how many elements a command processes if a script calls it now."""
+        return 0 if self.is_brief(command, spec) else self._estimate_elements(command, spec)
 
-    def _estimate_elements(
-        self, session: Connection, command: Command, spec: CommandSpec[Any]
+    def _estimate_elements(self, command: Command, spec: CommandSpec[Any]) -> int:
+        return 0 if self._estimating is None else self._estimating.work(command, spec)
+
+    def _estimate_transaction(
+        self, session: Connection, commands: Sequence[tuple[Command, CommandSpec[Any]]]
     ) -> int:
-        """Estimate how many elements a command processes."""
-        if self._estimating is None or spec.name.encode() in self._node.own:
+        work = sum(self._request_elements(session, command) for command, _ in commands)
+        if self._transaction_work is not None:
+            return work + self._transaction_work(commands)
+        return work + sum(self._estimate_elements(*each) for each in commands)
+
+    def _request_elements(self, session: Connection, command: Command) -> int:
+        """Estimate the work that a large request causes by its size alone."""
+        if self._estimating is None or session.largest <= self._thresholds.large_request_bytes:
             return 0
-        work = self._estimating.work(command, spec)
-        if session.largest > self._thresholds.large_request_bytes:
-            work += sum(map(len, command)) // BYTES_PER_ELEMENT
-        return work
+        return sum(map(len, command)) // BYTES_PER_ELEMENT

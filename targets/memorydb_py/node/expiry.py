@@ -138,7 +138,7 @@ class ExpiryCron:
         size = work = 0
         for key in node.engine.keys.due(node.time_ms(), self._thresholds.expiry_entry_keys):
             size += len(key)
-            work += estimate_elements(node.engine, key)
+            work += estimate_elements(node.engine, key, b"UNLINK")
             is_slow = work > self._thresholds.long_work_elements  # freeing elements takes time
             if keys and (size > self._thresholds.expiry_entry_bytes or is_slow):
                 break

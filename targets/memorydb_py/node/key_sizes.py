@@ -5,9 +5,9 @@ from __future__ import annotations
 from targets.engine.protocol import CostEstimatingEngine, Engine
 
 
-def estimate_elements(engine: Engine, key: bytes) -> int:
-    """Estimate a key's number of elements; 1 if the engine provides no estimates."""
-    unlink = engine.commands.get(b"UNLINK")
-    if unlink is None or not isinstance(engine, CostEstimatingEngine):
+def estimate_elements(engine: Engine, key: bytes, command: bytes = b"DUMP") -> int:
+    """Estimate the work of `command` on a key; 1 if the engine provides no estimates."""
+    spec = engine.commands.get(command)
+    if spec is None or not isinstance(engine, CostEstimatingEngine):
         return 1
-    return engine.work((b"UNLINK", key), unlink)
+    return engine.work((command, key), spec)

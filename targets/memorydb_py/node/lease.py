@@ -8,11 +8,11 @@ The lease cannot be renewed while a command blocks the event loop. A renewal thr
 primary keep its lease forever. Instead, the primary requests a long lease before it starts work
 that may be slow.
 
-Slow work is a command on more than 10,000 elements, more than a megabyte of arguments, or a step of
-a script that cannot pause (`scripts`). The long lease lasts 6 s; above 500,000 elements it lasts
-one second per 100,000 elements plus one second, up to 31 s. Renewals are short again 300 ms after
-the work. These figures are the defaults of `Thresholds`. Nodes with `engine-version` 1 never
-request a long lease.
+Slow work is a command that is estimated at 10,000 elements or more (about 40 ms; see the engine's
+`cost_estimate`), more than a megabyte of arguments, or a step of a script that cannot pause
+(`scripts`). The long lease lasts 6 s; above 500,000 elements it lasts one second per 100,000
+elements plus one second, up to 31 s. Renewals are short again 300 ms after the work. These figures
+are the defaults of `Thresholds`. Nodes with `engine-version` 1 never request a long lease.
 """
 
 from __future__ import annotations

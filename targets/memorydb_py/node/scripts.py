@@ -146,8 +146,7 @@ class RunningScript:
             node.statistics.by_name[spec.name].rejected += 1
             return error
         own = node.own.get(spec.name.encode())
-        if own is None:
-            self._extend_lease_if_slow(command, spec, wrote=wrote)
+        self._extend_lease_if_slow(command, spec, wrote=wrote)
         began = node.host.spent_ns()
         if own is None:
             reply = run(command)

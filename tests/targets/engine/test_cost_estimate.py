@@ -6,51 +6,114 @@ import random
 
 import pytest
 
+from targets.engine.cost_rules import RULES
 from targets.engine.protocol import Context
 from targets.engine.python import PythonEngine
 from targets.engine.table import find
+from targets.memorydb_py.node.commands import COMMANDS as NODE_COMMANDS
 
 MEMBERS = 3000
 
 
+pytestmark = pytest.mark.slow
+
+
 @pytest.fixture(scope="module")
 def engine() -> PythonEngine:
-    populated = PythonEngine()
-    for i in range(MEMBERS):
-        for command in ("SADD c {i}", "RPUSH l {i}", "ZADD z {i} {i}", "XADD x {i}-1 f {i}",
-                        "SET k{i} v"):  # fmt: skip
-            run_command(populated, command.replace("{i}", str(i + 1)))
-    return populated
+    return populate(MEMBERS)
+
+
+@pytest.fixture(scope="module")
+def small() -> PythonEngine:
+    return populate(MEMBERS // 100)
+
+
+def populate(size: int, *, indexed: bool = True) -> PythonEngine:
+    engine = PythonEngine()
+    for i in range(1, size + 1):
+        for command in (f"SADD c {i}", f"RPUSH l {i}", f"ZADD z {i} {i}", f"XADD x {i}-1 f {i}",
+                        f"HSET h {i} v", f"SET k{i} v"):  # fmt: skip
+            run_command(engine, command)
+    for command in ("SADD few 1 2", f"SETRANGE s {1000 * size} x", "XGROUP CREATE x g 0",
+                    "XREADGROUP GROUP g me STREAMS x >"):  # fmt: skip
+        run_command(engine, command)
+    for command in ("SCAN 0", "SSCAN c 0", "HSCAN h 0", "ZSCAN z 0") if indexed else ():
+        run_command(engine, command)
+    return engine
+
+
+def work(engine: PythonEngine, *texts: str) -> int:
+    commands = [tuple(text.encode().split()) for text in texts]
+    known = [(each, find(engine.commands | NODE_COMMANDS, each)) for each in commands]
+    return engine.work(*known[0]) if len(known) == 1 else engine.transaction_work(known)
 
 
 def run_command(engine: PythonEngine, command: str) -> None:
     engine.execute(tuple(command.encode().split()), Context(0, random.Random(0)))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("command", "least", "most"),
+    "command",
     [
-        ("SPOP c", 1, 2), ("SPOP c 10", 10, 11), ("SPOP c 999999", MEMBERS, MEMBERS + 1),
-        ("LPOP l", 1, 2), ("RPOP l 2000", 2000, 2001), ("ZPOPMIN z", 1, 2),
-        ("ZPOPMAX z 2999", 2999, 3000), ("ZPOPMIN z many", 0, 1),
-        ("UNLINK z", MEMBERS, MEMBERS + 1),
-        ("XADD x * f v", 1, 1), ("XADD x MAXLEN 10 * f v", MEMBERS - 9, MEMBERS - 8),
-        ("XADD x MAXLEN ~ 10 * f v", MEMBERS - 9, MEMBERS - 8),
-        ("XADD x MAXLEN = 3000 * f v", 1, 2), ("XADD x MINID 1001-0 * f v", 1000, 1001),
-        ("XADD x NOMKSTREAM MINID = 5000 * f v", MEMBERS, MEMBERS + 1),
-        ("XADD x MAXLEN y * f v", 0, 1), ("XADD none MAXLEN 1 * f v", 0, 1),
-        ("SMEMBERS c", MEMBERS, MEMBERS + 1), ("KEYS *", MEMBERS + 4, MEMBERS + 4),
+        "SPOP c 10", "SRANDMEMBER c", "HRANDFIELD h 3", "ZRANDMEMBER z", "RANDOMKEY", "SCAN 0",
+        "HSCAN h 0", "LPOP l", "LRANGE l -9 -1", "LTRIM l 1 -1", "LPOS l 5", "LREM l 1 5",
+        "LPOS l x MAXLEN 9", "ZPOPMIN z many", "ZREVRANGE z 0 9", "ZRANGEBYSCORE z 0 inf LIMIT 5 9",
+        "ZRANGE z + - BYLEX REV LIMIT 0 9", "ZREMRANGEBYSCORE z 0 9", "SINTER c few", "SDIFF few c",
+        "ZINTERSTORE d 2 z few", "SINTERCARD 2 c c LIMIT 9", "GEORADIUS z 5 5 1 km", "RENAME z d",
+        "XADD x * f v", "XADD x MAXLEN 3001 * f v", "XTRIM x MINID 9", "XRANGE x - + COUNT 9",
+        "XREAD STREAMS x $", "XREADGROUP GROUP g me STREAMS x >", "XPENDING x g - + 9 me",
+        "XAUTOCLAIM x g me 0 0 COUNT 9", "XINFO STREAM x", "GETRANGE s 0 9", "MEMORY USAGE h",
+        "SMEMBERS l",
     ],
 )  # fmt: skip
-def test_estimate_approximates_the_number_of_elements(
-    engine: PythonEngine, command: str, least: int, most: int
+def test_estimate_of_bounded_work_does_not_grow_with_the_data(
+    engine: PythonEngine, small: PythonEngine, command: str
 ) -> None:
-    arguments = tuple(command.encode().split())
-    spec = find(engine.commands, arguments)
-    assert spec is not None
-    assert least <= engine.work(arguments, spec) <= most
-    assert spec.name not in engine.brief
+    assert work(engine, command) <= work(small, command) < 50
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        "SPOP c 999999", "RPOP l 2000", "ZMPOP 2 none z MIN COUNT 2999", "UNLINK z", "RENAME s z",
+        "SMEMBERS c", "HGETALL h", "KEYS *", "SCAN 0 COUNT 9999", "FLUSHALL", "DEBUG DIGEST",
+        "LRANGE l 0 -1", "LTRIM l 0 0", "LPOS l 1 RANK -1", "SORT l LIMIT 0 1", "ZREVRANGE z 0 -1",
+        "ZREVRANGEBYSCORE z inf 0", "ZREMRANGEBYRANK z 0 -1", "ZRANGESTORE d z 0 -1", "SDIFF c few",
+        "ZUNION 2 z few", "GEORADIUSBYMEMBER z 1 9 km", "XADD x MAXLEN ~ 10 * f v", "COPY x d",
+        "XADD x NOMKSTREAM MINID = 5000 * f v", "XREVRANGE x + -", "XREAD STREAMS x 0", "DUMP h",
+        "XPENDING x g - + 9 other", "XPENDING x g IDLE 9 - + 9", "XGROUP DELCONSUMER x g me",
+        "XREADGROUP GROUP g me STREAMS x 0", "BITCOUNT s", "SETBIT s 0 1", "LCS s s",
+    ],
+)  # fmt: skip
+def test_estimate_of_unbounded_work_grows_with_the_data(
+    engine: PythonEngine, small: PythonEngine, command: str
+) -> None:
+    assert work(engine, command) > 5 * work(small, command)
+    assert command.split()[0] not in engine.brief
+
+
+def test_every_command_on_keys_has_a_rule_or_a_bounded_cost(small: PythonEngine) -> None:
+    on_keys = {s.name for s in small.commands.values() if (s.keys[0] or s.movable) and not s.nested}
+    assert on_keys - small.brief - RULES.keys() == {
+        "BLMOVE", "BLPOP", "BRPOP", "BRPOPLPUSH", "GEODIST", "GEOHASH", "GEOPOS",
+        "LINDEX", "LMOVE", "LSET", "MSETNX", "OBJECT|ENCODING", "OBJECT|FREQ", "OBJECT|IDLETIME",
+        "OBJECT|REFCOUNT", "RPOPLPUSH", "XCLAIM", "XGROUP|CREATE", "XGROUP|CREATECONSUMER",
+        "XGROUP|SETID",
+    }  # fmt: skip
+
+
+def test_estimates_accept_any_arguments_and_change_nothing(small: PythonEngine) -> None:
+    words = (
+        b"c l z x h s g me 0 1 2 -1 - + > inf km COUNT LIMIT RANK BY IDLE STREAMS MAXLEN".split()
+    )
+    words += [b"", b"%d" % (2**63 - 1), b"%d" % -(2**63)]
+    rng, before = random.Random(0), small.digest()
+    for spec in (small.commands | NODE_COMMANDS).values():
+        name = spec.name.encode().split(b"|")
+        for _ in range(200 * (spec.name in RULES)):
+            length = abs(spec.arity) + rng.randrange(4) * (spec.arity < 0)
+            assert small.work((*name, *rng.choices(words, k=length - len(name))), spec) >= 1
+    assert small.digest() == before
 
 
 @pytest.mark.parametrize(
@@ -66,13 +129,16 @@ def test_estimate_handles_numbers_beyond_pythons_digit_limit(
     assert 0 <= engine.work(arguments, spec) <= MEMBERS + 4
 
 
-def test_the_first_scan_visits_all_keys(engine: PythonEngine) -> None:
-    arguments = (b"SCAN", b"0", b"COUNT", b"100")
-    spec = engine.commands[b"SCAN"]
-    assert engine.work(arguments, spec) == MEMBERS + 4
-    run_command(engine, "SCAN 0")
-    assert engine.work(arguments, spec) == 100
-    assert engine.work((b"SCAN", b"0"), spec) == 10
+@pytest.mark.parametrize("command", ["SCAN 0", "RANDOMKEY", "SPOP c", "HRANDFIELD h", "ZSCAN z 0"])
+def test_an_index_is_charged_once(command: str) -> None:
+    engine = populate(600, indexed=False)
+    first, twice = work(engine, command), work(engine, command, command)
+    run_command(engine, command)
+    assert twice - first == work(engine, command) < first / 5
+
+
+def test_transaction_estimate_follows_a_renamed_value(engine: PythonEngine) -> None:
+    assert work(engine, "RENAME l a", "RENAME a b", "SORT b") == 2 + work(engine, "SORT l")
 
 
 def test_commands_on_single_elements_need_no_estimate(engine: PythonEngine) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection
 from functools import wraps
 from itertools import islice
 from typing import Any
@@ -11,7 +11,8 @@ from typing import Any
 from harness.redis.resp import OK, Command, Error, Map
 from harness.topology import SLOTS, slot_of
 from targets.engine.parsing import integer
-from targets.memorydb_py.node.commands.table import Commands, add_container
+from targets.engine.protocol import SlotIndex
+from targets.memorydb_py.node.commands.table import Commands, add_container, may_be_slow
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node
 
@@ -54,16 +55,18 @@ def _cluster_keyslot(node: Node, session: Connection, command: Command) -> None:
 
 
 @COMMANDS.command("CLUSTER|COUNTKEYSINSLOT", 3, _FLAGS)
+@may_be_slow
 def _cluster_countkeysinslot(node: Node, session: Connection, command: Command) -> None:
     """<slot>: return the number of keys in a slot."""
-    _reply_from_keys_in_slot(node, session, command, lambda keys: sum(1 for _ in keys))
+    _reply_from_keys_in_slot(node, session, command, len)
 
 
 @COMMANDS.command("CLUSTER|GETKEYSINSLOT", 4, _FLAGS)
+@may_be_slow
 def _cluster_getkeysinslot(node: Node, session: Connection, command: Command) -> None:
     """<slot> <count>: return at most <count> keys of a slot."""
 
-    def take_requested_keys(keys: Iterator[bytes]) -> list[bytes]:
+    def take_requested_keys(keys: Collection[bytes]) -> list[bytes]:
         max_keys = integer(command[3])
         if max_keys < 0:
             raise Error(NO_SLOT_OR_NUMBER)
@@ -76,7 +79,7 @@ def _reply_from_keys_in_slot(
     node: Node,
     session: Connection,
     command: Command,
-    build_reply: Callable[[Iterator[bytes]], Any],
+    build_reply: Callable[[Collection[bytes]], Any],
     invalid_slot_message: str = "ERR Invalid slot",
 ) -> None:
     """Reply with `build_reply(keys in the slot)` once all pending writes are committed."""
@@ -87,7 +90,11 @@ def _reply_from_keys_in_slot(
         slot = integer(command[2])
         if not 0 <= slot < SLOTS:
             raise Error(invalid_slot_message)
-        reply = build_reply(key for key in node.engine.keys if slot_of(key) == slot)
+        keys = node.engine.keys
+        if isinstance(keys, SlotIndex):
+            reply = build_reply(keys.keys_in_slot(slot))
+        else:
+            reply = build_reply([key for key in keys if slot_of(key) == slot])
     except Error as e:
         reply = e
     # The reply may reveal any uncommitted write, so it is held until all of them commit.

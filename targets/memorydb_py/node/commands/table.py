@@ -8,7 +8,7 @@ from functools import wraps
 from typing import Any
 
 from harness.redis.resp import Command, Error, Simple
-from targets.engine.table import Table
+from targets.engine.table import Table, find
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.node import Node, Run
 
@@ -25,6 +25,20 @@ def as_command_handler(reply_to: Callable[[Node, Connection, Command], Any]) -> 
         except Error as e:
             reply = e
         session.reply(reply)
+
+    return handle_command
+
+
+def may_be_slow(run: Run) -> Run:
+    """Wrap a handler that visits the data, so that it waits for a long lease if it needs one."""
+
+    @wraps(run)
+    def handle_command(node: Node, session: Connection, command: Command) -> None:
+        spec = find(node.table, command)
+        assert spec is not None, "only known commands are run"
+        # An enclosing transaction or script has already waited.
+        if session.diverted is not None or node.admission.admits_work(session, command, spec):
+            run(node, session, command)
 
     return handle_command
 

@@ -227,7 +227,7 @@ TABLE = "local t = {} for i = 1, 60000 do t[i] = i end "
 @pytest.mark.parametrize(
     "script",
     [
-        "redis.call('SMEMBERS', 'big')",
+        "redis.call('SORT', 'big')",
         "for i = 1, 11 do redis.call('SET', 'k', string.rep('0123456789', 10000)) end",
         "local s = 'x' for i = 1, 23 do s = s .. s end s:upper()",
         "local s = 'x' for i = 1, 23 do s = s .. s end redis.sha1hex(s)",
@@ -282,7 +282,7 @@ def test_backtracking_pattern_pauses_under_the_normal_lease():
 
 @pytest.mark.system
 def test_script_that_waits_for_a_long_lease_is_undone_by_a_failover():
-    script = "redis.call('SET', 'a', 'half') redis.pcall('SMEMBERS', 'big') while true do end"
+    script = "redis.call('SET', 'a', 'half') redis.pcall('SORT', 'big') while true do end"
 
     async def scenario(shards):
         primary = await shards.primary()

@@ -18,6 +18,7 @@ from tests.targets.memorydb_py.shards import ROUNDS, SHORT, NodeConnection, Shar
 pytestmark = pytest.mark.system
 
 CONSTANT_DELAYS = Delays(low_ns=100_000, high_ns=100_001, slow_per_1024=0)
+SLOW_FREEING = {"long-work-elements": "150"}  # the work of freeing a set of 10,000 members
 # The script builds a large string in one call, so the primary first extends its lease.
 LONG_LEASE_SCRIPT = ("EVAL", "string.rep(string.rep('x', 1024), 5000) return 1", 0)
 
@@ -175,13 +176,10 @@ def test_an_entry_of_expired_keys_is_bounded() -> None:
         for entry in deletions:
             keys = [key for _, *keys in entry for key in keys]
             assert sum(map(len, keys)) < 2 * DEFAULTS.expiry_entry_bytes
-            assert (
-                sum(4000 for key in keys if key.startswith(b"{t}s"))
-                < 2 * DEFAULTS.long_work_elements
-            )
+            assert sum(key.startswith(b"{t}s") for key in keys) <= 2
         assert len(deletions) > 4
 
-    Shards("bounded", options=SHORT).run(scenario)
+    Shards("bounded", options=SHORT | SLOW_FREEING).run(scenario)
 
 
 def test_the_lease_outlasts_the_expiry_of_a_big_key() -> None:
@@ -196,7 +194,7 @@ def test_the_lease_outlasts_the_expiry_of_a_big_key() -> None:
         assert await client.ask("DBSIZE") == 0
         assert shard.lease.long_until > 0
 
-    Shards("big", options=SHORT, delays=CONSTANT_DELAYS).run(scenario)
+    Shards("big", options=SHORT | SLOW_FREEING, delays=CONSTANT_DELAYS).run(scenario)
 
 
 @pytest.mark.parametrize("work_ms", [1000, DEFAULTS.long_work_min_ms])
@@ -297,6 +295,42 @@ def test_short_scripts_and_commands_request_no_long_lease() -> None:
         assert shard.lease.long_until > 0, "a command on many elements needs a long lease"
 
     Shards("brief").run(scenario)
+
+
+@pytest.mark.parametrize(
+    "commands",
+    [
+        ["CLUSTER COUNTKEYSINSLOT 0"],
+        ["CLUSTER GETKEYSINSLOT 0 1"],
+        ["DEBUG DIGEST"],
+        ["MULTI", "CLUSTER COUNTKEYSINSLOT 0", "EXEC"],
+        [("EVAL", "return redis.call('CLUSTER', 'COUNTKEYSINSLOT', 0)", 0)],
+    ],
+)
+def test_node_command_that_visits_all_keys_waits_for_a_long_lease(commands: list[Any]) -> None:
+    async def scenario(shards: Shards) -> None:
+        client = await shards.to_primary()
+        lease = shards.nodes[await shards.primary()].shard.lease
+        await client.ask(("MSET", *(f"{{t}}{i}" for i in range(400))))
+        assert lease.long_until == 0
+        assert isinstance((await client.asks(*commands))[-1], int | list | bytes)
+        assert lease.long_until > 0
+
+    options = {"long-work-elements": "20", "long-work-min-ms": "900", "long-work-max-ms": "900"}
+    Shards("own", nodes=1, options=SHORT | options).run(scenario)
+
+
+@pytest.mark.parametrize("command", ["SET big 1", ("ZADD", "other", *[1] * 10_000)], ids=["SET", "ZADD"])
+def test_fast_command_on_many_members_waits_for_a_long_lease(command: Any) -> None:
+    async def scenario(shards: Shards) -> None:
+        client = await shards.to_primary()
+        lease = shards.nodes[await shards.primary()].shard.lease
+        await client.asks(("ZADD", "big", *range(6000)), "ZREVRANGE big 0 9")
+        assert lease.long_until == 0
+        assert await client.ask(command) in (b"OK", 1)
+        assert lease.long_until > 0
+
+    Shards("fast", nodes=1, options=SHORT | SLOW_FREEING).run(scenario)
 
 
 def test_version_1_nodes_request_no_long_leases() -> None:
