@@ -34,6 +34,7 @@ PROBE_BYTES = 4096
 # The threshold of the youngest GC generation. It is high, so that the objects of a batch of
 # commands are freed before a collection starts.
 GC_THRESHOLD_OBJECTS = 20_000
+GC_FREEZE_OBJECTS = 100_000  # a collection scans this many in about 35 ms
 BACKLOG = 511  # Redis's default tcp-backlog
 
 
@@ -86,6 +87,17 @@ def ensure_directory(option: str, folder: Path, *, writes: bool) -> None:
         raise SystemExit(f"{option} {folder}: {e.strerror}") from e
 
 
+def freeze_long_lived_objects(phase: str, info: dict[str, int]) -> None:
+    """Exclude the oldest generation from garbage collection once it is large. A GC callback.
+
+    Scanning a million hashes would block a primary for half its lease. Values have no reference
+    cycles, so deleting a frozen value still frees it. Cycles among the other frozen objects leak,
+    but objects are frozen only while the data grows.
+    """
+    if phase == "stop" and info["generation"] and len(gc.get_objects(2)) > GC_FREEZE_OBJECTS:
+        gc.freeze()
+
+
 def main(parts: Parts | None = None) -> None:
     """Run one server process. `parts` is the factory for its engine, log and node."""
     gc.set_threshold(GC_THRESHOLD_OBJECTS)
@@ -104,6 +116,7 @@ def main(parts: Parts | None = None) -> None:
 
         enable_bug(BUGS[given.bug], BugHitLogger(given.bug, host.log))
     gc.freeze()  # exclude imported objects from garbage collection
+    gc.callbacks.append(freeze_long_lived_objects)
     run(role_coroutine(given, parts, host), given.dial_from)
 
 

@@ -21,10 +21,14 @@ NOT_IN_A_SERVER = (
 CONSTANTS = {
     "a tuning value of the process, which selects no path in the server": """
         __main__.PROBE_BYTES __main__.GC_THRESHOLD_OBJECTS __main__.BACKLOG
+        __main__.GC_FREEZE_OBJECTS
         disk_writability._PROBE_BYTES functions.MAX_CACHED_LIBRARIES interpreter.MAX_GARBAGE_BYTES
     """,
     "it only advances work that the first read of any sorted set would do": """
         values.EAGER_ORDER_MEMBERS
+    """,
+    "it only delays the next snapshot, as a larger value of `snapshots` does": """
+        schedule.PAUSE_BYTES_PER_S
     """,
     "safety depends on the value": """
         settings.BACKOFF_MARGIN_MS snapshotter.RETAINED_SNAPSHOTS
