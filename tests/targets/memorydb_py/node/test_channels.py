@@ -100,7 +100,8 @@ def test_uncommitted_messages_are_not_delivered() -> None:
     Shards(52, options=SHORT).run(scenario)
 
 
-def test_subscriber_gets_each_message_once_across_node_rebuild() -> None:
+@pytest.mark.parametrize("rebuilds", [False, True])
+def test_subscriber_gets_each_message_once_across_a_demotion(rebuilds: bool) -> None:
     """A deposed primary replays the log, which has both delivered and undelivered messages."""
 
     async def scenario(shards: Shards) -> None:
@@ -109,6 +110,8 @@ def test_subscriber_gets_each_message_once_across_node_rebuild() -> None:
         client = await shards.connect(old)
         assert await client.ask("PUBLISH {t}news one") == 1
         shards.cut_from_log(old)
+        if rebuilds:
+            client.send("PUBLISH {t}news lost")
         while old in shards.serving() or not shards.serving():
             await asyncio.sleep(0.01)
         assert await (await shards.to_primary()).ask("PUBLISH {t}news two") == 0
