@@ -7,6 +7,7 @@ The server, which imports little from `harness` beyond the `Host` protocol:
 - `node/`: a primary or replica of a shard. `targets.engine` implements its data commands.
 - `snapshots/`: off-box snapshots. `snapshots/snapshotter.py` takes them, `snapshots/snapshot.py`
   encodes them, `snapshots/object_store.py` stores them, and `snapshots/recovery.py` selects one.
+  `snapshots/schedule.py` decides when a snapshot is due.
 - `slots/`: slot ownership and migration between shards.
 - `thresholds.py`: the sizes, counts and times that select another code path.
 - `invariants.py`: the runtime checks of each process.

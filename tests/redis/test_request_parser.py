@@ -25,6 +25,10 @@ def parse(data: bytes, read_bytes: int) -> list[tuple[list[Command], str | None,
     return states
 
 
+def parse_nothing(data: bytes) -> tuple[list[Command], int]:
+    return [], 0
+
+
 def random_request(rng: random.Random) -> bytes:
     if rng.random() < 0.2:
         return rng.choice((b"PING\r\n", b"\r\n", b"*0\r\n", b"*-1\r\n", b"GET 'a b'\n"))
@@ -43,7 +47,7 @@ def test_native_parsing_equals_python_parsing_at_any_split() -> None:
     for _ in range(100):
         data = b"".join(random_request(rng) for _ in range(6))
         read_bytes = rng.randint(1, len(data))
-        with mock.patch.object(resp, "whole_commands", return_value=([], 0)):
+        with mock.patch.object(resp, "whole_commands", parse_nothing):
             expected = parse(data, read_bytes)
         with mock.patch.object(resp, "_NATIVE_WINDOW_BYTES", rng.choice((40, 300, 65536))):
             assert parse(data, read_bytes) == expected, (data, read_bytes)
