@@ -188,7 +188,7 @@ def _restore(r: Request) -> int:
 @_rule("MEMORY|USAGE")
 def _memory_usage(r: Request) -> int:
     size = len(r.value((deque, Set, Hash, SortedSet), 2))
-    return weigh(min(size, r.option(b"SAMPLES", 3, 5) or size), ns=500)
+    return weigh(min(size, r.option(b"SAMPLES", 3, 5) or size), ns=1000)
 
 
 @_rule("FLUSHALL FLUSHDB DEBUG|DIGEST DATASET-DIGEST")
@@ -318,7 +318,7 @@ def _list_range(r: Request) -> int:
 @_rule("LPOS LREM LINSERT")
 def _list_search(r: Request) -> int:
     value = r.value(deque)
-    size, visit_ns = len(value), 40
+    size, visit_ns = len(value), 80
     if r.spec.name == "LPOS":
         element, direction, count = r.args[2], r.option(b"RANK", 3, 1), r.option(b"COUNT", 3, 1)
         wanted = count and abs(direction) - 1 + count
