@@ -447,7 +447,7 @@ class Node:
         self.reclaim_held_replies()
         self._commit_waiters.clear()
         for session in list(self.sessions.values()):
-            # The data will be rebuilt, so every WATCH must fail.
+            # The data may be rebuilt, so every WATCH must fail.
             session.touched = session.touched or bool(session.watched)
             if session.parked or session in self.waits:
                 sometimes("a demotion disconnected a client that waited for a commit")

@@ -108,6 +108,22 @@ def test_planned_failover_keeps_the_data() -> None:
     Shards(1, nodes=2, options=SHORT).run(scenario)
 
 
+def test_watch_fails_after_a_demotion_that_keeps_the_data() -> None:
+    async def scenario(shards: Shards) -> None:
+        node, client = shards.nodes["n1"], await shards.connect("n1")
+        rebuilds = spy_on_rebuilds(node)
+        assert await client.ask("WATCH key") == b"OK"
+        shards.hold("n1")
+        await wait_for_demotion(node)
+        shards.release()
+        await shards.primary()
+        await client.asks("MULTI", "SET key 1", "EXEC")
+        assert await client.ask("GET key") is None
+        assert not rebuilds.called
+
+    Shards(6, nodes=1, options=SHORT).run(scenario)
+
+
 def test_write_whose_append_fails_is_hidden_and_then_discarded() -> None:
     """No other node exists whose election would show that the write is lost."""
 
@@ -158,13 +174,15 @@ def test_writes_of_an_unfinished_script_are_discarded() -> None:
     Shards(4, nodes=1, options=SHORT).run(scenario)
 
 
-@pytest.mark.parametrize(("name", "entry_type"), [("n1", entries.Commit), ("n2", entries.Own)])
+@pytest.mark.parametrize(
+    ("name", "entry_type"), [("n1", entries.Commit), ("n2", entries.Own), ("n1", entries.Closed)]
+)
 def test_demotion_during_a_transfer_of_slots(name: str, entry_type: type) -> None:
-    """The entry that transfers the slots commits, but its writer is demoted before applying it."""
+    """An entry commits after its writer's demotion. Only a finished migration needs no rebuild."""
 
     async def scenario(cluster: Cluster) -> None:
         node, (key,) = cluster.nodes[name], keys_in_slots(0, 99, 1)
-        append = node.shard.appends.append_migration_entry
+        append, rebuilds = node.shard.appends.append_migration_entry, spy_on_rebuilds(node)
 
         def append_and_stall(entry: entries.MigrationEntry) -> int:
             if isinstance(entry, entry_type):
@@ -180,5 +198,6 @@ def test_demotion_during_a_transfer_of_slots(name: str, entry_type: type) -> Non
         assert await cluster.wait_for_agreed_owner(0, 99) == "s2"
         assert [cluster.nodes[n].shard.slots.owns(0) for n in cluster.names] == [False, True]
         assert await Client(cluster).ask(f"INCR {key}") == 2
+        assert rebuilds.called == (entry_type is not entries.Closed)
 
     Cluster(5, nodes=2).run(scenario)
