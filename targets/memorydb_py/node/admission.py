@@ -13,6 +13,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from operator import length_hint
 from typing import Any, Final, Protocol
 
 from harness.points import sometimes
@@ -37,6 +38,7 @@ from targets.memorydb_py.node.channels import subscriber_mode_error
 from targets.memorydb_py.node.cluster import ClusterView
 from targets.memorydb_py.node.connection import Connection
 from targets.memorydb_py.node.context import NodeContext
+from targets.memorydb_py.node.key_sizes import estimate_elements, may_expire
 from targets.memorydb_py.node.moving.routing import Routing
 from targets.memorydb_py.node.settings import Settings
 from targets.memorydb_py.node.shard import Shard
@@ -166,6 +168,8 @@ class AdmissionNode(Protocol):
 
     def count_waiting_replies(self) -> int: ...
 
+    def time_ms(self) -> int: ...
+
 
 class AdmissionControl:
     """Decides whether a command is executed, rejected or postponed.
@@ -241,10 +245,27 @@ class AdmissionControl:
         return self.admits_work(session, command, spec)
 
     def is_brief(self, command: Command, spec: CommandSpec[Any]) -> bool:
-        """Return whether a command needs no estimate. A SET needs one if it frees a collection."""
-        if spec.name == "SET" and type(self._values.get(command[1], b"")) is not bytes:
+        """Return whether a command needs no estimate. Freeing a collection needs an estimate."""
+        if spec.name not in self.brief or len(command) >= DEFAULTS.long_work_elements:
             return False
-        return spec.name in self.brief and len(command) < DEFAULTS.long_work_elements
+        if spec.name in self.plain and type(self._values.get(command[1], b"")) is bytes:
+            return True
+        return spec.name != "SET" and not self._expiring_collections(command, spec)
+
+    def _expiring_collections(self, command: Command, spec: CommandSpec[Any]) -> list[bytes]:
+        """Return the keys of the large collections that a command may free by expiry."""
+        node = self._node
+        try:
+            keys = spec.keys_of(command)
+        except Error:
+            return []
+        return [
+            key
+            for key in keys
+            if type(value := self._values.get(key, b"")) is not bytes
+            and length_hint(value) >= self._thresholds.long_work_elements
+            and may_expire(node.engine, key, spec.name, command, node.time_ms())
+        ]
 
     def admits_work(self, session: Connection, command: Command, spec: CommandSpec[Any]) -> bool:
         """Return whether the lease outlasts a command. If not, the command has been postponed."""
@@ -462,14 +483,21 @@ class AdmissionControl:
         return 0 if self.is_brief(command, spec) else self._estimate_elements(command, spec)
 
     def _estimate_elements(self, command: Command, spec: CommandSpec[Any]) -> int:
-        return 0 if self._estimating is None else self._estimating.work(command, spec)
+        if self._estimating is None:
+            return 0
+        return self._estimating.work(command, spec) + self._estimate_expiry([(command, spec)])
+
+    def _estimate_expiry(self, commands: Sequence[tuple[Command, CommandSpec[Any]]]) -> int:
+        """Estimate the work of expiry, which the engine omits because it has no clock."""
+        keys = {key for each in commands for key in self._expiring_collections(*each)}
+        return sum(estimate_elements(self._node.engine, key, b"UNLINK") for key in keys)
 
     def _estimate_transaction(
         self, session: Connection, commands: Sequence[tuple[Command, CommandSpec[Any]]]
     ) -> int:
         work = sum(self._request_elements(session, command) for command, _ in commands)
         if self._transaction_work is not None:
-            return work + self._transaction_work(commands)
+            return work + self._transaction_work(commands) + self._estimate_expiry(commands)
         return work + sum(self._estimate_elements(*each) for each in commands)
 
     def _request_elements(self, session: Connection, command: Command) -> int:

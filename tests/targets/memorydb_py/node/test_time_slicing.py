@@ -320,7 +320,9 @@ def test_node_command_that_visits_all_keys_waits_for_a_long_lease(commands: list
     Shards("own", nodes=1, options=SHORT | options).run(scenario)
 
 
-@pytest.mark.parametrize("command", ["SET big 1", ("ZADD", "other", *[1] * 10_000)], ids=["SET", "ZADD"])
+@pytest.mark.parametrize(
+    "command", ["SET big 1", ("ZADD", "other", *[1] * 10_000)], ids=["SET", "ZADD"]
+)
 def test_fast_command_on_many_members_waits_for_a_long_lease(command: Any) -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
@@ -331,6 +333,36 @@ def test_fast_command_on_many_members_waits_for_a_long_lease(command: Any) -> No
         assert lease.long_until > 0
 
     Shards("fast", nodes=1, options=SHORT | SLOW_FREEING).run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("has_expired", "commands", "is_slow"),
+    [
+        (False, ["EXPIRE big 0"], True),
+        (False, ["EXPIREAT big 1"], True),
+        (False, ["MULTI", "PEXPIRE big -1", "EXEC"], True),
+        (False, [("EVAL", "redis.call('PEXPIREAT', 'big', 1)", 0)], True),
+        (False, ["EXPIRE big 9", "EXPIRE big soon", "ZCARD big", "ZRANGE big 0 9"], False),
+        (False, ["XREAD COUNT 1 big", ("EVAL", "redis.call('XREAD', 1, 2, 3)", 0)], False),
+        (True, ["GET big"], True),
+        (True, ["EXISTS {big}other big"], True),
+        (True, ["ZRANGE big 0 9"], True),
+    ],
+)
+def test_command_that_expires_a_big_key_waits_for_a_long_lease(
+    has_expired: bool, commands: list[Any], is_slow: bool
+) -> None:
+    async def scenario(shards: Shards) -> None:
+        client = await shards.to_primary()
+        node = shards.nodes[await shards.primary()]
+        await client.ask(("ZADD", "big", *range(6000)))
+        if has_expired:
+            node.engine.keys.expires[b"big"] = 1  # not in the heap, so active expiry misses it
+        await client.asks(*commands)
+        assert (node.shard.lease.long_until > 0) == is_slow
+        assert (b"big" not in node.engine.keys) == is_slow
+
+    Shards("expire", nodes=1, options=SHORT | SLOW_FREEING).run(scenario)
 
 
 def test_version_1_nodes_request_no_long_leases() -> None:
