@@ -111,6 +111,11 @@ class Leader:
         replication.is_busy = len(payload) > self._store.thresholds.large_record_bytes
         if replication.is_busy:
             replication.broadcast()  # extends the followers' election timeout before the slow write
+        # Under load, the record is sent first, so that a follower writes it in parallel.
+        # If the local write fails, this AZ steps down, so no other record gets this index and term.
+        sends_first = replication.indicates_heavy_load(record)
+        if sends_first:
+            replication.replicate_new_record(record)
         try:
             self._store.append([record])
         except OSError as e:
@@ -118,7 +123,8 @@ class Leader:
             return None
         finally:
             replication.is_busy = False
-        replication.replicate_new_record(record)
+        if not sends_first:
+            replication.replicate_new_record(record)
         return record.index
 
     # --- committing

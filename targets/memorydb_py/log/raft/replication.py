@@ -96,28 +96,32 @@ class Replication:
         self.progress = {other: FollowerProgress(last, now) for other in self._others}
         self.quickest = None
 
-    def broadcast(self) -> None:
+    def broadcast(self, newest: Record | None = None) -> None:
         """Send every other AZ the records that it lacks, or a heartbeat."""
         self.sent_at, self._first_withheld = self._loop.time(), 0
         self._cancel_commit_timer()
         for other in self._others:
-            self.send_append(other)
+            self.send_append(other, newest=newest)
+
+    def indicates_heavy_load(self, record: Record) -> bool:
+        """Return whether a record has the size of a batch of many ordinary writes."""
+        limits = self._thresholds
+        return limits.heavy_load_record_bytes <= len(record.payload) <= limits.large_record_bytes
 
     def replicate_new_record(self, record: Record) -> None:
-        """Send a new record to all followers, or under heavy load to the fastest one first."""
-        heavy_load = (
-            self._thresholds.heavy_load_record_bytes
-            <= len(record.payload)
-            <= self._thresholds.large_record_bytes
-        )
+        """Send a new record to all followers, or under heavy load to the fastest one first.
+
+        The record need not be in the store yet.
+        """
+        heavy_load = self.indicates_heavy_load(record)
         now = self._record_sent_at = self._loop.time()
         if not heavy_load or self.quickest is None or now - self.sent_at >= MAX_SINGLE_FOLLOWER_S:
-            self.broadcast()
+            self.broadcast(record)
             return
         sometimes("a record went to one other AZ alone at first")
         self._cancel_commit_timer()
         self._first_withheld = self._first_withheld or record.index
-        self.send_append(self.quickest)
+        self.send_append(self.quickest, newest=record)
         overdue_s = min(max(HEAVY_LOAD_DELAY_S, 2 * self._commit_latency_s), MAX_SINGLE_FOLLOWER_S)
         self._commit_timer = self._loop.call_later(overdue_s, self._broadcast_commit_index)
 
@@ -169,11 +173,12 @@ class Replication:
             progress.bytes_in_flight = 0
             self.send_append(other)
 
-    def send_append(self, other: str, *, answer: bool = True) -> None:
+    def send_append(self, other: str, *, answer: bool = True, newest: Record | None = None) -> None:
         """Send a follower its next records, or a heartbeat if there is nothing to send.
 
         Args:
             answer: Whether to request a reply even if the message has no records.
+            newest: The log's last record, if the store may not have it yet.
         """
         progress, store, term = self.progress[other], self._store, self._terms.current_term
         index = store.index
@@ -184,11 +189,11 @@ class Replication:
             self._peers.send(other, InstallBase(term, self._name, index.base, self.round))
         records: list[Record] = []
         size = 0
-        at, last = progress.next, index.last
+        at, last = progress.next, index.last if newest is None else newest.index
         while at <= last and size < self._append_bytes:
             if progress.bytes_in_flight + size > self._thresholds.replication_window_bytes:
                 break
-            record = store.read_record(at)
+            record = newest if newest is not None and at == last else store.read_record(at)
             records.append(record)
             size += len(record.payload) + 64
             at += 1

@@ -336,8 +336,12 @@ def test_a_flipped_bit_is_detected_logged_and_survived(seed: int) -> None:
     Logs(seed).run(scenario)
 
 
-@pytest.mark.parametrize("free", range(440, 560, 15))
-def test_an_az_with_a_full_disk_accepts_no_entries_and_loses_none(free: int) -> None:
+@pytest.mark.parametrize(
+    ("free", "size"),
+    # The leader sends a record of 5,000 bytes before it tries to write the record.
+    [*((free, 1) for free in range(440, 560, 15)), (500, 5000), (20_000, 5000)],
+)
+def test_an_az_with_a_full_disk_accepts_no_entries_and_loses_none(free: int, size: int) -> None:
     """Includes the case where the free space suffices for a vote, but not for a record."""
 
     async def scenario(logs: Logs) -> None:
@@ -346,17 +350,17 @@ def test_an_az_with_a_full_disk_accepts_no_entries_and_loses_none(free: int) -> 
         disk = logs.world.disk(full)
         disk.capacity = sum(disk.size(n) for n in disk.names()) + free
         for i in range(30):
-            last = await append_one_entry(logs, last, b"%d" % i)
+            last = await append_one_entry(logs, last, b"%*d" % (size, i))
         assert logs.leader() != full
         assert any("can't write" in line for line in logs.lines)
         disk.capacity = None
         await asyncio.sleep(1)
         other = next(az for az in AZS if az not in (full, logs.leader()))
         logs.world.kill(logs.azs[other])
-        last = await append_one_entry(logs, last, b"30")
+        last = await append_one_entry(logs, last, b"%*d" % (size, 30))
         batches = follow_from_start(logs)
         await asyncio.sleep(0.5)
-        assert [b.payload for b in batches[1:]] == [b"%d" % i for i in range(31)]
+        assert [b.payload for b in batches[1:]] == [b"%*d" % (size, i) for i in range(31)]
 
     Logs(6).run(scenario)
 

@@ -63,8 +63,8 @@ MUTANTS = {
     ),
     "uncommitted": Mutant(
         "Leader._append_record",
-        "replication.replicate_new_record(record)\nreturn record.index",
-        "self._commit.advance(record.index)\nreplication.replicate_new_record(record)\nreturn record.index",
+        "return record.index",
+        "self._commit.advance(record.index)\nreturn record.index",
         f"{INTERFACE}::test_readers_do_not_receive_uncommitted_entries",
     ),
     "again-under-a-new-id": Mutant(
