@@ -10,7 +10,8 @@ it is an ordinary transport, so command semantics are implemented only once.
 
 While only writes arrive that must wait for the next append to the log anyway, it polls once per
 millisecond, like interrupt coalescing in a network card: waking up for a few writes costs more than
-executing them.
+executing them. Writes that arrive in bursts are read at once, because the delay would add to the
+time of every commit.
 
 Valkey was also measured as the engine behind such a fast path (benchmarks/README.md). Most of the
 time goes to the kernel and the log, which Valkey would not save.
@@ -30,6 +31,7 @@ from targets.servers.statistics import Statistics
 
 AVAILABLE = hasattr(_core, "Front")  # the native fast path requires epoll
 COALESCING_DELAY_S = 0.001
+MAX_COALESCED_EVENTS = 12  # polls are delayed only while they find fewer events, on average
 MAX_NATIVE_REQUEST_BYTES = 16 << 10  # maximum size of a command that the C++ code parses
 
 
@@ -77,6 +79,7 @@ class NativeFastPath:
         """
         self.core = core = _core.Front(values, expiring, dirty)
         self._server = server
+        self._events_per_poll = 0.0  # a moving average
         self._statistics = statistics
         self._loop = asyncio.get_running_loop()
         self._loop.add_reader(core.fileno(), self._on_readable)
@@ -123,7 +126,11 @@ class NativeFastPath:
             stats.hits += gets - misses
             stats.misses += misses
             stats.by_name["GET"].add(gets, ns)
-        return bool(events) and self._server.handle_events(events, self.core) and not gets
+        if not events:
+            return False
+        self._events_per_poll += (len(events) - self._events_per_poll) / 16
+        is_collecting = self._server.handle_events(events, self.core)
+        return is_collecting and not gets and self._events_per_poll < MAX_COALESCED_EVENTS
 
 
 class FastPathTransport(asyncio.Transport):

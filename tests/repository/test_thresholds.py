@@ -35,7 +35,7 @@ CONSTANTS = {
     """,
     "only real processes use it": """
         object_store.ABANDONED_AFTER_S fast_path.COALESCING_DELAY_S
-        fast_path.MAX_NATIVE_REQUEST_BYTES
+        fast_path.MAX_NATIVE_REQUEST_BYTES fast_path.MAX_COALESCED_EVENTS
     """,
     "it affects only diagnostics": """
         connections.MAX_LEADERLESS_CHECKS enforcement.MAX_ACL_LOG_ENTRIES

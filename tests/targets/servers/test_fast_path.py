@@ -9,6 +9,7 @@ import asyncio
 import select
 import socket
 from contextlib import ExitStack
+from types import SimpleNamespace
 
 import pytest
 
@@ -105,3 +106,15 @@ def test_later_input_does_not_overtake_a_request_that_waits_for_a_time_slice(pie
 
     with ExitStack() as stack:
         asyncio.run(scenario(stack))
+
+
+@pytest.mark.parametrize(("writes", "is_delayed"), [(2, True), (50, False)])
+def test_polls_are_delayed_only_while_each_finds_few_writes(writes, is_delayed):
+    async def scenario():
+        server = StubServer()
+        server.handle_events = lambda news, replies: True
+        asyncio.get_running_loop().remove_reader(server.front.core.fileno())
+        server.front.core = SimpleNamespace(poll=lambda _: [None] * writes, counts=lambda: [0] * 5)
+        assert [server.front._poll() for _ in range(20)][-10:] == [is_delayed] * 10
+
+    asyncio.run(scenario())
