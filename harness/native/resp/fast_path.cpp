@@ -28,6 +28,7 @@ void bind_front([[maybe_unused]] nb::module_& m) {
       .def("held", &FastPath::count_held_replies)
       .def("held_bytes", &FastPath::held_bytes)
       .def("poll", &FastPath::poll)
+      .def("merge_leading_sets", &FastPath::merge_leading_sets)
       .def("counts", &FastPath::take_statistics);
 #endif
 }

@@ -137,26 +137,37 @@ class FastPath {
   // - raw bytes, which are empty at end of input;
   // - True if buffered output was sent, or False if the connection is broken.
   nanobind::list poll(const nanobind::callable& may_answer) {
-    std::vector<std::pair<Client*, nanobind::object>> received;
-    for (const ReadySocket& ready : poller_.wait(0)) {
-      Client& client = *static_cast<Client*>(ready.owner);
-      if (ready.writes && client.unsent_bytes() > 0)
-        received.emplace_back(&client, nanobind::bool_(flush(client)));
-      if (!ready.reads || !client.reads) continue;
-      ssize_t size = recv(client.fd, buffer_.data(), buffer_.size(), 0);
-      if (size >= 0)
-        received.emplace_back(&client, nanobind::bytes(buffer_.data(), static_cast<size_t>(size)));
-      else if (errno != EAGAIN && errno != EINTR)
-        received.emplace_back(&client, nanobind::bool_(false));
-    }
+    std::vector<Input> received = read_ready_sockets();
     nanobind::list events;
     bool may_serve = !received.empty() && nanobind::cast<bool>(may_answer());
-    for (auto& [client, event] : received) {
-      bool eligible = may_serve && client->is_idle() && PyBytes_CheckExact(event.ptr());
-      if (!eligible || !serve_gets(*client, bytes_view(event.ptr()), events))
+    for (const auto& [client, event, offset, size] : received) {
+      std::string_view data = std::string_view(requests_).substr(offset, size);
+      if (event.is_valid())
         forward_to_python(events, *client, event);
+      else if (!may_serve || !client->is_idle() || !serve_gets(*client, data, events))
+        forward_to_python(events, *client, nanobind::bytes(data.data(), data.size()));
     }
     return events;
+  }
+
+  // Merges the leading events of a poll that are `SET key value` and overwrite no collection.
+  // Returns (their owners, their commands, the equivalent MSET).
+  nanobind::tuple merge_leading_sets(const nanobind::list& events) const {
+    nanobind::list owners, commands, mset;
+    mset.append(nanobind::bytes("MSET"));
+    for (nanobind::handle event : events) {
+      if (!is_tuple_of(event.ptr(), 2)) break;
+      PyObject* command = PyTuple_GET_ITEM(event.ptr(), 1);
+      if (!is_tuple_of(command, 3) || PyTuple_GET_ITEM(command, 0) != set_name_.ptr()) break;
+      nanobind::handle key = PyTuple_GET_ITEM(command, 1), value = PyTuple_GET_ITEM(command, 2);
+      PyObject* old = PyDict_GetItem(values_.ptr(), key.ptr());
+      if (old != nullptr && !PyBytes_CheckExact(old)) break;
+      owners.append(nanobind::handle(PyTuple_GET_ITEM(event.ptr(), 0)));
+      commands.append(nanobind::handle(command));
+      mset.append(key);
+      mset.append(value);
+    }
+    return nanobind::make_tuple(owners, commands, nanobind::tuple(mset));
   }
 
   // Returns and resets the statistics: (GETs served, misses, nanoseconds spent, request bytes,
@@ -187,6 +198,13 @@ class FastPath {
     bool is_idle() const { return protocol != 0 && !held.is_valid() && backlog.empty(); }
   };
 
+  // What a poll found on one socket: an `event` for Python, or else a range of `requests_`.
+  struct Input {
+    Client* client;
+    nanobind::object event;
+    size_t offset = 0, size = 0;
+  };
+
   // Statistics since the last call of `take_statistics`. `in` and `out` are request and reply
   // bytes.
   struct Statistics {
@@ -200,13 +218,41 @@ class FastPath {
   // The clients with a reply that awaits a log commit.
   std::vector<Client*> holding_;
   std::vector<char> buffer_ = std::vector<char>(READ_BYTES);
-  std::string replies_;
+  // The short requests of the current poll, and the replies to one connection's GETs.
+  std::string requests_, replies_;
+  nanobind::bytes set_name_{"SET"};
   // The last log position passed to `release_replies`.
   uint64_t released_ = 0;
   Statistics statistics_;
 
   static int64_t now_ns() {
     return std::chrono::nanoseconds(std::chrono::steady_clock::now().time_since_epoch()).count();
+  }
+
+  // Reads once from each readable socket, and flushes the output of each writable socket.
+  std::vector<Input> read_ready_sockets() {
+    const std::vector<ReadySocket>& sockets = poller_.wait(0);
+    std::vector<Input> received;
+    received.reserve(sockets.size());
+    requests_.clear();
+    for (const ReadySocket& ready : sockets) {
+      Client& client = *static_cast<Client*>(ready.owner);
+      if (ready.writes && client.unsent_bytes() > 0)
+        received.push_back({&client, nanobind::bool_(flush(client))});
+      if (!ready.reads || !client.reads) continue;
+      ssize_t result = recv(client.fd, buffer_.data(), buffer_.size(), 0);
+      size_t size = static_cast<size_t>(result);
+      if (result < 0) {
+        if (errno != EAGAIN && errno != EINTR)
+          received.push_back({&client, nanobind::bool_(false)});
+      } else if (size == 0 || size > MAX_BATCH_BYTES) {
+        received.push_back({&client, nanobind::bytes(buffer_.data(), size)});
+      } else {
+        received.push_back({&client, {}, requests_.size(), size});
+        requests_.append(buffer_.data(), size);
+      }
+    }
+    return received;
   }
 
   // Passes an event to Python, and marks the connection as busy so that replies stay in order.
@@ -216,9 +262,16 @@ class FastPath {
   }
 
   // Serves the leading GETs in `data` and forwards the remaining commands to Python. Returns false,
-  // without doing anything, if `data` is too large or is not a sequence of complete commands.
+  // without doing anything, if `data` is not a sequence of complete commands.
   bool serve_gets(Client& client, std::string_view data, nanobind::list& events) {
-    if (data.empty() || data.size() > MAX_BATCH_BYTES) return false;
+    // A single command with two arguments, typically a SET, needs no list and no timing.
+    if (data.starts_with("*3")) {
+      if (nanobind::object command = RequestParser(data).parse_only_command(set_name_)) {
+        statistics_.in += data.size();
+        events.append(nanobind::make_tuple(client.owner, std::move(command)));
+        return true;
+      }
+    }
     nanobind::tuple parsed = RequestParser(data).parse_commands();
     if (nanobind::cast<size_t>(parsed[1]) != data.size()) return false;
     nanobind::list commands = nanobind::borrow<nanobind::list>(parsed[0]);
@@ -261,6 +314,10 @@ class FastPath {
     replies_.append("$").append(std::to_string(bytes_view(value).size())).append("\r\n");
     replies_.append(bytes_view(value)).append("\r\n");
     return true;
+  }
+
+  static bool is_tuple_of(PyObject* object, Py_ssize_t size) {
+    return PyTuple_CheckExact(object) && PyTuple_GET_SIZE(object) == size;
   }
 
   static std::string_view bytes_view(PyObject* bytes) {

@@ -26,6 +26,13 @@ class RequestParser {
     return nanobind::make_tuple(std::move(found), end);
   }
 
+  // Returns the command that makes up all the data, or an invalid object if there is none. Its name
+  // is the object `common_name` if the two are equal, which saves allocating and hashing a copy.
+  nanobind::object parse_only_command(const nanobind::bytes& common_name) {
+    nanobind::object command = parse_command(common_name.ptr());
+    return at_ == data_.size() ? command : nanobind::object();
+  }
+
  private:
   static constexpr size_t MIN_ARG_BYTES = 6;  // the encoding of an empty argument
   static constexpr size_t MAX_DIGITS = 9;
@@ -33,7 +40,7 @@ class RequestParser {
   size_t at_ = 0;
 
   // Consumes one command. Returns an invalid object if it is incomplete or malformed.
-  nanobind::object parse_command() {
+  nanobind::object parse_command(PyObject* common_name = nullptr) {
     size_t argc = 0;
     // Bounding the count by the remaining bytes prevents a huge allocation for a bogus header.
     if (!parse_header('*', argc) || argc == 0 || argc > (data_.size() - at_) / MIN_ARG_BYTES)
@@ -45,7 +52,10 @@ class RequestParser {
       if (!parse_header('$', size) || data_.size() - at_ < size + 2) return {};
       const char* arg = data_.data() + at_;
       if (arg[size] != '\r' || arg[size + 1] != '\n') return {};
-      PyObject* bytes = PyBytes_FromStringAndSize(arg, static_cast<Py_ssize_t>(size));
+      bool is_common = i == 0 && common_name != nullptr &&
+                       std::string_view(arg, size) == PyBytes_AS_STRING(common_name);
+      PyObject* bytes = is_common ? Py_NewRef(common_name)
+                                  : PyBytes_FromStringAndSize(arg, static_cast<Py_ssize_t>(size));
       if (bytes == nullptr) throw nanobind::python_error();
       PyTuple_SET_ITEM(command.ptr(), static_cast<Py_ssize_t>(i), bytes);
       at_ += size + 2;

@@ -249,7 +249,7 @@ class Execution:
             if len(effects) > 1:
                 # A log entry is atomic by itself, so it needs no MULTI and EXEC around the
                 # commands.
-                effects = [e for e in effects if e[0] not in (b"MULTI", b"EXEC")]
+                effects = [e for e in effects if e[0] not in {b"MULTI", b"EXEC"}]
             # The new entry is the last in the log, so waiting for it also covers every key that was
             # read.
             position = self._appends.append_effects(effects, outcome.writes)

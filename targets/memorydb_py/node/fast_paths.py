@@ -10,7 +10,7 @@ processes.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from copy import copy
 from itertools import chain, groupby
 from operator import itemgetter
@@ -18,7 +18,7 @@ from typing import Any, Protocol
 
 from harness.host import Host
 from harness.redis.resp import Command, Error, encode
-from targets.engine.protocol import Context, DirectStringAccess, Engine
+from targets.engine.protocol import DirectStringAccess, Engine
 from targets.engine.table import CommandSpec
 from targets.memorydb_py.node.admission import AdmissionControl
 from targets.memorydb_py.node.blocking import Blocking
@@ -97,6 +97,8 @@ class FastGetHandler:
 
 # The last item is whether the command is a SET without options.
 FastPathRequest = tuple[Connection, Command, CommandSpec[Any], bool]
+# SETs without options: their connections, the commands, and the equivalent MSET.
+MergedSets = tuple[Sequence[Connection], Sequence[Command], Command]
 
 
 class FastPathNode(Protocol):
@@ -122,6 +124,7 @@ class NodeFastPath:
     def __init__(self, node: FastPathNode, lane: EngineWorkQueue) -> None:
         self._node = node
         self._engine_queue = lane
+        self.merge_leading_sets: Callable[[Sequence[Any]], MergedSets] | None = None
         plain = {n: s for n, s in node.engine.commands.items() if s.name in node.admission.plain}
         self._eligible_commands = plain | {name.lower(): spec for name, spec in plain.items()}
         self._set_spec = plain.get(b"SET") if b"MSET" in node.engine.commands else None
@@ -132,12 +135,14 @@ class NodeFastPath:
         return free and admission.check_lease() and admission.whole
 
     def handle_events(self, news: Sequence[tuple[Connection, Any]], replies: HeldReplies) -> bool:
-        plain, requests = self._eligible_commands, list[FastPathRequest]()
+        news = news[self._execute_leading_sets(news, replies) :]
+        plain, is_brief = self._eligible_commands, self._node.admission.is_brief
+        requests: list[FastPathRequest] = []
         for session, command in news:
             spec = plain.get(command[0]) if type(command) is tuple else None
             if spec is not None and session.user.allows_all and not session.closing:
                 is_plain_set = spec is self._set_spec and len(command) == 3
-                if is_plain_set or spec.has_valid_arity(command):
+                if (is_plain_set or spec.has_valid_arity(command)) and is_brief(command, spec):
                     requests.append((session, command, spec, is_plain_set))
                     continue
             # Execute the collected requests first, to keep the order of arrival.
@@ -151,35 +156,63 @@ class NodeFastPath:
             return False
         return all(request[2].write for request in requests)
 
+    def _execute_leading_sets(self, news: Sequence[Any], replies: HeldReplies) -> int:
+        """Execute the SETs that begin `news`, which C++ merges; return their number.
+
+        This only saves the loop in `handle_events`. Their connections need no permission check:
+        they were idle during the poll, and no command has run since.
+        """
+        if self.merge_leading_sets is None or not self._can_merge_sets():
+            return 0
+        sessions, _, _ = merged = self.merge_leading_sets(news)
+        if not sessions or not self._admits(len(sessions)):
+            return 0
+        self._run_admitted(sessions, lambda: self._execute_sets_as_mset(merged, replies), replies)
+        return len(sessions)
+
+    def _can_merge_sets(self) -> bool:
+        return self._set_spec is not None and not self._node.settings.notify_keyspace_events
+
+    def _admits(self, count: int) -> bool:
+        return self.may_answer() and self._node.admission.admits_fast_path_batch(
+            count, MAX_NATIVE_REQUEST_BYTES
+        )
+
     def _admit_and_execute(self, requests: Sequence[FastPathRequest], replies: HeldReplies) -> None:
-        node = self._node
-        if not requests:
-            return
-        if not self.may_answer() or not node.admission.admits_fast_path_batch(
-            len(requests), MAX_NATIVE_REQUEST_BYTES
-        ):
+        def execute() -> None:
+            for is_plain_set, run in groupby(requests, itemgetter(3)):
+                if is_plain_set and self._can_merge_sets():
+                    self._execute_sets_as_mset(_merge_sets(list(run)), replies)
+                else:
+                    self._execute_individually(list(run), replies)
+
+        if requests and self._admits(len(requests)):
+            self._run_admitted([request[0] for request in requests], execute, replies)
+        else:
             for session, command, *_ in requests:
                 _native_transport(session).deliver_event(command)
-            return
-        context = copy(node.execution.current_context())
+
+    def _run_admitted(
+        self, sessions: Sequence[Connection], execute: Callable[[], None], replies: HeldReplies
+    ) -> None:
+        """Call `execute`, which executes one command for each of `sessions`."""
+        node = self._node
         try:
-            for is_plain_set, run in groupby(requests, itemgetter(3)):
-                can_merge = is_plain_set and not node.settings.notify_keyspace_events
-                (self._execute_sets_as_mset if can_merge else self._execute_individually)(
-                    list(run), context, replies
-                )
+            execute()
         except Exception as e:
             # A partly executed command may have changed data that is not in the log.
             node.shard.demote()
-            for session, *_ in requests:
+            for session in sessions:
                 _native_transport(session).fail(e)
-        node.statistics.commands += len(requests)
-        node.shard.appends.record_waiting_clients(len(requests), replies.held())
+        node.statistics.commands += len(sessions)
+        node.shard.appends.record_waiting_clients(len(sessions), replies.held())
 
     def _execute_individually(
-        self, requests: Sequence[FastPathRequest], context: Context, replies: HeldReplies
+        self, requests: Sequence[FastPathRequest], replies: HeldReplies
     ) -> None:
         node = self._node
+        # Serving a blocked client between two requests may change the shared context.
+        context = copy(node.execution.current_context())
         for session, command, spec, _ in requests:
             if session.closing:
                 continue
@@ -198,25 +231,27 @@ class NodeFastPath:
             if node.blocking.ready:
                 node.blocking.schedule_ready_keys()
 
-    def _execute_sets_as_mset(
-        self, requests: Sequence[FastPathRequest], context: Context, replies: HeldReplies
-    ) -> None:
+    def _execute_sets_as_mset(self, merged: MergedSets, replies: HeldReplies) -> None:
         """Execute SETs without options as one MSET, and append them as one entry."""
-        node, commands = self._node, [request[1] for request in requests]
+        node, (sessions, commands, mset) = self._node, merged
         began = node.host.spent_ns()
-        keys_and_values = chain.from_iterable(map(itemgetter(1, 2), commands))
-        outcome: Any = node.engine.execute((b"MSET", *keys_and_values), context)
+        outcome: Any = node.engine.execute(mset, node.execution.current_context())
         node.statistics.by_name["SET"].add(len(commands), node.host.spent_ns() - began)
         # Log the original SETs instead of the MSET. The commands before it are deletions of expired
         # keys.
         outcome.effects[-1:] = commands
         position, hold = node.execution.log_outcome(None, outcome), replies.hold
-        for session, _, _, _ in requests:
+        for session in sessions:
             session.last_command, session.active_ns, session.written = "SET", began, position
             if not session.closing:
                 hold(session.socket, b"+OK\r\n", position)
         if node.blocking.ready:
             node.blocking.schedule_ready_keys()
+
+
+def _merge_sets(requests: Sequence[FastPathRequest]) -> MergedSets:
+    sessions, commands, _, _ = zip(*requests, strict=True)
+    return sessions, commands, (b"MSET", *chain.from_iterable(map(itemgetter(1, 2), commands)))
 
 
 def _hold_or_send_reply(
@@ -246,6 +281,7 @@ def create_native_fast_path(node: FastPathNode, lane: EngineWorkQueue) -> Native
     values, expiring = node.engine.strings()
     if type(values) is not dict or type(expiring) is not dict:
         return None
-    return NativeFastPath(
-        values, expiring, node.shard.tracker.dirty, NodeFastPath(node, lane), node.statistics
-    )
+    handler = NodeFastPath(node, lane)
+    native = NativeFastPath(values, expiring, node.shard.tracker.dirty, handler, node.statistics)
+    handler.merge_leading_sets = native.core.merge_leading_sets
+    return native

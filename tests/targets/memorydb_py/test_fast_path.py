@@ -303,3 +303,39 @@ def test_log_offset_covers_writes_of_the_fast_path(server):
         assert offsets == sorted(set(offsets))
         client.get("offset")
         assert client.info("replication")["log_offset"] == offsets[-1]
+
+
+def test_sets_that_free_collections_are_admitted_one_by_one(resting, server):
+    """Freeing a collection may need a long lease, so these SETs must not share a log entry."""
+    writers = resting(server, 10)
+    with server.client() as client:
+        for i in range(10):
+            client.sadd(f"k{i}", "member")
+        before = client.info("replication")["log_offset"]
+        server.processes[-1].send_signal(signal.SIGSTOP)
+        for i, writer in enumerate(writers):
+            writer.send("SET", f"k{i}", "v")
+        server.processes[-1].send_signal(signal.SIGCONT)
+        assert {writer.read() for writer in writers} == {b"+OK\r\n"}
+        assert client.info("replication")["log_offset"] >= before + 10
+
+
+def test_sets_merged_in_cpp_match_sets_merged_in_python(resting, server):
+    """C++ merges only commands that are spelled SET, so `set` takes the Python loop."""
+    writers, found = resting(server, 20), []
+    with server.client() as client:
+        for name in ("SET", "set"):
+            rng, replies = random.Random(1), []
+            client.flushall()
+            for _ in range(30):
+                server.processes[-1].send_signal(signal.SIGSTOP)
+                # The keys of a round are distinct, so the order of arrival does not matter.
+                for writer, key in zip(writers, rng.sample(range(30), 20), strict=True):
+                    plain = (name, str(key), "v" * rng.randrange(50))
+                    others = [plain[:2], (*plain, "EXAT", "9999999999"), ("SADD", *plain[1:])]
+                    writer.send(*rng.choice([plain] * 20 + others))
+                server.processes[-1].send_signal(signal.SIGCONT)
+                replies += [writer.read() for writer in writers]
+                replies.append(client.execute_command("DEBUG DIGEST"))
+            found.append(replies)
+    assert found[0] == found[1]
