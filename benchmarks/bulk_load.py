@@ -106,7 +106,7 @@ def measure(shard: LoadedShard, keys: int, loads: int) -> bool:
     for node in shard.ports:
         shard.spawn_node(node, "--snapshots", shard.snapshot_folder)
     # With few keys, the default interval would take too long to pass.
-    shard.start_snapshotter(every=min(keys, 100_000))
+    shard.start_snapshotter(every=keys if keys < 100_000 else None)
     empty_s = shard.fail_over()
     shard.spawn_node(shard.replica, "--snapshots", shard.snapshot_folder)
     shard.wait_for_replica()

@@ -59,9 +59,10 @@ class LocalShard:
             time.sleep(0.05)
         return time.monotonic() - began
 
-    def start_snapshotter(self, every: int = 1000) -> None:
+    def start_snapshotter(self, every: int | None = 1000) -> None:
+        interval = () if every is None else ("--every", str(every))
         self._start_process("snapshotter", "s1", "127.0.0.1:1", "--snapshots", self.snapshot_folder,
-                    "--every", str(every))  # fmt: skip
+                    *interval)  # fmt: skip
 
     @property
     def snapshot_folder(self) -> str:

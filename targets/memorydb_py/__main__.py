@@ -148,7 +148,10 @@ def role_coroutine(
     from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings
 
     settings = SnapshotSettings(
-        every=given.every, version=given.settings.engine_version, thresholds=parts.thresholds
+        every=given.every,
+        throttled=given.throttled,
+        version=given.settings.engine_version,
+        thresholds=parts.thresholds,
     )
     return parts.snapshotter(host, azs, given.shard, objects, settings)
 

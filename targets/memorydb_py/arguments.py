@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from harness.host import Address
 from targets.memorydb_py.log.interface import FIRST_SHARD
-from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR
+from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR, THROTTLE_ENV_VAR
 from targets.memorydb_py.slots.ownership import EVERY_SLOT, format_slot_ranges, parse_slot_ranges
 
 if TYPE_CHECKING:
@@ -100,9 +100,9 @@ def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
         help="directory that stores the snapshots from which nodes recover")
     add("--objects", type=parse_address, metavar="HOST:PORT",
         help="address of the object store process, to use instead of --snapshots")
-    add("--every", type=int, default=100_000, metavar="ENTRIES",
+    add("--every", type=int, metavar="ENTRIES",
         help="number of log entries after which a snapshot is due, unless the log's size causes "
-        "a snapshot earlier [%(default)s]")
+        "a snapshot earlier [100000, with a pause after a large snapshot]")
     add("--append-bytes", type=int, metavar="BYTES",
         help="the same as --option append-bytes=BYTES")
     add("--secret-file", type=Path, metavar="FILE",
@@ -221,6 +221,8 @@ def validate_arguments(given: argparse.Namespace) -> None:
             f"--listen {given.listen[0]}: other machines can reach this address, so {option} is "
             "required"
         )
+    given.throttled = given.every is None or bool(os.environ.get(THROTTLE_ENV_VAR))
+    given.every = 100_000 if given.every is None else given.every
     given.shard = given.shard or [FIRST_SHARD]
     try:
         given.slots = parse_slot_ranges(given.slots)

@@ -35,6 +35,7 @@ class Configuration(NamedTuple):
         settings: The settings of the nodes.
         given: The node options and thresholds that were set explicitly, as text.
         users: The ACL file of the nodes, which replaces the setting `requirepass`; empty for none.
+        throttled: Whether `snapshots` is the default, which pauses after a large snapshot.
     """
 
     snapshots: int
@@ -42,6 +43,7 @@ class Configuration(NamedTuple):
     settings: Settings
     given: Mapping[str, str]
     users: bytes = b""
+    throttled: bool = False
 
 
 def parse_configuration(
@@ -57,12 +59,13 @@ def parse_configuration(
             "--option requirepass is not allowed; set the password in the HARNESS_PASSWORD "
             "environment variable"
         )
+    throttled = "snapshots" not in given
     every = _parse_int_option("snapshots", given.pop("snapshots", str(snapshots)), 0, 2**40)
     shards = _parse_int_option("shards", given.pop("shards", "1"), 1, nodes)
     if options.credentials.password and not (options.credentials.username or options.acl_file):
         given["requirepass"] = options.credentials.password
     try:
-        return Configuration(every, shards, Settings.parse(given), given)
+        return Configuration(every, shards, Settings.parse(given), given, throttled=throttled)
     except ValueError as e:
         raise UsageError(f"--option {e}") from e
 

@@ -25,7 +25,7 @@ from targets.control import ControlPath, parse_info_fields
 from targets.memorydb_py.configuration import Configuration
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
-from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR, Parts
+from targets.memorydb_py.processes import PASSWORD_ENV_VAR, SECRET_ENV_VAR, THROTTLE_ENV_VAR, Parts
 from targets.memorydb_py.slots.ownership import format_slot_ranges
 from targets.memorydb_py.snapshots.object_store import (
     DirectoryObjectStore,
@@ -91,6 +91,7 @@ class ProcessSpecs:
         # Release 0.5 accepts `append-bytes` only as a flag of an AZ.
         self._user_options = {n: v for n, v in configuration.given.items() if n != "append-bytes"}
         self._snapshot_interval = configuration.snapshots
+        self._throttled = configuration.throttled
         self._azs = azs
         self._shards = shards
         self._logs = logs
@@ -138,7 +139,10 @@ class ProcessSpecs:
         node, objects = self._env.processes[SNAPSHOTTER], self._object_store_client(SNAPSHOTTER)
         nearest_azs, version = self._azs_nearest_first(node), self.settings.engine_version
         settings = SnapshotSettings(
-            every=self._snapshot_interval, version=version, thresholds=self.settings.thresholds
+            every=self._snapshot_interval,
+            throttled=self._throttled,
+            version=version,
+            thresholds=self.settings.thresholds,
         )
 
         async def main(host: Host) -> None:
@@ -148,9 +152,8 @@ class ProcessSpecs:
         argv = self._common_argv("snapshotter", SNAPSHOTTER, nearest_azs) + self._shard_args()
         argv += ["--every", str(self._snapshot_interval), "--option", f"engine-version={version}"]
         argv += self._threshold_args()
-        return ProcessSpec(
-            name=SNAPSHOTTER, node=node, argv=argv, main=main, env=self._secret_env()
-        )
+        env = self._secret_env() | ({THROTTLE_ENV_VAR: "1"} if self._throttled else {})
+        return ProcessSpec(name=SNAPSHOTTER, node=node, argv=argv, main=main, env=env)
 
     def _object_store_spec(self) -> ProcessSpec:
         node = self._env.processes[OBJECTS]

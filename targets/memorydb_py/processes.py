@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 # Environment variables of real processes.
 PASSWORD_ENV_VAR = "HARNESS_PASSWORD"  # the password that clients must send
 SECRET_ENV_VAR = "HARNESS_LOG_SECRET"  # the shared secret of the log
+# Marks --every as the harness's default. A flag would fail on remote hosts that have release 0.5.
+THROTTLE_ENV_VAR = "HARNESS_THROTTLE_SNAPSHOTS"
 
 
 class Parts:

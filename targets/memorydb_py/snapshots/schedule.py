@@ -5,7 +5,8 @@ snapshot outgrows both that snapshot and `snapshot-log-bytes`. Like Redis's auto
 this keeps the work for snapshots proportional to the bytes written.
 
 A snapshot is also due after a number of entries. That rule alone would snapshot a large database
-continuously, so it pauses after each snapshot, in proportion to the snapshot's size.
+continuously, so it pauses after each snapshot, in proportion to the snapshot's size. A number that
+the user has set applies without a pause.
 """
 
 from __future__ import annotations
@@ -60,11 +61,18 @@ class SnapshotSchedule:
     """The schedule of one shard. After a restart, it measures the log and the snapshots again."""
 
     def __init__(
-        self, log: TransactionLog, objects: ObjectStore, every: int, thresholds: Thresholds
+        self,
+        log: TransactionLog,
+        objects: ObjectStore,
+        every: int,
+        thresholds: Thresholds,
+        *,
+        throttled: bool,
     ) -> None:
         self._log = log
         self._objects = objects
         self._every = every
+        self._throttled = throttled
         self._min_bytes = thresholds.snapshot_log_bytes
         self._meters: dict[int, LogMeter] = {}  # by the position after which they count
         self._newest_size: dict[str, int] = {}  # the bytes of the newest snapshot, by its name
@@ -83,7 +91,7 @@ class SnapshotSchedule:
         """
         newest, name = snapshots[0] if snapshots else (0, None)
         fallback = snapshots[1][0] if len(snapshots) > 1 else 0
-        is_paused = asyncio.get_running_loop().time() < self._paused_until_s
+        is_paused = self._throttled and asyncio.get_running_loop().time() < self._paused_until_s
         if tail - newest >= self._every and not is_paused:
             return True
         meters = {n: self._meters.get(n) or LogMeter(self._log, n) for n in (fallback, newest)}

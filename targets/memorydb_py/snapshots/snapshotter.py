@@ -58,11 +58,13 @@ class SnapshotSettings:
     Attributes:
         every: The number of log entries after which a snapshot is due; see `schedule`.
         version: The oldest engine version among the nodes that must read the snapshots.
+        throttled: Whether the rule `every` pauses after each snapshot.
     """
 
     every: int
     version: int
     thresholds: Thresholds = DEFAULTS
+    throttled: bool = False
 
 
 async def serve_snapshotters(
@@ -93,7 +95,9 @@ class Snapshotter:
         self._host = host
         self._log = log
         self._objects = objects
-        self._schedule = SnapshotSchedule(log, objects, settings.every, settings.thresholds)
+        self._schedule = SnapshotSchedule(
+            log, objects, settings.every, settings.thresholds, throttled=settings.throttled
+        )
         self._version = settings.version
         self._thresholds = settings.thresholds
         self._new_engine = engine

@@ -19,7 +19,6 @@ from targets.memorydb_py.node.settings import ENGINE_VERSION, Settings
 from targets.memorydb_py.processes import Parts
 from targets.memorydb_py.snapshots.object_store import ObjectStore
 from targets.memorydb_py.snapshots.snapshotter import SnapshotSettings, Snapshotter
-from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 from tests.support.exploration import amount
 from tests.targets.memorydb_py.logs import AZS, Logs, fail_if_trimmed
 
@@ -148,11 +147,9 @@ class Shards(Logs):
         machine = self.world.machines[f"m{name[1:]}"]
         self.processes[name] = self.world.start(name, machine, main)
 
-    def start_snapshotter(
-        self, every: int, version: int = ENGINE_VERSION, thresholds: Thresholds = DEFAULTS
-    ) -> None:
+    def start_snapshotter(self, every: int, version: int = ENGINE_VERSION, **options: Any) -> None:
         async def main(host: Any) -> None:
-            settings = SnapshotSettings(every=every, version=version, thresholds=thresholds)
+            settings = SnapshotSettings(every=every, version=version, **options)
             assert self.objects is not None
             log, engine = Parts().log(host, AZS, "s1"), partial(Parts().engine, host)
             await Snapshotter(host, log, self.objects, settings, engine).run()

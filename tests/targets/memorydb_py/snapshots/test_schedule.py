@@ -6,6 +6,9 @@ import asyncio
 
 import pytest
 
+from harness.db import TargetOptions
+from targets.memorydb_py.arguments import parse_arguments
+from targets.memorydb_py.configuration import parse_configuration
 from targets.memorydb_py.snapshots import schedule
 from targets.memorydb_py.thresholds import Thresholds
 from tests.support.exploration import seeds
@@ -78,15 +81,27 @@ def test_the_log_may_grow_to_the_size_of_the_snapshot(restarts: bool) -> None:
     Shards(0, 1, SHORT, store, thresholds=SMALL).run(scenario)
 
 
-def test_entries_cause_no_snapshot_during_the_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_set", [False, True])
+def test_only_the_default_interval_is_throttled(is_set: bool) -> None:
+    argv = "snapshotter --name s --listen 127.0.0.1:1 --az a=127.0.0.1:2 --dir d --snapshots s"
+    given = parse_arguments((argv + " --every 100000" * is_set).split())
+    assert (given.every, given.throttled) == (100_000, not is_set)
+    options = TargetOptions(options={"snapshots": "1000"} if is_set else {})
+    assert parse_configuration(options, nodes=1).throttled != is_set
+
+
+@pytest.mark.parametrize("throttled", [False, True])
+def test_entries_cause_no_snapshot_during_the_pause(
+    monkeypatch: pytest.MonkeyPatch, throttled: bool
+) -> None:
     monkeypatch.setattr(schedule, "PAUSE_BYTES_PER_S", 10_000)
     store = MemoryStore()
 
     async def scenario(shards: Shards) -> None:
         await write(shards, 3, keys=3)
-        shards.start_snapshotter(every=1)
+        shards.start_snapshotter(every=1, throttled=throttled)
         await asyncio.sleep(3)
-        assert len(store.objects) == 1
+        assert (len(store.objects) == 1) == throttled
         await asyncio.sleep(2)
         assert len(store.objects) == 2
 
