@@ -152,6 +152,11 @@ def _overwriting(r: Request, at: int = 1) -> int:
     return _whole(r.state.values.get(r.args[at], b""), _FREE_NS)
 
 
+def _storing(r: Request) -> int:
+    """Return the work of freeing the destination of a STORE option, which is the second key."""
+    return sum(_whole(value, _FREE_NS) for value in r.values()[1:])
+
+
 # --- keys, and the commands that a server implements itself
 
 
@@ -341,8 +346,8 @@ def _sort(r: Request) -> int:
     if b"BY" in args[:-1] and b"*" not in args[args.index(b"BY") + 1] and type(value) is not Set:
         count = integer(args[args.index(b"LIMIT") + 2]) if b"LIMIT" in args[:-2] else -1
         returned = len(value) if count < 0 else min(count, len(value))
-        return _whole(value, _FREE_NS) + _returning(value, returned)
-    return weigh(len(value), ns=12_000)
+        return _whole(value, _FREE_NS) + _returning(value, returned) + _storing(r)
+    return weigh(len(value), ns=12_000) + _storing(r)
 
 
 @_rule("SINTER SUNION SDIFF SINTERSTORE SUNIONSTORE SDIFFSTORE")
@@ -386,7 +391,8 @@ def _sorted_range(r: Request) -> int:
 
 @_rule("GEORADIUS GEORADIUS_RO GEORADIUSBYMEMBER GEORADIUSBYMEMBER_RO GEOSEARCH GEOSEARCHSTORE")
 def _geo_search(r: Request) -> int:
-    return _searching(*geo.preview_search(r.parser_call(), r.args), ns=10000)
+    freeing = _overwriting(r) if r.spec.name == "GEOSEARCHSTORE" else _storing(r)
+    return freeing + _searching(*geo.preview_search(r.parser_call(), r.args), ns=10_000)
 
 
 # --- streams

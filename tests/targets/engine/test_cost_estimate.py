@@ -83,6 +83,8 @@ def test_estimate_of_bounded_work_does_not_grow_with_the_data(
         "XADD x NOMKSTREAM MINID = 5000 * f v", "XREVRANGE x + -", "XREAD STREAMS x 0", "DUMP h",
         "XPENDING x g - + 9 other", "XPENDING x g IDLE 9 - + 9", "XGROUP DELCONSUMER x g me",
         "XREADGROUP GROUP g me STREAMS x 0", "BITCOUNT s", "SETBIT s 0 1", "LCS s s",
+        "SORT few STORE z", "GEORADIUS z 5 5 1 km STORE x",
+        "GEOSEARCHSTORE x z FROMLONLAT 5 5 BYRADIUS 1 km",
     ],
 )  # fmt: skip
 def test_estimate_of_unbounded_work_grows_with_the_data(
