@@ -124,7 +124,7 @@ class NodeFastPath:
     def __init__(self, node: FastPathNode, lane: EngineWorkQueue) -> None:
         self._node = node
         self._engine_queue = lane
-        self.merge_leading_sets: Callable[[Sequence[Any]], MergedSets] | None = None
+        self.merge_leading_sets: Callable[[Any], MergedSets] | None = None
         plain = {n: s for n, s in node.engine.commands.items() if s.name in node.admission.plain}
         self._eligible_commands = plain | {name.lower(): spec for name, spec in plain.items()}
         self._set_spec = plain.get(b"SET") if b"MSET" in node.engine.commands else None
