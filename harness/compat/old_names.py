@@ -518,7 +518,7 @@ NAMES: Final = {
     "harness.bench.shapes:shapes": "harness.redis.bench.paper_comparison:compare_with_paper",
     "harness.campaign:Judged": "harness.pipeline:CheckedRun",
     "harness.campaign:UNFIT": "harness.pipeline:WORKLOAD_MISMATCH_ERRORS",
-    "harness.campaign:forget_values": "harness.pipeline:redact_long_values",
+    "harness.campaign:forget_values": "harness.recordings:redact_long_values",
     "harness.campaign:judge_again": "harness.pipeline:recheck_run",
     "harness.campaign:judged_before": "harness.pipeline:load_checked_run",
     "harness.checkers.accounting:CounterAccounting": "harness.checkers.datatypes.counter:CounterAccounting",

@@ -26,6 +26,7 @@ from harness.campaigns.shrinking.shrink import update_plan_path
 from harness.campaigns.workers import unpack
 from harness.history.record import RunRecord
 from harness.pipeline import CheckedRun
+from harness.recordings import redact_long_values
 from harness.results import Run, write_whole
 from harness.violations import type_of
 from harness.violations.table import slug
@@ -299,7 +300,7 @@ class FailureGroups:
         update_plan_path(run)
         checked = pipeline.load_checked_run(run)
         pipeline.report(checked)
-        pipeline.redact_long_values(run)
+        redact_long_values(run)
         return checked
 
     def _update_from_run(self, group: Group, which: str, checked: CheckedRun) -> None:

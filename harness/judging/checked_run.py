@@ -1,0 +1,26 @@
+"""A run with its history and its results, as the steps of the pipeline pass it on."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from harness.history.record import Results, RunRecord
+from harness.history.recorded import Recorded
+from harness.results import Run
+from harness.workloads.base import Workload
+
+
+@dataclass(frozen=True)
+class CheckedRun:
+    """A checked run, with the data that its report needs.
+
+    Attributes:
+        error: The first exception of a checker, which has made only its own check unknown.
+    """
+
+    run: Run
+    record: RunRecord
+    recorded: Recorded
+    results: Results
+    workload: Workload
+    error: Exception | None = None
