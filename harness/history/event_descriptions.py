@@ -80,7 +80,7 @@ def _describe_process_event(what: RunEventPayload) -> str:
             return f"{what.process} crashed: {what.quote or what.cause}"
         case Alarm():
             return f"{what.process} {what.what}"
-        case Evicted():
+        case Evicted() if what.keys:
             return (
                 f"{what.node} evicted {format_count(what.keys, 'key')} because its memory was full"
             )

@@ -492,18 +492,34 @@ class Doubt(msgspec.Struct, frozen=True, kw_only=True):
     what: str
 
 
-class Evicted(msgspec.Struct, frozen=True, kw_only=True):
+class EvictionPeriod(msgspec.Struct, frozen=True):
+    """The evictions of a node between two samples of its counter. Times are in ns.
+
+    Attributes:
+        keys: The number of evicted keys; None if the process ended or its counter was reset.
+        policy: The `maxmemory-policy`.
+    """
+
+    since: int
+    until: int
+    keys: int | None
+    policy: str
+
+
+class Evicted(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A node evicted keys during the run because its memory was full.
 
     Attributes:
         keys: The number of evicted keys.
         policy: The node's `maxmemory-policy`.
+        periods: When the node evicted keys, or may have; None if only the total is known.
     """
 
     NAME: ClassVar[str] = "evicted"
     node: str
     keys: int
     policy: str
+    periods: list[EvictionPeriod] | None = None
 
 
 class BugHit(msgspec.Struct, frozen=True, kw_only=True):

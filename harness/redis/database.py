@@ -479,7 +479,7 @@ class RedisProbes(Probes):
 
     async def record_doubts(self) -> None:
         """Record evictions, blind spots, and each other reason for an unknown verdict."""
-        for evicted in await self._database.evicted():
+        for evicted in () if self.run.has_noted_evictions else await self._database.evicted():
             self.run.note(evicted)
         for reason in await self._database.doubts():
             self.run.note(Doubt(what=reason))

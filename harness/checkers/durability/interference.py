@@ -1,7 +1,9 @@
 """Causes of missing data that violate no guarantee: evictions, and unrecorded writes.
 
-It is not known which keys a full cache evicted, or which keys other programs changed by bypassing
-the recording proxy. So in a run with either, a violation of a guarantee about data becomes unknown.
+A run's total of evictions does not show which keys a cache could drop, and it is not known which
+keys other programs changed by bypassing the recording proxy. So in a run with either, a violation
+of a guarantee about data becomes unknown. Evictions with measured periods excuse nothing here,
+because the checks of an application account for them key by key.
 """
 
 from __future__ import annotations
@@ -54,6 +56,7 @@ def excuse_interference(
         f"{event.what.node} evicted {format_count(event.what.keys, 'key')} under maxmemory-policy "
         f"{event.what.policy}"
         for event in recorded.events.of(Evicted)
+        if event.what.periods is None
     )
     unrecorded = (
         describe_unrecorded_writes(event.what)

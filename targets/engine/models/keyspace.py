@@ -20,6 +20,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.history.eviction_marks import MarkedCommand
 from harness.history.recorded_commands import RecordedCommand
 from harness.redis.command_table import FLUSHES, KEY_LISTINGS
 from harness.redis.resp import Command, Error
@@ -148,6 +149,9 @@ class Keyspace:
         After an incorrect reply, the values of the keys that it wrote are unreliable.
         """
         words, seen, called, returned = value
+        if type(value) is MarkedCommand:
+            self.expire(value.marks.evicted)
+            self.forget(key for key in value.marks.returned if key not in self.state.values)
         if f == OTHER:
             self.forget(map(argument_bytes, value.changed_keys), str(words[0]).upper())
             self.has_unnamed_keys = True

@@ -7,10 +7,12 @@ key may have expired, both states are possible.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations
 from typing import Any, Final, NamedTuple
 
+from harness.checkers.budget import WorkBudget
+from harness.history.eviction_marks import EvictionMarks, MarkedCommand, marked
 from harness.history.recorded_commands import RecordedCommand, commands_in
 from harness.history.script_events import LIBRARIES_KEY
 from harness.models.base import INCONSISTENT, unknown_operation
@@ -35,7 +37,7 @@ from targets.engine.frozen_state import (
 )
 from targets.engine.history_encoding import argument_bytes, command_bytes
 from targets.engine.lua import functions
-from targets.engine.models.base import WATCH, AnyOf, EngineModel, any_of
+from targets.engine.models.base import WATCH, AnyOf, EngineModel, alternatives, any_of
 from targets.engine.models.blocking_commands import single_key_variants, variant_for_reply
 from targets.engine.models.commands import modelled_commands
 from targets.engine.models.fast_path import FastPath
@@ -96,6 +98,7 @@ class RecordedCommands(EngineModel):
     def __init__(self, version: Version = REFERENCE, slack_ms: int = 0) -> None:
         super().__init__(version)
         self.slack_ms = slack_ms
+        self.budget = WorkBudget()
         self.clustered = False
         self.shared = False
         self.command_table = COMMANDS
@@ -349,6 +352,10 @@ class RecordedCommands(EngineModel):
         """Return a command of a history as the server received it."""
         return command_bytes(args)
 
+    def clear_cache(self) -> None:
+        """Free the states of earlier searches."""
+        self.step.cache_clear()
+
     def either(self, first: Any, second: Any) -> Any:
         """Return a state that stands for two states, either of which may be INCONSISTENT."""
         return any_of((first, second))
@@ -356,6 +363,15 @@ class RecordedCommands(EngineModel):
     def width(self, state: Any) -> int:
         """Return the number of possible states that a model state stands for."""
         return len(state.states) if isinstance(state, AnyOf) else 1
+
+    def size(self, state: Any, keys: Container[bytes]) -> int:
+        """Return the number of elements that a write to `keys` must copy in a model state."""
+        size = 0
+        for each in alternatives(state):
+            values = [item.value.value for item in each.items if item.key in keys]
+            size += sum(len(value) for value in values if type(value) is not bytes)
+            size += len(each.items) // 8  # the other keys are shared, and cost only a reference
+        return size
 
     # --- steps
 
@@ -365,6 +381,9 @@ class RecordedCommands(EngineModel):
     def _step(self, state: Any, f: str, value: RecordedCommand, known: bool) -> Any:
         if f not in KINDS:
             raise unknown_operation("application", f, ", ".join(KINDS))
+        if type(value) is MarkedCommand:
+            states, plain = _after_evictions(state, value.marks), marked(value, None)
+            return any_of(self.step(each, f, plain, known) for each in states)
         after = self._execute_in_state(state, f, value, known)
         if known or f != "write" or not (waiting := single_key_variants(value.args)):
             return after
@@ -431,6 +450,23 @@ class RecordedCommands(EngineModel):
             tuple(sorted(keyspace.watches.items(), key=lambda its: its[0])),
             tuple(sorted(keyspace.broken)),
         )
+
+
+def _after_evictions(state: KeyspaceState, marks: EvictionMarks) -> Iterator[KeyspaceState]:
+    """Yield the states in which a command with eviction marks may begin."""
+    evictable = [
+        item.key
+        for item in state.items
+        if item.key in marks.evictable or (item.deadline and item.key in marks.volatile)
+    ]
+    tried, untried = evictable[:MAX_EXPIRY_CANDIDATES], evictable[MAX_EXPIRY_CANDIDATES:]
+    returned = marks.returned.difference(item.key for item in state.items)
+    unknown = tuple(sorted(returned.union(state.unknown, untried)))
+    subsets = (some for n in range(len(tried) + 1) for some in combinations(tried, n))
+    for evicted in (*subsets, marks.evicted):
+        gone = {*evicted, *untried}
+        items = tuple(item for item in state.items if item.key not in gone)
+        yield state._replace(items=items, unknown=unknown)
 
 
 def _normalize_reply_leniently(args: Sequence[Any], reply: Any) -> Any:

@@ -67,7 +67,7 @@ class Primary:
         if self.aof_rewrites is not None:
             lines += ["aof_enabled:1", f"aof_rewrites:{self.aof_rewrites}", "aof_base_size:89"]
             lines += [f"aof_current_size:{89 + 2 * len(self.log) + 3 * self.expired}"]
-            lines += ["aof_buffer_length:0"]
+            lines += ["aof_buffer_length:0", "aof_rewrite_in_progress:0"]
         if full:
             lines += [f"expired_keys:{self.expired}", "evicted_keys:0"]
             lines += [f"run_id:{self.run_id}", "loading:0", "# Keyspace"]
@@ -139,7 +139,10 @@ class Shard:
             missing.remove(line)
         return missing
 
-    def check(self, **options):
+    def events(self):
+        return [Primaries(changes=self.changes)]
+
+    def check(self, *, verifier=None, settings=(), **options):
         """Read all keys, and return the verdict of each check."""
         self.tape.time += 3000 * MS
         epochs = EpochLog({f"n{number + 1}": "s1" for number in range(self._epochs + 1)})
@@ -150,15 +153,17 @@ class Shard:
             if (kind := self.send(f"TYPE {key}")[1:-2]) in READS:
                 self.send(READS[kind].format(key))
                 self.send(f"PTTL {key}")
-        recording = self.tape.recording(primaries=self.changes, epochs=epochs)
+        recording = self.tape.recording(
+            primaries=self.changes, epochs=epochs, check=verifier, commands=10**6
+        )
         ops = list(recording.operations)
-        for event in replace(recording.seen, empty=True), Primaries(changes=self.changes):
+        for event in replace(recording.seen, empty=True), *self.events():
             ops += events.operations(event, None, 0, self.tape.time + 1)
         for index, op in enumerate(ops):
             op.index = index
         record = RunRecord(
             spec=Spec(application="app", **options), command="",
-            target=TargetInfo(target="redis", version="redis 7.0.15"),
+            target=TargetInfo(target="redis", version="redis 7.0.15", settings=list(settings)),
             environment=EnvironmentInfo(environment="local"),
         )  # fmt: skip
         recorded, workload = Recorded(History(ops), record), application()
@@ -168,4 +173,4 @@ class Shard:
         return found
 
     def reported(self, outcome):
-        return sorted(" ".join(op.value.args) for op in getattr(self.analysis.outcomes, outcome))
+        return sorted(" ".join(op.value.args) for op in self.analysis.account.writes(outcome))

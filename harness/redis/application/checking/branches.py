@@ -13,8 +13,10 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from harness.history.columns import OPEN
+from harness.redis.application.checking.evictions.finder import EvictionFinder, NewFinder
+from harness.redis.application.checking.execution import execute_or_forget
 from harness.redis.application.checking.lineage import Branch, Lineage
-from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation, as_unanswered
 from harness.redis.application.checking.unnamed_keys import may_use_any_key
 from harness.redis.application.checking.write_coverage import TrackingReplay
@@ -197,6 +199,7 @@ class BranchReplay(TrackingReplay):
     Attributes:
         stale: The reads of replaced primaries that do not fit, although no write overlapped them.
         snapshots: The contents of the keys at each fork.
+        evictions: Finds the evicted keys; None if no server can have evicted any.
     """
 
     def __init__(
@@ -205,11 +208,13 @@ class BranchReplay(TrackingReplay):
         start: Mapping[bytes, Any],
         forks: dict[Branch, Fork],
         is_after_replacement: Callable[[AppOperation], bool],
+        new_finder: Callable[[Keyspace], EvictionFinder] | None,
     ) -> None:
         """Prepare a replay that begins with the snapshots of keys in `start`."""
         keyspace = model.keyspace()
         keyspace.restore_keys(start)
         super().__init__(model, keyspace)
+        self.evictions = None if new_finder is None else new_finder(keyspace)
         self.stale: list[AppOperation] = []
         self.snapshots: dict[Branch, dict[bytes, Any]] = {}
         self._forks = sorted(forks.items(), key=lambda each: -each[1].at)
@@ -236,8 +241,34 @@ class BranchReplay(TrackingReplay):
     def _on_reply(self, op: AppOperation) -> None:
         if op.may_change_data or not self._is_after_replacement(op):
             super()._on_reply(op)
-        elif not self._lookahead.explains(op) and not self._overlaps_writes(op):
+        elif not (
+            self._lookahead.explains(op)
+            or self._overlaps_writes(op)
+            or (self.evictions is not None and self.evictions.explains_stale(op))
+        ):
             self.stale.append(op)
+
+    def _after_reply(self, op: AppOperation) -> None:
+        super()._after_reply(op)
+        if self.evictions is not None:
+            self.evictions.after_reply(op)
+
+    def _explain_by_evictions(self, op: AppOperation) -> bool:
+        if self.evictions is None:
+            return False
+        span = self._state.spans[-1]
+        if not op.is_read:  # its failed execution may have changed its keys
+            span.restore()
+            for each in span.done:
+                execute_or_forget(self.keyspace, each)
+        span.save(op.keys)
+        if is_explained := self.evictions.explains(op):
+            self._state.add_unnamed_keys(op)
+            span.done.append(op)
+        return is_explained
+
+    def _evictable_keys(self, op: AppOperation) -> set[bytes]:
+        return set(self.evictions.evictable(op, self.keyspace.keys) if self.evictions else ())
 
     def _overlaps_writes(self, read: AppOperation) -> bool:
         """Return whether concurrent writes may explain a reply that the lookahead rejected."""
@@ -252,6 +283,7 @@ def replay_branches(
     branches: dict[Branch, list[AppOperation]],
     unknown: Collection[bytes],
     presumed: Container[int] = (),
+    new_finder: NewFinder | None = None,
 ) -> Iterator[tuple[Branch, BranchReplay]]:
     """Yield each branch with its finished replay, beginning with the surviving branch.
 
@@ -269,7 +301,10 @@ def replay_branches(
         # A replay may add keys to an unanswered operation, which other branches share.
         operations[:] = [op if op.known else replace(op) for op in operations]
         start = starts.pop(branch, {})
-        new_replay = partial(BranchReplay, model, start, forks, lineage.is_after_replacement)
+        finder = None if new_finder is None else partial(new_finder, operations)
+        new_replay = partial(
+            BranchReplay, model, start, forks, lineage.is_after_replacement, finder
+        )
         replay = new_replay()
         replay.run(operations, executed=presumed)
         if replay.late or (replay.unexplained and replay.overtaken):

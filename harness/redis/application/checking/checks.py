@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -30,8 +30,11 @@ from harness.history.results import StrictResult
 from harness.history.sentences import format_count
 from harness.models.base import INCONSISTENT
 from harness.redis.application.checking.blocking import narrow_blocking
+from harness.redis.application.checking.budget import budget_for
 from harness.redis.application.checking.confirmation_results import MEASURED, without_model_defects
 from harness.redis.application.checking.diagnosis import Diagnosis, Outcomes
+from harness.redis.application.checking.empty_restarts import with_empty_restarts
+from harness.redis.application.checking.evictions.periods import Periods
 from harness.redis.application.checking.expectations import Expectation
 from harness.redis.application.checking.formatting import (
     command_name,
@@ -54,6 +57,7 @@ from harness.redis.application.checking.operations import AppOperation, by_datab
 from harness.redis.application.checking.search import SearchViolations
 from harness.redis.application.checking.tolerated_losses import Losses, classify_losses
 from harness.redis.application.checking.unnamed_keys import mark_unbounded_scripts
+from harness.redis.application.checking.write_account import WriteAccount
 from harness.redis.application.checking.write_coverage import WriteCoverage
 from harness.violations import TYPES
 
@@ -71,7 +75,8 @@ class Analysis(msgspec.Struct):
 
     Attributes:
         found: The violations.
-        outcomes: The acknowledged writes that are not known to be kept.
+        outcomes: The replies that leave the result open.
+        account: The fate of each acknowledged write.
         lineage: The epochs of the primaries.
         coverage: Which acknowledged writes were checked.
         verified: The totals of the operations that a first, streaming pass over the recording
@@ -83,11 +88,13 @@ class Analysis(msgspec.Struct):
             detail.
         losses: The lost writes in `found`, by whether the policy tolerates them.
         tolerated_reads: The number of reads from a stale primary that saw a tolerated lost write.
+        evictions: Clauses that describe the keys which vanished under a memory limit.
         warnings: The options of the policy that had less effect than the user may expect.
     """
 
     found: SearchViolations
     outcomes: Outcomes
+    account: WriteAccount
     lineage: Lineage
     coverage: WriteCoverage
     verified: Verified
@@ -97,6 +104,7 @@ class Analysis(msgspec.Struct):
     expected: dict[AppOperation, Expectation] = {}
     losses: Losses = msgspec.field(default_factory=Losses)
     tolerated_reads: int = 0
+    evictions: list[str] = []
     warnings: list[str] = []
 
     @property
@@ -150,14 +158,19 @@ class Analyzer:
         # keys, and keys that a first, streaming pass over the recording verified and omitted.
         model.shared = has_existing_data or verified is not None
         model.clustered = len({epoch.shard for epoch in lineage.epochs}) > 1
+        databases = _prepare_databases(recorded, model, traffic)
+        lineage = with_empty_restarts(lineage, recorded, model, [ops for ops, _ in databases])
+        account = WriteAccount(0 if verified is None else verified.writes)
+        account.count(op for ops, _ in databases for op in ops)
         policy = LossPolicy(recorded, model)
-        diagnosis, coverage = Diagnosis(model, lineage, policy), WriteCoverage(model, lineage)
+        diagnosis = Diagnosis(model, lineage, policy, account, Periods(recorded, lineage))
+        coverage = WriteCoverage(model, lineage, account)
         found, outcomes, streamed = diagnosis.found, diagnosis.outcomes, verified or Verified()
         analysis = Analysis(
-            found, outcomes, lineage, coverage, streamed, policy, streamed.commands,
+            found, outcomes, account, lineage, coverage, streamed, policy, streamed.commands,
             streamed.observed, diagnosis.expected,
         )  # fmt: skip
-        databases = _prepare_databases(recorded, model, traffic)
+        model.budget = budget_for([op for ops, _ in databases for op in ops])
         analysis.warnings = [*policy.warnings(op for ops, _ in databases for op in ops)]
         while databases:
             operations, unknown = databases.pop(0)
@@ -165,13 +178,13 @@ class Analyzer:
             if not has_existing_data:
                 found.wrong += _impossible_waits(recorded, operations)
             replay = diagnosis.add(operations, unknown)
-            lost_writes = {*outcomes.lost, *outcomes.superseded}
-            coverage.add(operations, replay, lost_writes, set(outcomes.undetermined))
+            coverage.add(operations, replay)
             analysis.operations += len(operations)
             analysis.observed = analysis.observed or _any_reply_depends_on_data(operations, model)
-        lost = _merge_duplicate_losses(found.lost)
+        lost = _merge_duplicate_losses(found.lost, account)
         analysis.losses, tolerated = classify_losses(policy, lost, diagnosis.observed)
         found.stale = [read for read in found.stale if read not in tolerated]
+        analysis.evictions = [*diagnosis.evictions.clauses()]
         analysis.tolerated_reads = len(tolerated)
         return analysis
 
@@ -239,21 +252,22 @@ class AcknowledgedWritesChecker:
     def check(self, recorded: Recorded, /) -> Verdict:
         analysis = self._analyzer.of(recorded)
         losses, policy = analysis.losses, analysis.policy
-        undelivered, outcomes = len(losses.undelivered), analysis.outcomes
+        undelivered, account = len(losses.undelivered), analysis.account
+        totals, harmless = account.totals(), len(account.harmless_losses())
         evidence: dict[str, Any] = {
             "written_keys": analysis.written_keys, "lost_unheard": undelivered, **losses.evidence(),
-             "superseded_writes": len(outcomes.superseded),
-            "undetermined_writes": len(outcomes.undetermined),
+            "superseded_writes": harmless, "undetermined_writes": totals["undetermined"],
+            "writes": totals,
         }  # fmt: skip
         if policy.waits is not None:
             evidence["waits"] = msgspec.to_builtins(policy.waits)
         if analysis.warnings:
             evidence["warnings"] = analysis.warnings
-        tolerated = "".join(f"; {clause}" for clause in losses.clauses(policy))
-        if outcomes.superseded:
+        tolerated = "".join(f"; {each}" for each in (*analysis.evictions, *losses.clauses(policy)))
+        if harmless:
             tolerated += (
-                f"; {format_count(len(outcomes.superseded), 'lost write')} expired or "
-                f"{'was' if len(outcomes.superseded) == 1 else 'were'} replaced before any reply "
+                f"; {format_count(harmless, 'lost write')} expired or "
+                f"{'was' if harmless == 1 else 'were'} replaced before any reply "
                 "showed the loss"
             )
         if losses.violations:
@@ -266,14 +280,19 @@ class AcknowledgedWritesChecker:
                     "connection, so --write-concern does not cover them"
                 )
             return replace(verdict, why=verdict.why + tolerated)
-        if (why_unknown := _why_unknown(analysis) or losses.why_unknown(policy)) is not None:
+        if (imbalance := account.imbalance()) is not None:
+            return Verdict(
+                valid=UNKNOWN, reasons=(Reason.HARNESS_PROBLEM,), why=imbalance, evidence=evidence
+            )
+        why_unknown = _why_unknown(analysis) or losses.why_unknown(policy)
+        if (why_unknown := why_unknown or _why_undetermined(analysis)) is not None:
             reasons = (Reason.BUDGET,) if analysis.found.undecided else ()
             return Verdict(
                 valid=UNKNOWN, reasons=reasons, why=why_unknown + tolerated, evidence=evidence
             )
         keys = format_count(analysis.written_keys, "written key")
         why = f"no lost acknowledged write was found on {keys}"
-        if "tolerated" in evidence or outcomes.superseded:
+        if "tolerated" in evidence or harmless:
             why = f"no write that had to be retained was lost on {keys}"
         if undelivered:
             why += (
@@ -285,12 +304,10 @@ class AcknowledgedWritesChecker:
     def lost_writes(self, recorded: Recorded, /) -> list[Pair] | None:
         """Return the lost writes, including tolerated losses; None if some may be undetected."""
         analysis = self._analyzer.of(recorded)
-        if _why_unknown(analysis) is not None:
+        account = analysis.account
+        if _why_unknown(analysis) or account.imbalance():
             return None
-        losses, outcomes = analysis.losses, analysis.outcomes
-        tolerated = [*losses.unconfirmed, *losses.may_lose, *losses.within_limit]
-        shown = [each.write for each in (*losses.violations, *losses.unmeasured, *tolerated)]
-        return list({op.call: op.pair for op in (*shown, *outcomes.superseded)}.values())
+        return [op.pair for op in (*account.writes("lost"), *account.harmless_losses())]
 
     def _loss_verdict(
         self, recorded: Recorded, lost: list[LostWrite], evidence: dict[str, Any]
@@ -362,7 +379,7 @@ class LinearizableReplies:
                     reason=expected and expected.reason(describe),
                     keys=_counterexample_keys(op.keys),
                 )
-        lost = len(_merge_duplicate_losses(analysis.found.lost))
+        lost = len(_merge_duplicate_losses(analysis.found.lost, analysis.account))
         evidence: dict[str, Any] = {"operations": analysis.operations, "lost": lost}
         if analysis.tolerated_reads:
             evidence["reads_of_lost_writes"] = analysis.tolerated_reads
@@ -406,7 +423,8 @@ class LinearizableReplies:
                     why += f"; {_describe_with_reply(each.shown.pair, describe, recorded)}"
                 return StrictResult(valid=False, why=why)
         # Each primary's replies were checked separately, so no single order is known.
-        if lost or analysis.outcomes.discarded or analysis.tolerated_reads:
+        others = analysis.account.harmless_losses() or analysis.account.writes("undetermined")
+        if lost or others or analysis.tolerated_reads:
             why = (
                 "the replies may not be linearizable: they were checked apart from writes that "
                 "were or may have been lost (see the check `kept-writes`)"
@@ -444,19 +462,32 @@ def _losses_by_command(lost: Iterable[LostWrite]) -> list[dict[str, Any]]:
     ]
 
 
-def _merge_duplicate_losses(lost: Iterable[LostWrite]) -> list[LostWrite]:
+def _merge_duplicate_losses(lost: Iterable[LostWrite], account: WriteAccount) -> list[LostWrite]:
     """Return each lost write once, in order of invocation.
 
     Keys are checked separately, so a transaction may be found lost once for each of its keys.
     """
-    by_invocation: dict[int, LostWrite] = {}
+    by_command: dict[Hashable, LostWrite] = {}
     for each in lost:
-        first = by_invocation.setdefault(each.write.call, each)
+        command = account.command_of(each.write) or each.write.call
+        first = by_command.setdefault(command, each)
         if first is not each:
             write = replace(first.write, keys=first.write.keys.union(first.keys, each.keys))
             losses = {**each.losses, **first.losses} if first.losses and each.losses else {}
-            by_invocation[write.call] = first._replace(write=write, losses=losses)
-    return [by_invocation[call] for call in sorted(by_invocation)]
+            by_command[command] = first._replace(write=write, losses=losses)
+    return sorted(by_command.values(), key=lambda each: each.write.call)
+
+
+def _why_undetermined(analysis: Analysis) -> str | None:
+    """Describe the undetermined writes whose loss the policy would not allow; None without any."""
+    writes = analysis.account.writes("undetermined")
+    if not (required := [op for op in writes if not analysis.policy.is_exempt(op)]):
+        return None
+    return (
+        "neither a position nor a reply shows whether the database kept "
+        f"{format_count(len(required), 'acknowledged write')}, "
+        f"{'such as ' * (len(required) > 1)}{describe_command(required[0].pair)}"
+    )
 
 
 def _why_unknown(analysis: Analysis) -> str | None:

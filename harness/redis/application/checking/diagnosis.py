@@ -8,7 +8,8 @@ lost writes to separate those that matter from those that were superseded (`loss
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from itertools import accumulate, chain
 from typing import Any, Final
 
@@ -19,6 +20,10 @@ from harness.history.columns import OPEN
 from harness.redis.application.checking.branches import Assignment, BranchReplay, replay_branches
 from harness.redis.application.checking.change_evidence import ChangeEvidence
 from harness.redis.application.checking.cuts import CutFinder
+from harness.redis.application.checking.evictions.finder import EvictionFinder
+from harness.redis.application.checking.evictions.key_histories import KeyHistories
+from harness.redis.application.checking.evictions.periods import Periods
+from harness.redis.application.checking.evictions.settlement import Evictions
 from harness.redis.application.checking.execution import try_execute
 from harness.redis.application.checking.expectations import Expectation, expectations
 from harness.redis.application.checking.lineage import Branch, Lineage
@@ -28,31 +33,22 @@ from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation, key_groups
 from harness.redis.application.checking.search import Search, bound_by_flushes
 from harness.redis.application.checking.unnamed_keys import first_unanswered_scripts
+from harness.redis.application.checking.write_account import WriteAccount
 
 # After a lost write, the search for wrong replies is limited to groups of this many operations.
 MAX_OPS_AFTER_LOSS: Final = 200
 
 
 class Outcomes(msgspec.Struct):
-    """The acknowledged writes that are not known to be kept.
+    """The replies that leave the result of the check open.
 
     Attributes:
-        lost: The lost writes that were not superseded.
-        superseded: The lost writes whose effect disappeared before a reply contradicted it.
-        undetermined: The writes that may be lost, and whose loss would matter.
         unexplained: The replies that may be wrong, or may show a loss at an unmeasured fork.
         disputed: The replies that show the effects of writes that are lost according to positions.
     """
 
-    lost: list[AppOperation] = []
-    superseded: list[AppOperation] = []
-    undetermined: list[AppOperation] = []
     unexplained: list[AppOperation] = []
     disputed: list[AppOperation] = []
-
-    @property
-    def discarded(self) -> list[AppOperation]:
-        return [*self.lost, *self.superseded, *self.undetermined]
 
 
 class Diagnosis:
@@ -64,9 +60,19 @@ class Diagnosis:
         expected: The reply that the model expected, for the wrong replies that are shown in detail.
     """
 
-    def __init__(self, model: ServerModel, lineage: Lineage, policy: LossPolicy) -> None:
+    def __init__(
+        self,
+        model: ServerModel,
+        lineage: Lineage,
+        policy: LossPolicy,
+        account: WriteAccount,
+        periods: Periods,
+    ) -> None:
+        self._account = account
         self._model, self._lineage, self._policy = model, lineage, policy
         self._search = Search(model)
+        self._periods = periods
+        self.evictions = Evictions(model, periods, policy, self._search, account)
         self.found = self._search.found
         self.outcomes = Outcomes()
         self.observed: dict[AppOperation, list[list[AppOperation]]] = {}
@@ -87,7 +93,7 @@ class Diagnosis:
         # is worth the cost only if the model must decide the fate or the effect of a write.
         is_all_kept = lineage.is_measured and not placed and not assignment.undetermined
         presumed = first_unanswered_scripts(operations, model) if is_all_kept else ()
-        replays = replay_branches(model, lineage, branches, unknown, presumed)
+        replays = self._replays(branches, assignment, unknown, presumed)
         _, replay = next(replays)
         if len(lineage.epochs) > 1 and (assignment.undetermined or replay.unexplained):
             cuts = CutFinder(
@@ -96,10 +102,14 @@ class Diagnosis:
             cuts.resolve(branches[surviving], replay, unknown)
             if len(assignment.abandoned) > len(placed):
                 branches = assignment.distribute()
-                replays = replay_branches(model, lineage, branches, unknown)
+                replays = self._replays(branches, assignment, unknown)
                 _, replay = next(replays)
         guessed = assignment.undetermined | (assignment.abandoned.keys() - measured)
+        self._account.place(operations, assignment.abandoned, assignment.undetermined)
         disputed = self._add_losses(operations, assignment, measured, replay, unknown)
+        if replay.evictions is not None:
+            histories = self._key_histories(branches[surviving], replay)
+            self.evictions.settle(replay.evictions.vanished, histories, unknown)
         self._add_stale_reads(branches[surviving], assignment, replay, unknown)
         if not guessed:
             self.found.wrong += replay.miscounts
@@ -113,6 +123,39 @@ class Diagnosis:
         if not (guessed or disputed) and self.found.count == count:
             self.found.wrong += replay.later_miscounts
         return replay
+
+    def _replays(
+        self,
+        branches: dict[Branch, list[AppOperation]],
+        assignment: Assignment,
+        unknown: Collection[bytes],
+        presumed: Container[int] = (),
+    ) -> Iterator[tuple[Branch, BranchReplay]]:
+        """Yield the replay of each branch, with the evictions marked on its operations."""
+        model, lineage, new_finder = self._model, self._lineage, None
+        if self._periods.all:
+            guessed = assignment.undetermined | assignment.abandoned.keys()
+            new_finder = partial(EvictionFinder, model, self._periods, guessed)
+        for branch, replay in replay_branches(
+            model, lineage, branches, unknown, presumed, new_finder
+        ):
+            if replay.evictions is not None and (replay.unexplained or replay.bound):
+                operations = self._with_inherited_writes(branch, branches)
+                histories = self._key_histories(operations, replay)
+                if branch is lineage.surviving:
+                    self.evictions.find_concealed(
+                        replay.evictions, histories, replay.unexplained, unknown
+                    )
+                else:  # the branch lacks the reads that showed the evictions before its fork
+                    self.evictions.allow_in_search(histories, histories.by_key)
+            yield branch, replay
+
+    def _key_histories(
+        self, operations: Iterable[AppOperation], replay: BranchReplay
+    ) -> KeyHistories:
+        is_stale = self._lineage.is_after_replacement
+        current = (op for op in operations if op.may_change_data or not is_stale(op))
+        return KeyHistories(self._model, chain(current, replay.listing_reads))
 
     def _is_accounted_for(self, write: AppOperation) -> bool:
         return (write.known and not write.is_undelivered) or self._policy.may_be_lost(write)
@@ -149,14 +192,13 @@ class Diagnosis:
             shown = [each.shown for each in lost]
             if not self._search.refutes(operations, shown, unknown):
                 lost, doubtful = [], doubtful + lost
-        superseded = abandoned.keys() - tracker.remaining.keys() - tracker.unchanged
         self.found.lost += lost
         self.found.measured |= any(each.write in measured for each in lost)
-        outcomes = self.outcomes
-        outcomes.lost += _delivered(each.write for each in lost)
-        outcomes.superseded += _delivered(superseded)
-        outcomes.undetermined += _delivered(each.write for each in doubtful)
-        outcomes.disputed += tracker.disputed
+        self._account.enter("lost", (each.write for each in lost))
+        self._account.enter("undetermined", (each.write for each in doubtful))
+        for fate, writes in tracker.settled().items():
+            self._account.enter(fate, writes)
+        self.outcomes.disputed += tracker.disputed
         return set(tracker.disputed)
 
     def _believed_history(
@@ -266,7 +308,8 @@ class Diagnosis:
             if op.may_change_data or not lineage.is_after_replacement(op)
         ]
         searched = sorted([*operations, *replay.listing_reads], key=lambda op: op.call)
-        limit = MAX_OPS_AFTER_LOSS if any(map(self._is_violation, self.outcomes.lost)) else OPEN
+        has_failed = any(map(self._is_violation, self._account.writes("lost")))
+        limit = MAX_OPS_AFTER_LOSS if has_failed else OPEN
         count, lost, wrong = found.count, len(found.lost), len(found.wrong)
         self._search.check(searched, replay.unexplained, unknown, limit)
         if found.count == count:
@@ -290,8 +333,8 @@ class Diagnosis:
         found.wrong[wrong:] = [op for op in found.wrong[wrong:] if not op.keys & unsure]
         blamed = found.lost[lost:]
         found.lost[lost:] = [each for each in blamed if not each.write.keys & unsure]
-        self.outcomes.undetermined += _delivered(e.write for e in blamed if e.write.keys & unsure)
-        self.outcomes.lost += _delivered(each.write for each in found.lost[lost:])
+        self._account.enter("undetermined", (e.write for e in blamed if e.write.keys & unsure))
+        self._account.enter("lost", (each.write for each in found.lost[lost:]))
         self._add_expected(operations, unknown, found.wrong[wrong:])
 
     def _is_violation(self, write: AppOperation) -> bool:
@@ -321,11 +364,6 @@ class Diagnosis:
         if wrong := wrong[: max(0, MAX_DETAILED_FINDINGS - len(self.expected))]:
             lost = {each.write.call for each in self.found.lost}
             self.expected |= expectations(self._model, operations, unknown, wrong, lost)
-
-
-def _delivered(writes: Iterable[AppOperation]) -> list[AppOperation]:
-    """Return the writes whose replies the application received, in order of invocation."""
-    return sorted((op for op in writes if not op.is_undelivered), key=lambda op: op.call)
 
 
 def _by_key(writes: Iterable[AppOperation]) -> dict[bytes | None, list[AppOperation]]:

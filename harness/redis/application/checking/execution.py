@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from harness.history.eviction_marks import MarkedCommand
 from harness.redis.application.checking.formatting import is_error
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
@@ -89,8 +90,10 @@ class UndoSpan(Savepoint):
 
 def may_change(keyspace: Keyspace, op: AppOperation) -> bool:
     """Return whether an operation may change its keys. Even a read deletes a key that has
-    expired."""
-    return not op.is_read or bool(keyspace.maybe_expired_keys(op.keys, 0, op.value.returned_ms))
+    expired or was evicted."""
+    if not op.is_read or type(op.value) is MarkedCommand:
+        return True
+    return bool(keyspace.maybe_expired_keys(op.keys, 0, op.value.returned_ms))
 
 
 def execute_and_check(keyspace: Keyspace, op: AppOperation) -> bool:

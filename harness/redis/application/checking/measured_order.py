@@ -10,9 +10,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Set
 from itertools import chain, takewhile
 
+from harness.redis.application.checking.budget import cost
 from harness.redis.application.checking.execution import (
     execute_and_check,
     execute_or_forget,
+    may_change,
     try_execute,
 )
 from harness.redis.application.checking.operations import AppOperation
@@ -112,8 +114,7 @@ def _uses_any(operations: Iterable[AppOperation], keys: Set[bytes]) -> bool:
 
 def _is_stable(state: ReplayState, read: AppOperation) -> bool:
     """Return whether a read has no effect. It changes a key that has expired or is unknown."""
-    may_expire = state.keyspace.maybe_expired_keys(read.keys, 0, read.value.returned_ms)
-    return not may_expire and state.keyspace.unknown.isdisjoint(read.keys)
+    return not may_change(state.keyspace, read) and state.keyspace.unknown.isdisjoint(read.keys)
 
 
 def _execute_read(state: ReplayState, read: AppOperation) -> bool:
@@ -128,19 +129,20 @@ def _execute_read(state: ReplayState, read: AppOperation) -> bool:
 def _execute(state: ReplayState, op: AppOperation) -> bool:
     """Execute an operation early if its reply fits; return whether it does."""
     keyspace, span = state.keyspace, state.spans[-1]
-    if state.reexecutions_left <= 0 or keyspace.maybe_expired_keys(op.keys, *op.value.times):
+    if keyspace.maybe_expired_keys(op.keys, *op.value.times):
         return False
     state.save(op)
-    is_correct = try_execute(keyspace, op) if op.may_block else execute_and_check(keyspace, op)
+    is_tentative = op.may_block or state.budget.left <= 0
+    is_correct = try_execute(keyspace, op) if is_tentative else execute_and_check(keyspace, op)
     state.add_unnamed_keys(op)
     if is_correct:
         state.early.add(op.call)
         span.done.append(op)
         return True
-    if op.may_block:
+    if is_tentative:
         return False
     # Mismatches are rare, so repeating the span is cheaper than a savepoint for every write.
-    state.reexecutions_left -= len(span.done)
+    state.budget.spend(cost(span.done, span.elements))
     span.restore()
     for each in span.done:
         execute_or_forget(keyspace, each)

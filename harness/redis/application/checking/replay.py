@@ -22,6 +22,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from harness.history.columns import OPEN
+from harness.redis.application.checking.budget import STEP_SHARE
 from harness.redis.application.checking.execution import UndoSpan, execute_and_check, try_execute
 from harness.redis.application.checking.lookahead import Lookahead
 from harness.redis.application.checking.measured_order import execute_in_measured_order
@@ -88,7 +89,9 @@ class Replay:
         self._forgotten: set[bytes] = set()
         self._unchecked: dict[int, AppOperation] = {}
         self._searches, self._has_positions = searches, False
-        self._state = ReplayState(keyspace, independent_keys=independent_keys)
+        self._state = ReplayState(
+            keyspace, model.budget.share(STEP_SHARE), independent_keys=independent_keys
+        )
         self._lookahead = Lookahead(self._state)
         self._reordering = Reordering(model, self._state)
         self._unnamed = UnnamedKeyTracker(keyspace)
@@ -118,7 +121,6 @@ class Replay:
         due.sort(key=lambda op: op.closed, reverse=True)
         self._has_positions = any(op.rank is not None for op in operations)
         state.start(operations)
-        self._reordering.start(operations)
         calls = iter(operations)
         following = next(calls, None)
         for op in sorted(
@@ -203,9 +205,8 @@ class Replay:
             state.add_unnamed_keys(op)
             if correct:
                 state.spans[-1].done.append(op)
-        if not (
-            correct or reordering.move_earlier(op) or (self._searches and reordering.search(op))
-        ):
+        correct = correct or reordering.move_earlier(op) or self._explain_by_evictions(op)
+        if not (correct or (self._searches and reordering.search(op))):
             if op.is_scripted and not try_execute(keyspace, op):
                 state.add_unnamed_keys(op)
             self.unexplained.append(op)
@@ -280,9 +281,17 @@ class Replay:
             self._state.in_flight, *(op.keys for op in concurrent if not op.is_read)
         )
         # Reads do not show whether these keys have a TTL, or have expired but still count.
-        unsure |= self._forgotten | self._contended_ttls
+        unsure |= self._forgotten | self._contended_ttls | self._evictable_keys(listing)
         count = listing.value.reply
         return type(count) is int and self._state.keyspace.is_possible_key_count(count, unsure)
+
+    def _explain_by_evictions(self, op: AppOperation) -> bool:
+        """A hook that executes an operation if evictions explain its reply, and returns whether."""
+        return False
+
+    def _evictable_keys(self, op: AppOperation) -> set[bytes]:
+        """A hook that returns the keys that a server may have evicted before an operation."""
+        return set()
 
     def _on_invoke(self, op: AppOperation) -> None:
         """A hook that is called before each operation is put in flight."""

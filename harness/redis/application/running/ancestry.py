@@ -1,4 +1,4 @@
-"""Samples the replication ancestry of the nodes while an application runs.
+"""Samples the replication ancestry and the evictions of the nodes while an application runs.
 
 A node remembers only its previous replication id. The probes on the application's connections miss
 a primary that received no write, so without these samples a chain of failovers could have a gap.
@@ -12,6 +12,7 @@ from typing import Final
 
 import redis.exceptions as rx
 
+from harness.redis.application.recording.evictions import EvictionLog
 from harness.redis.application.recording.positions import EpochLog, Probe
 from harness.redis.application.running.existing_servers import control_connection
 from harness.redis.client import ConnectFailed, WrongReply
@@ -20,6 +21,7 @@ from harness.running.context import RunContext
 TIMEOUT_S: Final = 2.0
 POLL_S: Final = 0.05  # the interval at which the observed roles are compared
 MAX_SAMPLE_AGE_S: Final = 1.0  # a restart may be too short to show as a role change
+EVICTING_SAMPLE_AGE_S: Final = 0.2  # a kill leaves the evictions since the last sample uncounted
 
 
 class AncestrySampler:
@@ -33,6 +35,7 @@ class AncestrySampler:
         shards = run.target.topology().shards
         self.log = EpochLog({node: shard.name for shard in shards for node in shard.nodes})
         self._run = run
+        self._evictions = EvictionLog()
         self._tasks: list[asyncio.Task[None]] = []
 
     async def start(self) -> list[bytes]:
@@ -46,7 +49,12 @@ class AncestrySampler:
             self.log.unmeasured = self.log.unmeasured or "no primary replied to INFO"
         if self.log.unmeasured is None:
             self._tasks = [asyncio.create_task(self._follow(node)) for node in self._run.env.nodes]
-            return [b"INFO", b"replication", *[b"persistence"] * self.log.aof.is_enabled]
+            return [
+                b"INFO",
+                b"replication",
+                *[b"persistence"] * self.log.aof.is_enabled,
+                *[b"positions"] * self.log.has_log,
+            ]
         return []
 
     async def stop(self) -> None:
@@ -60,12 +68,26 @@ class AncestrySampler:
         for probe in filter(None, await asyncio.gather(*map(self._sample, primaries))):
             self.log.mark_final(probe)
 
+    async def note_evictions(self, *, after_final_read: bool) -> None:
+        """Record the evictions in the history, including those that the final read caused."""
+        run, end = self._run, time.monotonic_ns()
+        if not self._tasks:
+            return
+        if after_final_read:
+            await asyncio.gather(*map(self._sample, run.env.nodes))
+        offset = run.now() - time.monotonic_ns()
+        primaries = {epoch.process for epoch in self.log.in_history_time(int)}
+        for event in self._evictions.events(end, primaries, lambda at: at + offset):
+            run.recorder.note_large(event, run.now())
+        run.has_noted_evictions = True
+
     async def _follow(self, node: str) -> None:
         primaries = self._run.primaries
         while True:
             changes = len(primaries.changes), len(primaries.roles)
-            due = time.monotonic() + MAX_SAMPLE_AGE_S
+            due = time.monotonic()
             await self._sample(node)
+            due += EVICTING_SAMPLE_AGE_S if self._evictions.is_evicting(node) else MAX_SAMPLE_AGE_S
             while changes == (len(primaries.changes), len(primaries.roles)):
                 if time.monotonic() >= due:
                     break
@@ -77,6 +99,7 @@ class AncestrySampler:
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 await connection.open()
+                sent = time.monotonic_ns()
                 (info,) = await connection.calls(("INFO",))
         except (ConnectFailed, rx.RedisError, OSError, WrongReply):
             return None
@@ -85,4 +108,5 @@ class AncestrySampler:
         if isinstance(info, Exception):
             self.log.note_refusal(node, str(info))
             return None
+        self._evictions.observe(node, str(info), sent, time.monotonic_ns())
         return self.log.observe(node, str(info).encode(), time.monotonic_ns())

@@ -41,6 +41,7 @@ from harness.redis.application.running.existing_servers import (
 )
 from harness.redis.application.running.final_read import read_final_state
 from harness.redis.application.running.monitor_observer import MonitorObserver, observe_nodes
+from harness.redis.application.running.started_servers import BypassDetector
 from harness.redis.client import RedisConnection, replies
 from harness.redis.faults.proxy_commands import send_command_table
 from harness.running.building.assembly import TRAFFIC
@@ -91,6 +92,9 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     if foreign_activity is not None and not stops_program:
         await foreign_activity.measure_background(SETTLE_S)
     observer = run.undo.enter_context(observe_nodes(run))
+    bypass = None if foreign_activity else BypassDetector(run, observer, command_table)
+    if bypass is not None:
+        await bypass.start()
     run.undo.push_async_callback(run.primaries.stop_polling)
     run.primaries.start_polling()
     run.recorder.hold()
@@ -111,10 +115,13 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
             await shielded(ancestry.stop())
             await shielded(
                 write(
-                    run, env, final_read, ahead_ms, model, foreign_activity, observer, ancestry.log
+                    run, env, final_read, ahead_ms, model, foreign_activity, observer,
+                    ancestry.log, bypass,
                 )
-            )
+            )  # fmt: skip
+            await ancestry.note_evictions(after_final_read=final_read is not no_final_read)
         finally:
+            run.begin("end-recording")
             # The raw recording contains the application's values, so it is retained only on
             # request.
             if not run.spec.keep_values:
@@ -153,18 +160,17 @@ async def write(
     found: ForeignActivityTracker | None = None,
     observer: MonitorObserver | None = None,
     epochs: EpochLog | None = None,
+    bypass: BypassDetector | None = None,
 ) -> None:
     """Write the recorded commands and the buffered events to the history.
 
     Args:
-        run: The current run.
-        env: The environment that recorded the traffic.
         last: Produces the frames of the final read; see `recording.operations.operations`.
         ahead_ms: How far the servers' clock was ahead of the recorder's clock at the start.
-        model: The model of the server.
         found: Tracks existing keys and other clients; only for servers that the run did not start.
         observer: The source of the nodes' MONITOR output, if any.
         epochs: The epochs of the primaries that the harness observed.
+        bypass: Detects unrecorded writes; only for servers that the run started.
     """
     run.begin("read-traffic", "reading the application's recorded commands")
     lost: str | None = None
@@ -210,9 +216,11 @@ async def write(
     run.recorder.release(
         chain(_register_keys(run, widen_by_clock_jump(recording.operations, moved_ms)), summary_ops)
     )
+    whole = not (lost or seen.lost or recording.cut)
     if found is not None:
-        whole = not (lost or seen.lost or recording.cut)
         run.note(await found.others(recording, whole=whole))
+    elif bypass is not None and whole:
+        await bypass.note_writes(recording)
     _note_blind_spots(run, recording, lost)
 
 

@@ -1,0 +1,187 @@
+"""Finds, during a replay, the replies that are correct if evictable keys had vanished.
+
+Such an operation is marked with those keys, so that every later execution of it drops them first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from itertools import combinations, islice
+from typing import Any, Final, TypeAlias
+
+import msgspec
+
+from harness.history.eviction_marks import EvictionMarks, marked
+from harness.history.script_events import LIBRARIES_KEY
+from harness.redis.application.checking.evictions.periods import Periods
+from harness.redis.application.checking.execution import Savepoint, try_execute
+from harness.redis.application.checking.model import Keyspace, ServerModel
+from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.checking.search import connected_key_components
+
+MAX_SUBSETS: Final = 64  # of the keys of one command; beyond that, the search takes over
+_COUNTING_COMMANDS: Final = frozenset({"DEL", "EXISTS", "TOUCH", "UNLINK"})
+
+
+class Vanished(msgspec.Struct, eq=False):
+    """A key that disappeared although no command deleted it and it had not expired.
+
+    Attributes:
+        shown: The operation whose reply shows the disappearance.
+        absent_at: The invocation index of the last operation that left the key absent, or -1.
+        suspects: If the reply does not identify the key, all keys that it may be.
+        is_charged: False if another entry may stand for the same eviction.
+    """
+
+    key: bytes
+    shown: AppOperation
+    has_ttl: bool
+    absent_at: int = -1
+    suspects: tuple[bytes, ...] = ()
+    is_charged: bool = True
+
+
+class EvictionFinder:
+    """Explains replies by evictions in one replay.
+
+    Attributes:
+        vanished: The disappearances, in the order of the replies.
+    """
+
+    def __init__(
+        self, model: ServerModel, periods: Periods, guessed: Container[AppOperation],
+        operations: Iterable[AppOperation], keyspace: Keyspace,
+    ) -> None:  # fmt: skip
+        """`guessed` are the writes among `operations` that a fork may have lost."""
+        self.vanished: list[Vanished] = []
+        self._model, self._periods, self._keyspace = model, periods, keyspace
+        self._guessed = guessed
+        self._absent_after: dict[bytes, AppOperation] = {}
+        self._written_in: dict[bytes, int] = {}  # the epoch of each key's last write
+        # For each key, the operation that last showed its eviction, and its contents before that.
+        self._evicted: dict[bytes, tuple[AppOperation, Any]] = {}
+        self._kept_until: dict[int, int] = {}  # by epoch, the invocation of its last kept write
+        for op in operations:
+            op.value = marked(op.value, None)  # an earlier replay may have assumed other losses
+            if op.known and op.may_change_data and op not in guessed:
+                self._kept_until[op.epoch] = op.call
+
+    def after_reply(self, op: AppOperation) -> None:
+        for key in op.keys:
+            if op.may_change_data:
+                self._written_in[key] = op.epoch
+                if op not in self._guessed:
+                    self._evicted.pop(key, None)  # the eviction survived with this write
+            if not self._keyspace.lifetime(key):
+                self._absent_after[key] = op
+
+    def evictable(self, op: AppOperation, keys: Iterable[bytes]) -> list[bytes]:
+        """Return the existing keys that a server may have evicted before an operation."""
+        keyspace = self._keyspace
+        allowed = [self._periods.allow(op, (), has_ttl=each) for each in (False, True)]
+        return [
+            key
+            for key in sorted(keys)
+            if keyspace.lifetime(key) and key not in keyspace.unknown and key != LIBRARIES_KEY
+            if allowed[self._has_ttl(key)]
+        ]
+
+    def may_return(self, evicted_at: AppOperation, op: AppOperation) -> bool:
+        """Return whether the primary of `op` may lack the eviction that `evicted_at` showed."""
+        epoch = evicted_at.epoch
+        return op.epoch != epoch and self._kept_until.get(epoch, -1) < evicted_at.ret
+
+    def explains(self, op: AppOperation) -> bool:
+        """Mark and execute an operation if evictions explain its reply; return whether they do."""
+        if (found := self._explanation(op, is_stale=False)) is None:
+            return False
+        vanished, returned = found
+        contents = {each.key: (op, self._keyspace.copy(each.key)) for each in vanished}
+        op.value = marked(op.value, EvictionMarks(frozenset(contents), frozenset(returned)))
+        if not try_execute(self._keyspace, op):
+            op.value = marked(op.value, None)
+            return False
+        self.vanished += vanished
+        self._evicted.update(contents)
+        return True
+
+    def explains_stale(self, read: AppOperation) -> bool:
+        """Return whether a replaced primary's reply fits, given that it evicts on its own."""
+        found = self._explanation(read, is_stale=True)
+        # It cannot have evicted a write of its successor.
+        epochs = self._periods.lineage.epochs
+        return found is not None and all(
+            epochs[self._written_in.get(each.key, read.epoch)].since <= epochs[read.epoch].since
+            for each in found[0]
+        )
+
+    def _explanation(
+        self, op: AppOperation, *, is_stale: bool
+    ) -> tuple[list[Vanished], list[bytes]] | None:
+        """Return the fewest keys that must have vanished, and those that must have returned."""
+        vanished, returned = list[Vanished](), list[bytes]()
+        for part in self._independent_parts(op):
+            present = self.evictable(op, part.keys)
+            absent = [
+                key
+                for key in sorted(part.keys)
+                if key in self._evicted and not self._keyspace.lifetime(key)
+                if self.may_return(shown := self._evicted[key][0], op)
+                or (is_stale and shown.epoch != op.epoch)
+            ]
+            fitting = (s for s in self._subsets(part, present, absent) if self._fits(part, s))
+            if (keys := next(fitting, None)) is None:
+                return None
+            returned += (key for key in keys if key in absent)
+            suspects = tuple(present) if len(keys) < len(present) else ()
+            for key in (key for key in keys if key not in absent):
+                last = self._absent_after.get(key)
+                has_ttl = any(map(self._has_ttl, suspects or [key]))
+                vanished.append(Vanished(key, op, has_ttl, last.call if last else -1, suspects))
+        return (vanished, returned) if vanished or returned else None
+
+    def _independent_parts(self, op: AppOperation) -> Iterator[AppOperation]:
+        args, reply = op.value.args, op.value.reply
+        if len(op.keys) < 2:
+            yield op
+        elif op.value.name.upper() == "MGET" and isinstance(reply, tuple):
+            # The general case takes quadratic time, and caches read many keys at once.
+            for arg, each in dict(zip(args[1:], reply, strict=False)).items():
+                value = op.value._replace(args=("MGET", arg), reply=(each,))
+                keys = frozenset(self._model.keys_of(op.f, value.args))
+                yield msgspec.structs.replace(op, value=value, keys=keys)
+        else:
+            groups = connected_key_components([op], op.keys, self._model)
+            for _, parts in sorted(groups, key=lambda group: min(group[0])):
+                yield from parts
+
+    def _subsets(
+        self, op: AppOperation, present: Sequence[bytes], absent: Sequence[bytes]
+    ) -> Iterator[Sequence[bytes]]:
+        if op.value.name.upper() in _COUNTING_COMMANDS and type(op.value.reply) is int:
+            existing = sum(self._keyspace.lifetime(key) > op.value.ended_ms for key in op.keys)
+            live = [key for key in present if self._keyspace.lifetime(key) > op.value.ended_ms]
+            yield live[: max(0, existing - op.value.reply)]
+        keys = [*present, *absent]
+        subsets = (each for size in range(len(keys) + 1) for each in combinations(keys, size))
+        yield from islice(subsets, MAX_SUBSETS)
+
+    def _fits(self, op: AppOperation, keys: Iterable[bytes]) -> bool:
+        """Return whether a reply fits if existing `keys` vanish, and absent `keys` return."""
+        keyspace = self._keyspace
+        savepoint, lapsed = Savepoint(keyspace, op.keys), keyspace.lapsed
+        for key in keys:
+            if keyspace.lifetime(key):
+                keyspace.expire([key])
+            else:
+                keyspace.restore_keys({key: self._evicted[key][1]})
+        fits = try_execute(keyspace, op)
+        savepoint.undo_last()
+        keyspace.lapsed = lapsed
+        return fits
+
+    def _has_ttl(self, key: bytes) -> bool:
+        return bool(self._keyspace.maybe_expired_keys([key], 0, None))
+
+
+NewFinder: TypeAlias = Callable[[Sequence[AppOperation], Keyspace], EvictionFinder]

@@ -1,0 +1,71 @@
+"""The operations on each key, which bound when the key vanished and which writes it held."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+
+from harness.history.eviction_marks import marked, marks_of
+from harness.redis.application.checking.execution import overwritten_keys
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.operations import AppOperation
+
+
+class KeyHistories:
+    """The operations of one branch, in order of invocation: `all` of them, and `by_key`."""
+
+    def __init__(self, model: ServerModel, operations: Iterable[AppOperation]) -> None:
+        self.all = sorted(operations, key=lambda op: op.call)
+        self.by_key: dict[bytes, list[AppOperation]] = defaultdict(list)
+        self._model = model
+        self._has_flush = any(op.whole for op in self.all)
+        for op in self.all:
+            for key in op.keys:
+                self.by_key[key].append(op)
+
+    def lifetime(self, key: bytes, shown: AppOperation, absent_at: int = -1) -> list[AppOperation]:
+        """Return the operations from the creation or replacement of a key until `shown`.
+
+        `absent_at` is the invocation index of an operation that left the key absent.
+        """
+        history, found, has_write = self.by_key[key], [], False
+        for at in reversed(range(bisect_left(history, shown.ret, key=lambda op: op.call))):
+            op = history[at]
+            is_later = op.connection == shown.connection and op.call >= shown.call
+            if is_later or op.call == absent_at:
+                continue
+            if has_write and op.ret < absent_at:
+                break
+            found.append(op)
+            if op.writes and op.ret < shown.call:
+                has_write = True
+                if key in marks_of(op.value).evicted or key in overwritten_keys(self._model, op):
+                    break
+        return found[::-1]
+
+    def since_last_seen(
+        self, key: bytes, lifetime: Sequence[AppOperation], shown: AppOperation
+    ) -> Sequence[AppOperation]:
+        """Return the end of a key's lifetime, from the last operation that found the key intact."""
+        seen = None
+        for at, op in enumerate(lifetime):
+            if op.ret > shown.call:
+                break
+            absent = self._model.keyspace(op.keys - {key})
+            if not absent.execute(op.f, marked(op.value, None), True):
+                seen = at
+            elif absent.lifetime(key):
+                if seen is not None:
+                    break  # this write, such as SADD, may have recreated the key unnoticed
+                seen = at
+        return lifetime[seen:]
+
+    def is_sequential(self, key: bytes) -> bool:
+        """Return whether the operations on a key have only one order, apart from reads."""
+        returned = written = -1
+        for op in self.by_key[key]:
+            if op.call < (returned if op.writes else written) or (op.writes and len(op.keys) > 1):
+                return False
+            returned, written = max(returned, op.ret), op.ret if op.writes else written
+        return not self._has_flush

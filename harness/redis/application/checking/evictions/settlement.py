@@ -1,0 +1,220 @@
+"""Gives the writes of vanished keys their fate: evicted, undetermined or lost.
+
+Each vanished key uses up one eviction that was counted while it could vanish. A key for which none
+remains is undetermined if its interval includes uncounted evictions, and otherwise lost.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from copy import deepcopy
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from harness.history.eviction_marks import marked, marks_of
+from harness.history.sentences import format_count
+from harness.redis.application.checking.evictions.finder import EvictionFinder, Vanished
+from harness.redis.application.checking.evictions.key_histories import KeyHistories
+from harness.redis.application.checking.evictions.periods import Matching, Options, Periods
+from harness.redis.application.checking.loss_effects import KeyLoss, LostWrite
+from harness.redis.application.checking.loss_policy import LossPolicy
+from harness.redis.application.checking.model import ServerModel
+from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.checking.search import Search, connected_key_components
+from harness.redis.application.checking.write_account import Fate, WriteAccount
+
+
+class _Entry(NamedTuple):
+    """A vanished key with its writes. `is_uncounted` means that some of `options` have no count."""
+
+    vanished: Vanished
+    writes: list[AppOperation]
+    options: Options
+    is_uncounted: bool
+
+
+class Evictions:
+    """Settles the vanished keys of a history, database by database.
+
+    Attributes:
+        keys: The number of vanished keys by fate.
+    """
+
+    def __init__(
+        self, model: ServerModel, periods: Periods, policy: LossPolicy, search: Search,
+        account: WriteAccount,
+    ) -> None:  # fmt: skip
+        self.keys = Counter[Fate]()
+        self._model, self._periods, self._policy = model, periods, policy
+        self._search, self._account = search, account
+        self._matching = Matching(periods.all)
+        self._protected = Counter[str]()  # the evicted keys of --must-keep, by eviction policy
+
+    def clauses(self) -> Iterator[str]:
+        """Yield descriptions of the vanished keys."""
+        for policy, count in self._protected.items():
+            yield (
+                f"maxmemory-policy {policy} evicted {format_count(count, 'key')} that --must-keep "
+                "protects: raise maxmemory, or choose a policy that spares such keys"
+            )
+        if count := self.keys["evicted"]:
+            yield f"evictions explain {format_count(count, 'missing key')}"
+        if count := self.keys["lost"]:
+            yield f"{format_count(count, 'more key')} vanished than the servers evicted at the time"
+        if count := self.keys["undetermined"]:
+            yield (
+                f"{format_count(count, 'missing key')} may have been evicted after a server's last "
+                "count of evictions (--may-lose accepts that)"
+            )
+
+    # --- evictions that a write concealed
+
+    def allow_in_search(self, histories: KeyHistories, keys: Iterable[bytes]) -> None:
+        """Let the search assume an eviction of the keys wherever a period allows one."""
+        for key in keys:
+            history = histories.by_key[key]
+            for at, op in enumerate(history):
+                last = next((i for i in reversed(range(at)) if history[i].ret < op.call), at)
+                marks = marks_of(op.value)
+                if self._periods.allow(op, history[last:at], has_ttl=False):
+                    op.value = marked(op.value, marks._replace(evictable=marks.evictable | {key}))
+                elif self._periods.allow(op, history[last:at], has_ttl=True):
+                    op.value = marked(op.value, marks._replace(volatile=marks.volatile | {key}))
+
+    def find_concealed(
+        self, finder: EvictionFinder, histories: KeyHistories,
+        unexplained: Sequence[AppOperation], unknown: Collection[bytes],
+    ) -> None:  # fmt: skip
+        """Search for the evictions that a replay cannot find, and add them to `finder`.
+
+        For example, SADD returns 1 whether or not its set was evicted, and only a later SMEMBERS
+        shows that. The search proves one eviction in each group of related keys.
+        """
+        suspects = {key for op in unexplained for key in op.keys}
+        by_key = defaultdict(list)
+        for each in finder.vanished:
+            by_key[each.key].append(each)
+        refuted = {}
+        for keys, subset in connected_key_components(histories.all, suspects, self._model):
+            shown = [
+                replace(op, keys=op.keys & keys)
+                for op in unexplained
+                if not keys.isdisjoint(op.keys)
+            ]
+            if self._search.refutes(subset, shown, unknown):
+                refuted[keys] = shown
+            self.allow_in_search(histories, keys)
+            for each in (each for key in keys for each in by_key[key]):
+                _allow_return(finder, each, histories.by_key[each.key])
+        for keys, subset in connected_key_components(histories.all, suspects, self._model):
+            if keys in refuted and self._search.refutes(subset, refuted[keys], unknown) is False:
+                for each in (each for key in keys & suspects for each in by_key[key]):
+                    each.is_charged = False
+                op = refuted[keys][0]
+                finder.vanished.append(Vanished(min(op.keys), op, True, -1, tuple(sorted(keys))))
+
+    # --- the account
+
+    def settle(
+        self, vanished: Iterable[Vanished], histories: KeyHistories, unknown: Collection[bytes]
+    ) -> None:
+        """Enter the writes of the vanished keys of one database, and report those that fail."""
+        policy, entries = self._policy, list(self._entries(vanished, histories))
+        # A key is blamed only if no assignment excuses it, so the dispensable keys come last.
+        entries.sort(key=lambda each: policy.may_lose_key(each.vanished.key))
+        trial = deepcopy(self._matching)
+        is_short = any(_charge(trial, each) == "lost" for each in entries if not each.is_uncounted)
+        doubtful = [
+            each
+            for each in entries
+            if is_short or policy.must_keep_key(each.vanished.key)
+            if not histories.is_sequential(each.vanished.key)
+        ]
+        unproven = set(self._unproven(doubtful, histories, unknown))
+        entries = [each for each in entries if each.vanished not in unproven]
+        for each in entries:
+            if not each.is_uncounted:
+                self._enter(each, _charge(self._matching, each))
+        # These keys must not use up the evictions that the keys of another database need.
+        remaining = deepcopy(self._matching)
+        for each in entries:
+            if each.is_uncounted:
+                self._enter(each, _charge(remaining, each))
+
+    def _entries(self, vanished: Iterable[Vanished], histories: KeyHistories) -> Iterator[_Entry]:
+        shared: dict[Options, Options] = {}  # interned, to save memory
+        firsts: dict[AppOperation, list[AppOperation]] = {}
+        for each in vanished:
+            key, shown = each.key, each.shown
+            lifetime = histories.lifetime(key, shown, each.absent_at)
+            if each.suspects and shown not in firsts:
+                firsts[shown] = [histories.by_key[k][0] for k in {*shown.keys, *each.suspects}]
+                self._doubt_protected(each, histories)
+            earlier = firsts.get(shown) or histories.since_last_seen(key, lifetime, shown)
+            options = tuple(self._periods.before(shown, earlier, has_ttl=each.has_ttl))
+            is_uncounted = any(self._periods.all[number].keys is None for number in options)
+            options = shared.setdefault(options, options)
+            yield _Entry(each, _writes_before(shown, lifetime), options, is_uncounted)
+
+    def _doubt_protected(self, vanished: Vanished, histories: KeyHistories) -> None:
+        """Make the keys of --must-keep undetermined if they or other keys may have vanished."""
+        protected = list(filter(self._policy.must_keep_key, vanished.suspects))
+        for key in protected if len(protected) < len(vanished.suspects) else ():
+            lifetime = histories.lifetime(key, vanished.shown)
+            self._account.enter("undetermined", _writes_before(vanished.shown, lifetime))
+
+    def _unproven(
+        self, entries: Iterable[_Entry], histories: KeyHistories, unknown: Collection[bytes]
+    ) -> Iterator[Vanished]:
+        """Yield the disappearances that another order of concurrent commands may explain."""
+        by_key = defaultdict(list)
+        for each in entries:
+            by_key[each.vanished.key].append(each)
+        for keys, subset in connected_key_components(histories.all, by_key, self._model):
+            for each in (each for key in sorted(keys) for each in by_key.get(key, ())):
+                key, shown = each.vanished.key, each.vanished.shown
+                if key not in marks_of(shown.value).evicted:
+                    continue  # the search itself has found it
+                without = [
+                    replace(op, value=marked(op.value, None)) if op.call == shown.call else op
+                    for op in subset
+                ]
+                suspect = replace(shown, keys=frozenset([key]))
+                if (is_proven := self._search.refutes(without, [suspect], unknown)) is None:
+                    self._account.enter("undetermined", each.writes)
+                if not is_proven:
+                    yield each.vanished
+
+    def _enter(self, entry: _Entry, fate: Fate) -> None:
+        key, shown = entry.vanished.key, entry.vanished.shown
+        is_protected = all(map(self._policy.must_keep_key, entry.vanished.suspects or [key]))
+        if is_protected and fate == "evicted" and entry.options:
+            self._protected[self._periods.all[entry.options[0]].policy] += 1
+        else:
+            self.keys[fate] += 1
+        self._account.enter(fate, entry.writes)
+        if is_protected or fate == "lost":
+            found, losses = self._search.found, {key: KeyLoss(2**62, 0, "reverted")}
+            found.lost += (LostWrite(write, shown, losses) for write in entry.writes)
+            found.wrong += [] if entry.writes else [shown]
+
+
+def _charge(matching: Matching, entry: _Entry) -> Fate:
+    if not entry.vanished.is_charged or matching.add(entry.options):
+        return "evicted"
+    return "undetermined" if entry.is_uncounted else "lost"
+
+
+def _writes_before(shown: AppOperation, operations: Iterable[AppOperation]) -> list[AppOperation]:
+    return [op for op in operations if op.may_change_data and op.ret < shown.ret]
+
+
+def _allow_return(finder: EvictionFinder, vanished: Vanished, history: list[AppOperation]) -> None:
+    """Let the search assume that the next primary still has an evicted key."""
+    shown = vanished.shown
+    op = next((op for op in history if op.call > shown.call and op.epoch != shown.epoch), None)
+    if op is not None and op.writes and finder.may_return(shown, op):
+        marks = marks_of(op.value)
+        op.value = marked(op.value, marks._replace(returned=marks.returned | {vanished.key}))

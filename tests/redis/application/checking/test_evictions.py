@@ -1,0 +1,190 @@
+"""Tests the checks of an application on simulated servers that evict keys."""
+
+import random
+from itertools import product
+
+import pytest
+
+from harness.history.events import EvictionPeriod
+from harness.redis.application.checking.evictions.periods import Matching
+from harness.redis.application.recording.evictions import EvictionLog
+from tests.redis.application.recording.recording_builder import MS
+from tests.support.application.shard import Shard
+from tests.support.exploration import seeds
+
+
+class Cache(Shard):
+    """A shard with a memory limit."""
+
+    def __init__(self, folder, policy="allkeys-lru"):
+        super().__init__(folder)
+        self.primary.aof_rewrites = 0
+        self.log, self.policy, self.evicted = EvictionLog(), policy, 0
+        self.sample()
+
+    def sample(self):
+        info = f"\nrun_id:{self.primary.run_id}\r\nevicted_keys:{self.evicted}\r"
+        info += f"\nmaxmemory:1\r\nmaxmemory_policy:{self.policy}\r"
+        self.log.observe(self.primary.node, info, self.tape.time + MS, self.tape.time + MS)
+        self.tape.time += 2 * MS
+
+    def play(self, script):
+        """Run commands and events. `drop` removes keys without counting an eviction."""
+        for line in script.split("; "):
+            match line.split():
+                case ["evict" | "drop" as how, *keys]:
+                    count = int(self.primary.execute(f"DEL {' '.join(keys)}")[1:])
+                    self.evicted += count * (how == "evict")
+                case ["secretly", *command]:
+                    self.primary.execute(" ".join(command))
+                case ["restart" | "failover" as how, lost]:
+                    self.replace_primary(int(lost), restart=how == "restart")
+                    self.evicted = 0
+                    self.sample()
+                case ["sample"]:
+                    self.sample()
+                case _:
+                    self.send(line)
+        return self
+
+    def events(self):
+        end = self.tape.time
+        self.sample()
+        return [*super().events(), *self.log.events(end, (), int)]
+
+
+def cache(folder, script, policy="allkeys-lru"):
+    return Cache(folder, policy).play(f"SET other 0; GET other; {script}")
+
+
+@pytest.mark.parametrize(
+    ("script", "evicted"),
+    [
+        ("SET a 1; SET a 2; evict a", ["SET a 2"]),
+        ("SET a 1; evict a; GET a; SET a 2; evict a", ["SET a 1", "SET a 2"]),
+        ("SET a 1; evict a; SET a 2", []),
+        ("INCR a; evict a; INCRBY a 5", ["INCR a"]),
+        ("RPUSH a 1; LPOP a; RPUSH a 2; evict a", ["RPUSH a 2"]),
+        ("SET a 1; SET b 1; SET c 1; evict a c; MGET a b c", ["SET a 1", "SET c 1"]),
+        ("SET a 1; SET b 1; SET c 1; evict a b; DEL a b c", ["SET a 1", "SET b 1"]),
+        ("SET a 1; evict a; DBSIZE; KEYS *", ["SET a 1"]),
+        ("SADD a 1; evict a; sample; SADD a 2", ["SADD a 1", "SADD a 2"]),
+        ("SET a 1; evict a; sample; restart 0", ["SET a 1"]),
+        ("SET a 1; failover 0; GET other; evict a; sample; failover 0", ["SET a 1"]),
+        ("SET a 1; evict a; GET a; sample; DEL x; failover 1; GET a", ["SET a 1"]),
+    ],
+)
+def test_counted_evictions_explain_missing_keys(tmp_path, script, evicted):
+    shard = cache(tmp_path, script)
+    found = shard.check()
+    assert shard.verdict is True, found
+    assert shard.reported("evicted") == evicted
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "SET a 1; SET b 1; evict a; drop b",
+        "SET a 1; SET b 1; SET c 1; evict a; drop b; DEL a b c",
+        "SET a 1; evict a; GET a; SET a 2; drop a",
+        "SADD a 1; SET b 1; evict b; drop a; SADD a 2",
+        # The eviction, which a write conceals, lies outside the interval in which `b` vanished.
+        "SET a 1; SET b 1; evict a; SET a 2; sample; GET b; drop b",
+        "SET a 1; SET b 1; drop b; GET b; sample; evict a; SET a 2",
+        "failover 0; SET a 1; drop a",
+        # Evictions explain no stale value, missing element or measured loss.
+        "SET a 1; SET b 1; SET b 2; evict a; SET a 2; secretly SET b 1",
+        "SET a 1; SADD b 1; SADD b 2; evict a; SET a 2; secretly SREM b 2",
+        "SET a 1; evict a; SET a 2; SET b 1; sample; failover 1",
+        "SET a 1; evict a; GET a; SET a 2; sample; failover 2",
+        "SET a 1; evict a; GET a; SET b 1; sample; failover 0; secretly SET a 1",
+    ],
+)
+def test_evictions_excuse_nothing_else(tmp_path, script):
+    shard = cache(tmp_path, script)
+    found = shard.check()
+    assert shard.verdict is False, found
+
+
+@pytest.mark.parametrize(
+    ("script", "valid"),
+    [
+        ("SET a 1 EX 999; evict a", True),
+        ("SET a 1; evict a", False),
+        ("SADD a 1; evict a; SADD a 2", False),
+        ("SET a 1; drop a; restart 0", False),
+    ],
+)
+def test_a_volatile_policy_evicts_only_keys_with_a_ttl(tmp_path, script, valid):
+    shard = cache(tmp_path, script, "volatile-lru")
+    found = shard.check()
+    assert shard.verdict is valid, found
+
+
+@pytest.mark.parametrize(
+    ("options", "valid"),
+    [({}, "unknown"), ({"may_lose": ("a",)}, True), ({"must_keep": ("a",)}, False)],
+)
+def test_a_key_that_vanishes_after_the_last_sample_is_undetermined(tmp_path, options, valid):
+    shard = cache(tmp_path, "SET a 1; sample; evict a; restart 0")
+    assert shard.check(**options)["kept-writes"].valid == valid == shard.verdict
+    assert shard.reported("undetermined") == ["SET a 1"]
+
+
+def test_an_evicted_key_of_must_keep_fails_with_its_cause(tmp_path):
+    found = cache(tmp_path, "SET a 1; SET b 1; evict a b").check(must_keep=("a",))
+    assert (found["kept-writes"].valid, found["linearizable"].valid) == (False, True)
+    assert "allkeys-lru evicted 1 key that --must-keep protects" in found["kept-writes"].why
+
+
+def test_a_count_that_may_miss_a_key_of_must_keep_is_unknown(tmp_path):
+    found = cache(tmp_path, "SET a 1; SET b 1; evict b; DEL a b").check(must_keep=("b",))
+    assert found["kept-writes"].valid == "unknown"
+
+
+COMMANDS = (
+    "SET s{k} {n}", "SET s{k} {n}", "GET s{k}", "GET s{k}", "DEL s{k}", "SETNX s{k} {n}",
+    "MGET s0 s1 s2", "DEL s0 s1", "INCR c{k}", "RPUSH l{k} {n}", "LPOP l{k}", "SADD t{k} {n}",
+    "SMEMBERS t{k}", "HSET h{k} f{n} 1", "HGET h{k} f{m}",
+)  # fmt: skip
+
+
+def random_cache(folder, seed, faults):
+    rng, shard = random.Random(seed), cache(folder, "sample")
+    for n in range(60):
+        commands = rng.choices(COMMANDS, k=rng.randint(1, 4))
+        shard.send(*(c.format(k=rng.randrange(3), n=n, m=n // 2) for c in commands), rng=rng)
+        shard.play(rng.choice([f"evict {rng.choice('ssclth')}{rng.randrange(3)}", "sample"]))
+        if faults and n % 20 == 10:
+            shard.play(rng.choice(faults))
+    return shard
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize(
+    ("faults", "may_lose"),
+    [
+        ([], ()),
+        (["sample; restart 0", "sample; failover 0"], ()),
+        (["restart 0", "failover 0", "failover 4"], ("*",)),
+    ],
+)
+def test_a_correct_cache_is_valid(tmp_path, seed, faults, may_lose):
+    shard = random_cache(tmp_path, seed, faults)
+    found = shard.check(may_lose=may_lose)
+    assert shard.verdict is True, found
+    assert may_lose or not shard.reported("lost")
+    assert shard.analysis.account.imbalance() is None
+
+
+@pytest.mark.parametrize("seed", seeds(20))
+def test_the_matching_excuses_as_many_keys_as_any_assignment(seed):
+    rng = random.Random(seed)
+    counts = [rng.randrange(3) for _ in range(4)]
+    keys = [tuple(rng.sample(range(4), rng.randint(1, 3))) for _ in range(5)]
+    matching = Matching([EvictionPeriod(0, 0, count, "") for count in counts])
+    assert sum(map(matching.add, keys)) == max(
+        sum(min(count, chosen.count(period)) for period, count in enumerate(counts))
+        for chosen in product(*keys)
+    )
