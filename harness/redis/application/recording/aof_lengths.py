@@ -4,8 +4,9 @@ A restart from an AOF reports no replication ancestry, and scripts often keep th
 its cut. However, INFO reports how many bytes a process has appended, including those still in its
 buffer. If the next process begins with at least as many, it has loaded every acknowledged write.
 
-A rewrite begins a new file, so lengths are compared only between processes that never rewrote
-theirs. Redis reports that from 7.0 on, which is also when INFO began to accept several sections.
+A rewrite replaces the files, so only the last files of one process are compared with the first
+files of the next. Redis counts its rewrites from 7.0 on, which is also when INFO began to accept
+several sections.
 """
 
 from __future__ import annotations
@@ -13,30 +14,53 @@ from __future__ import annotations
 import math
 import re
 from collections import defaultdict
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
-_FIELD: Final = re.compile(rb"\naof_(current_size|base_size|buffer_length):(\d{1,19})\r")
-_IS_ORIGINAL: Final = (b"\naof_enabled:1\r", b"\naof_rewrites:0\r")
+_NAMES: Final = b"current_size", b"base_size", b"buffer_length", b"rewrites", b"rewrite_in_progress"
+_FIELD: Final = re.compile(rb"\naof_(%b):(\d{1,19})\r" % b"|".join(_NAMES))
 # Without a client's write, only these deletions lengthen the AOF.
 _NO_DELETIONS: Final = (b"\nexpired_keys:0\r", b"\nevicted_keys:0\r")
 
 
+class _Generation(NamedTuple):
+    """Identifies the files that a process uses between the ends of two rewrites."""
+
+    finished_rewrites: int
+    base_size: int
+
+
 @dataclass
-class _Process:
-    """The lengths that one process reported.
+class _Lengths:
+    """The lengths that a process reported for one generation.
 
     Attributes:
+        since: When the generation was first observed.
         shortest: The length before the first write, because a probe precedes every write.
         without_deletions: The shortest length at which the process had deleted no key by itself.
-        unbounded: The number of answered writes that no probe has followed.
+        is_being_replaced: Whether the next rewrite was seen in progress.
     """
 
+    since: int
     shortest: float = math.inf
     without_deletions: float = math.inf
     longest: int = 0
+    is_being_replaced: bool = False
+
+
+@dataclass
+class _Process:
+    """What one process reported. `unbounded` counts the answered writes that no probe followed."""
+
+    generations: dict[_Generation, _Lengths] = field(default_factory=dict)
     unbounded: int = 0
     is_comparable: bool = True
+
+    def in_order(self) -> list[_Generation]:
+        """Return the generations, oldest first; none if CONFIG RESETSTAT obscures their order."""
+        found = sorted(self.generations, key=lambda each: self.generations[each].since)
+        counts = [each.finished_rewrites for each in found]
+        return found if self.is_comparable and counts == sorted(set(counts)) else []
 
 
 class AofLengths:
@@ -50,22 +74,26 @@ class AofLengths:
         self.is_enabled = False
         self._processes: defaultdict[bytes, _Process] = defaultdict(_Process)
 
-    def observe(self, run_id: bytes, info: bytes) -> None:
+    def observe(self, run_id: bytes, info: bytes, time: int) -> None:
         if b"\nloading:1\r" in info:
             return
         process = self._processes[run_id]
-        sizes = dict(_FIELD.findall(info)) if all(line in info for line in _IS_ORIGINAL) else {}
-        if len(sizes) < 3:
+        fields = dict(_FIELD.findall(info)) if b"\naof_enabled:1\r" in info else {}
+        # An AOF that awaits its first rewrite is enabled, but receives no writes.
+        if len(fields) < len(_NAMES) or b"\naof_rewrite_scheduled:1\r" in info:
             process.is_comparable = False
             return
         self.is_enabled = True
-        # The size includes the base file only after a restart.
-        written = int(sizes[b"current_size"]) - int(sizes[b"base_size"])
-        length = written + int(sizes[b"buffer_length"])
-        process.shortest = min(process.shortest, length)
-        process.longest = max(process.longest, length)
+        size, base_size, buffered, started, in_progress = [int(fields[name]) for name in _NAMES]
+        generation, length = _Generation(started - in_progress, base_size), size + buffered
+        if (lengths := process.generations.get(generation)) is None:
+            lengths = process.generations[generation] = _Lengths(time)
+        lengths.since = min(lengths.since, time)
+        lengths.shortest = min(lengths.shortest, length)
+        lengths.longest = max(lengths.longest, length)
+        lengths.is_being_replaced |= bool(in_progress)
         if all(line in info for line in _NO_DELETIONS):
-            process.without_deletions = min(process.without_deletions, length)
+            lengths.without_deletions = min(lengths.without_deletions, length)
 
     def count_unbounded(self, run_id: bytes, change: int) -> None:
         """Count the writes that await a probe. `run_id` is empty if their process is unknown."""
@@ -73,8 +101,15 @@ class AofLengths:
 
     def has_reloaded(self, old_run_id: bytes, new_run_id: bytes) -> bool:
         old, new, unknown = (self._processes[each] for each in (old_run_id, new_run_id, b""))
-        if not (old.is_comparable and new.is_comparable) or old.unbounded or unknown.unbounded:
+        if not (old.in_order() and new.in_order()) or old.unbounded or unknown.unbounded:
             return False
-        # The file is longer if the old process died between appending a write and replying.
-        is_longer = old.longest < new.shortest == new.without_deletions < math.inf
-        return old.longest > 0 and (new.shortest == old.longest or is_longer)
+        last, first = old.in_order()[-1], new.in_order()[0]
+        written, loaded = old.generations[last], new.generations[first]
+        if first.finished_rewrites or not written.longest:
+            return False
+        # The process that created the AOF omits the empty base file from both sizes.
+        expected = written.longest + (0 if last.base_size else first.base_size)
+        # The file is longer if the old process died between appending a write and replying. A
+        # rewrite that finished unobserved can also make it longer, which proves nothing.
+        is_longer = expected < loaded.shortest == loaded.without_deletions
+        return loaded.shortest == expected or (is_longer and not written.is_being_replaced)

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -23,6 +23,7 @@ from harness.history.application_events import Epoch
 from harness.history.operations import Position
 from harness.redis.application.recording.aof_lengths import AofLengths
 from harness.redis.application.recording.collector import RecordedOperation
+from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.resp import error_text
 
 _FIELD: Final = re.compile(
@@ -33,6 +34,7 @@ _FIELD: Final = re.compile(
 _NEVER_WRITTEN: Final = (b"\nloading:0\r", b"\nrdb_changes_since_last_save:0\r", b"# Keyspace\r")
 # ...and no line that shows a key, a function library, or a save, which resets the count of changes.
 _HAS_DATA: Final = re.compile(rb"\ndb\d+:|\n(?:number_of_libraries|rdb_saves):[1-9]")
+_CLIENT_POSITION: Final = re.compile(rb"([A-Z_|]+)=(\d{1,19})-(\d{1,19})")
 # A server that returns one of these errors will answer a later probe.
 _TRANSIENT_ERRORS: Final = ("BUSY", "LOADING", "NOAUTH", "ERR Can't execute")
 
@@ -79,11 +81,13 @@ class EpochLog:
 
     Attributes:
         unmeasured: Why some writes have no position; None while all have one.
+        has_log: Whether the server is the reference MemoryDB, which supports INFO positions.
     """
 
     def __init__(self, shards: Mapping[str, str]) -> None:
         """`shards` has the shard of each node."""
         self.unmeasured: str | None = None
+        self.has_log = False
         self.aof = AofLengths()
         self._shards = shards
         self._epochs: list[Epoch] = []
@@ -92,6 +96,7 @@ class EpochLog:
         # earlier observations count, because FLUSHALL also resets the count of changes.
         self._empty_at: dict[int, int] = {}
         self._written_after: dict[int, int] = {}
+        self._replica_at: dict[str, list[int]] = {}  # by node, when it was seen as a replica
 
     def observe(self, node: str, info: bytes, time: int, run_id: bytes = b"") -> Probe | None:
         """Record a reply to INFO, and return its position; None unless the node is a primary.
@@ -101,6 +106,7 @@ class EpochLog:
         fields = {b"run_id": run_id, **dict(_FIELD.findall(info))}
         # A replica's parent fields describe when it reconnected, not where the history forked.
         if fields.get(b"role") == b"slave":
+            self._replica_at.setdefault(node, []).append(time)
             return None
         if (found := _replication_in(fields)) is None:
             self.unmeasured = f"{node} reports no replication id or no run id in INFO"
@@ -109,12 +115,13 @@ class EpochLog:
             (node, fields[b"run_id"], found.history), len(self._epochs)
         )
         if number == len(self._epochs):
+            self.has_log = b"log_history" in fields
             process, history = fields[b"run_id"].decode("latin-1"), found.history.decode("latin-1")
             shard = self._shards.get(node, node)
             self._epochs.append(
                 Epoch(node=node, shard=shard, process=process, history=history, since=time, until=0)
             )
-        self.aof.observe(fields[b"run_id"], info)
+        self.aof.observe(fields[b"run_id"], info, time)
         epoch = self._epochs[number]
         epoch.since, epoch.until = min(epoch.since, time), max(epoch.until, time)
         if epoch.parent is None and found.parent is not None:
@@ -143,11 +150,18 @@ class EpochLog:
             self._epochs[number].began_empty = time <= self._written_after.get(number, time)
         latest: dict[str, Epoch] = {}
         for new in sorted(self._epochs, key=lambda epoch: epoch.since):
-            old, latest[new.shard] = latest.get(new.shard, new), new
-            if old.node == new.node and old.process != new.process:
+            old, latest[new.node] = latest.get(new.node, new), new
+            if old.process != new.process and not self._may_have_replicated(old, new):
                 run_ids = (each.process.encode("latin-1") for each in (old, new))
                 new.has_whole_aof = self.aof.has_reloaded(*run_ids)
         return [replace(e, since=since(e.since), until=since(e.until)) for e in self._epochs]
+
+    def _may_have_replicated(self, old: Epoch, new: Epoch) -> bool:
+        """Return whether a node may have received another primary's data between two epochs."""
+        written = (self._epochs[number] for number in self._written_after)
+        times = [each.since for each in written if each.shard == old.shard]
+        times += self._replica_at.get(old.node, ())
+        return any(old.since < time < new.since for time in times)
 
 
 class ConnectionProbes:
@@ -165,9 +179,15 @@ class ConnectionProbes:
         self._latest: Probe | None = None
         # The writes since the latest probe, each with the time at which MONITOR showed it.
         self._open: list[tuple[RecordedOperation, int | None]] = []
+        # By name, the operations of each successful command since the latest probe.
+        self._commands: dict[bytes, list[Sequence[RecordedOperation]]] = {}
 
-    def add(self, operations: Iterable[RecordedOperation], executed_ns: int | None) -> None:
+    def add(
+        self, exchange: Exchange, operations: Sequence[RecordedOperation], executed_ns: int | None
+    ) -> None:
         """Begin the intervals of the writes among the operations of an answered command."""
+        if self._log.has_log and self._latest and exchange.reply and exchange.reply[0] not in b"-!":
+            self._commands.setdefault(exchange.name, []).append(operations)
         for op in operations:
             if op.f == "read":
                 continue
@@ -201,3 +221,24 @@ class ConnectionProbes:
         if probe is not None:
             self._log.aof.count_unbounded(self._run_id, -len(self._open))
         self._open.clear()
+        if self._commands:
+            self._narrow_intervals(info.partition(b"\nclient_positions:")[2].partition(b"\r")[0])
+            self._commands.clear()
+
+    def _narrow_intervals(self, client_positions: bytes) -> None:
+        """Give the writes the exact positions that the reference MemoryDB has reported.
+
+        That server interleaves pipelines, so the intervals between probes do not order its writes.
+        """
+        reported: dict[bytes, list[tuple[int, int]]] = {}
+        for name, before, after in _CLIENT_POSITION.findall(client_positions):
+            reported.setdefault(name, []).append((int(before), int(after)))
+        for name, commands in self._commands.items():
+            # A sampled history omits commands, and the others cannot be matched then.
+            if len(commands) != len(reported.get(name, ())):
+                continue
+            for operations, (before, after) in zip(commands, reported[name], strict=True):
+                for op in operations:
+                    wide = op.position
+                    if wide and (wide.before or 0) <= before <= after <= (wide.after or 0):
+                        op.position = Position(wide.epoch, before, after)
