@@ -36,6 +36,7 @@ from harness.judging.impact import summarize_impact
 from harness.judging.violation_time import violation_interval
 from harness.registry import compat
 from harness.report import event_tables
+from harness.report.account import Account, accounts
 from harness.report.advice import Advice, advice
 from harness.report.event_tables import EventRow, FaultRow
 from harness.report.evidence import Table, evidence_rows, evidence_tables
@@ -100,6 +101,7 @@ class Document(msgspec.Struct, kw_only=True):
         application_checks: The checks of the application, the worst result first. `claims` also
             lists them.
         guides: The sections of the manual that those checks cite, by reference.
+        accounts: What became of an application's writes and queued items.
         principal, guarantees: See `Results`.
         required: The requirements, as a phrase.
         gate: The result of --gate, without a baseline; empty without that option.
@@ -133,6 +135,7 @@ class Document(msgspec.Struct, kw_only=True):
     application: ApplicationResult | None = None
     application_checks: list[ClaimRow] = []
     guides: dict[str, GuideSection] = {}
+    accounts: list[Account] = []
     principal: list[PrincipalResult] = []
     guarantees: list[str] = []
     staleness: StalenessPlot | None = None
@@ -225,13 +228,13 @@ def _ladder(results: Results) -> list[SourceResult]:
 
 
 def _with_application(report: Document, results: Results) -> Document:
-    """Add the application's result, its checks, and the sections of the manual that they cite."""
+    """Add the application's result, accounts and checks, and the manual sections they cite."""
     order = ("failed", "unknown", "possible", "measured", "stopped", "passed")
     rows = sorted((row for row in report.claims if row.result), key=lambda r: order.index(r.result))
     sections = filter(None, (read_section(row.guide) for row in rows))
     return msgspec.structs.replace(
         report, application=results.application, application_checks=rows,
-        guides={section.reference: section for section in sections},
+        guides={section.reference: section for section in sections}, accounts=accounts(results),
     )  # fmt: skip
 
 

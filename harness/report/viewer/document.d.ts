@@ -25,6 +25,7 @@ declare namespace data {
    *     application_checks: The checks of the application, the worst result first. `claims` also
    *         lists them.
    *     guides: The sections of the manual that those checks cite, by reference.
+   *     accounts: What became of an application's writes and queued items.
    *     principal, guarantees: See `Results`.
    *     required: The requirements, as a phrase.
    *     gate: The result of --gate, without a baseline; empty without that option.
@@ -58,6 +59,7 @@ declare namespace data {
     application: ApplicationResult | null;
     application_checks: Array<ClaimRow>;
     guides: Record<string, GuideSection>;
+    accounts: Array<Account>;
     principal: Array<PrincipalResult>;
     guarantees: Array<string>;
     staleness: StalenessPlot | null;
@@ -1140,6 +1142,15 @@ declare namespace data {
     text: string;
     preformatted: boolean;
     rows: Array<Array<string>>;
+  }
+
+  /**
+   * A total, and the counts by outcome that add up to it.
+   */
+  interface Account {
+    heading: string;
+    total: number;
+    outcomes: Record<string, number>;
   }
 
   /**
