@@ -42,7 +42,7 @@ class EnoughWritesChecked:
         missed = _count_writes(unchecked)
         exempt = _count_writes(coverage.unchecked()) - missed
         undetermined = [each for each in unchecked if each.at_risk]
-        total = coverage.writes + analysis.verified.writes - exempt
+        total = analysis.account.acknowledged - exempt
         not_checked = [*_unchecked_features(recorded, coverage)]
         if exempt:
             not_checked.append(f"{format_count(exempt, 'further write')} that may be lost")

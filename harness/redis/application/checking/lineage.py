@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -85,9 +85,15 @@ class Lineage:
         is_measured: Whether the writes have positions.
         unmeasured: Why they have none, if the recording says so.
         surviving: The branch that leads to the final primaries.
+        empty_restarts: For each epoch that began empty after a restart, its node's previous epoch.
     """
 
-    def __init__(self, recorded: Recorded) -> None:
+    def __init__(
+        self, recorded: Recorded, reloaded: Mapping[int, float | None] | None = None
+    ) -> None:
+        """`reloaded` has the forks of the empty restarts that prove no loss; None if unknown."""
+        self._reloaded = reloaded or {}
+        self.empty_restarts: dict[int, int] = {}
         traffic = next((event.what for event in recorded.events.of(TrafficSeen)), TrafficSeen())
         self._recorded = recorded
         self.unmeasured = traffic.unmeasured
@@ -132,6 +138,10 @@ class Lineage:
             # Redis chooses a new id when it creates or frees its backlog, and loses nothing.
             if self.epochs[own[-1]].process == epoch.process or epoch.has_whole_aof:
                 return _Fork(own[-1], WHOLE)
+            if number in self._reloaded:
+                return _Fork(own[-1], self._reloaded[number])
+            if epoch.began_empty:
+                self.empty_restarts[number] = own[-1]
             in_shard = own  # the process restarted from its own files
         # An unrelated id proves no loss, because the node may have loaded the data from disk.
         return _Fork(in_shard[-1], None) if in_shard and not epoch.began_empty else None
@@ -210,6 +220,19 @@ class Lineage:
             elif numbers := self._by_node.get(op.node):
                 at = bisect_right(numbers, op.completion_time, key=lambda n: self.epochs[n].since)
                 op.epoch = numbers[max(at - 1, 0)]
+
+    def writes_in(self, epoch: int, operations: Iterable[AppOperation]) -> list[AppOperation]:
+        """Return the writes that an epoch may contain, in order of execution."""
+        ends = {number: WHOLE if end is None else end for number, end in self._path(epoch)}
+        writes = (
+            op
+            for op in operations
+            if op.may_change_data and op.epoch in ends
+            if op.position is None or (op.position.after or 0) <= ends[op.epoch]
+        )
+        return sorted(
+            writes, key=lambda op: (self.epochs[op.epoch].since, op.rank or (OPEN,), op.ret)
+        )
 
     def shard_of(self, op: AppOperation) -> str | None:
         return None if op.epoch == NO_EPOCH else self.epochs[op.epoch].shard

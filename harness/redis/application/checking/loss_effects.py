@@ -31,6 +31,7 @@ from harness.redis.application.checking.invisible_writes import InvisibleWrites,
 from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
+from harness.redis.application.checking.write_account import Fate
 from harness.redis.command_table import COMMANDS
 from harness.redis.resp import Command
 
@@ -153,7 +154,7 @@ class EffectTracker:
         model: ServerModel,
         unknown: Collection[bytes],
         lost: Mapping[AppOperation, Hashable],
-        undetermined: Container[AppOperation],
+        undetermined: Collection[AppOperation],
         unexplained: Container[AppOperation],
     ) -> None:
         """Prepare to follow the writes in `lost` and `undetermined`.
@@ -170,6 +171,8 @@ class EffectTracker:
         self._model, self._keyspace = model, model.keyspace(unknown)
         self._lost, self._undetermined, self._unexplained = lost, undetermined, unexplained
         self._trails: dict[bytes, _Trail] = {}
+        self._expired: set[AppOperation] = set()
+        self._verified: set[AppOperation] = set()  # a final reply is consistent with these writes
 
     def run(self, operations: Sequence[AppOperation], actual: Keyspace, lineage: Lineage) -> None:
         """Execute operations in order. `actual` has the final contents without the lost writes."""
@@ -195,8 +198,29 @@ class EffectTracker:
                 is_verified = not self._model.differences(
                     actual.copy(key), self._keyspace.copy(key)
                 )
-            if not is_verified and trail.loss.effect_at(end_ms) is not None:
+            if trail.loss.effect_at(end_ms) is None:
+                self._note_absence(trail)
+            elif is_verified:
+                self._verified.update(trail.writes)
+            else:
                 self._report(trail, None, proves=False)
+
+    def settled(self) -> dict[Fate, list[AppOperation]]:
+        """Return the followed writes that are not in `remaining`, by fate."""
+        found: dict[Fate, list[AppOperation]] = {"kept": [], "superseded": [], "expired": []}
+        for op in sorted({*self._lost, *self._undetermined}, key=lambda op: op.call):
+            if op in self.remaining:
+                continue
+            if op in self.unchanged or (op in self._verified and op not in self._lost):
+                found["kept"].append(op)
+            else:
+                found["expired" if op in self._expired else "superseded"].append(op)
+        return found
+
+    def _note_absence(self, trail: _Trail) -> None:
+        """Record the end of a trail whose key is absent both with and without its writes."""
+        if trail.expected_until or trail.actual_until:
+            self._expired.update(trail.writes)
 
     def _on_listing(self, op: AppOperation) -> None:
         listed = self._keyspace.listing_mismatches(op.value.args, op.value.reply)
@@ -225,7 +249,7 @@ class EffectTracker:
                 trails[key].expected_until
                 and trails[key].loss.effect_at(op.value.called_ms) is None
             ):
-                del trails[key]
+                self._note_absence(trails.pop(key))
         met = {key: trails[key] for key in keys if key in trails}
         if not (met or is_followed):
             (execute_or_forget if op in self._unexplained else fast_forward)(keyspace, op)
@@ -366,6 +390,8 @@ class EffectTracker:
             trail = self._trails.pop(key)
             if trail.loss.effect_at(op.value.ended_ms) is not None or (proves and len(keys) == 1):
                 self._report(trail, None if op in self._lost else op, proves=proves)
+            else:
+                self._note_absence(trail)
 
     def _report(self, trail: _Trail, shown: AppOperation | None, *, proves: bool) -> None:
         """Move the writes of a trail and of its sources to `remaining`."""

@@ -61,6 +61,13 @@ class LossPolicy:
         spec = self.spec
         return self.waits is not None or bool(spec.may_lose) or spec.max_loss_s is not None
 
+    def must_keep_key(self, key: bytes) -> bool:
+        return self._must_keep(key)
+
+    def may_lose_key(self, key: bytes) -> bool:
+        """Return whether `--may-lose` covers a key, and `--must-keep` does not."""
+        return self._may_lose(key) and not self._must_keep(key)
+
     def exemption(self, write: AppOperation) -> Exemption | None:
         """Return why a write may be lost; None if its loss is a violation.
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import (
     Callable,
-    Collection,
     Container,
     Hashable,
     Iterable,
@@ -25,7 +24,6 @@ from typing import Final
 
 import msgspec
 
-from harness.history.recorded_commands import group_of
 from harness.history.script_events import AMBIGUOUS_ERROR
 from harness.redis.application.checking.execution import overwritten_keys
 from harness.redis.application.checking.formatting import command_name, key_text
@@ -33,6 +31,7 @@ from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.replay import Replay
+from harness.redis.application.checking.write_account import WriteAccount, has_ambiguous_error
 
 EXISTING_DATA: Final = "existing data"
 NO_FINAL_READ: Final = "a missing final read"
@@ -64,7 +63,6 @@ class _UncheckedWrite(msgspec.Struct):
     reason: str
     operations: list[AppOperation] = []
     keys: set[bytes] = set()
-    is_undetermined: bool = False
 
 
 class TrackingReplay(Replay):
@@ -139,20 +137,15 @@ class WriteCoverage:
             model's reply.
     """
 
-    def __init__(self, model: ServerModel, lineage: Lineage) -> None:
+    def __init__(self, model: ServerModel, lineage: Lineage, account: WriteAccount) -> None:
         self.written_keys = self.untraced_calls = 0
         self.unchecked_keys = Counter[str]()
         self.unchecked_replies: set[str] = set()
-        self._model, self._lineage = model, lineage
-        # Whether a fault could have lost each write, by an id of the client's command. One command,
-        # such as FLUSHALL, may be recorded as several operations.
+        self._model, self._lineage, self._account = model, lineage, account
+        # The next two are keyed by `WriteAccount.command_of`.
         self._is_at_risk: dict[Hashable, bool] = {}
         self._unchecked: dict[Hashable, _UncheckedWrite] = {}
         self._overwritten: dict[AppOperation, frozenset[bytes]] = {}  # a cache
-
-    @property
-    def writes(self) -> int:
-        return len(self._is_at_risk)
 
     @property
     def writes_at_risk(self) -> int:
@@ -170,7 +163,9 @@ class WriteCoverage:
         groups: dict[tuple[str, str, bool], list[set[bytes]]] = {}
         for each in self._unchecked.values():
             if not all(map(is_exempt, each.operations)):
-                group = command_name(each.operations[0].pair), each.reason, each.is_undetermined
+                first = each.operations[0]
+                is_undetermined = self._account.fate_of(first) == "undetermined"
+                group = command_name(first.pair), each.reason, is_undetermined
                 groups.setdefault(group, []).append(each.keys)
         found = [
             UncheckedWrites(
@@ -181,18 +176,13 @@ class WriteCoverage:
         ]  # fmt: skip
         return sorted(found, key=lambda each: (not each.at_risk, -each.writes, each.command))
 
-    def add(
-        self,
-        operations: Sequence[AppOperation],
-        replay: TrackingReplay,
-        lost: Container[AppOperation],
-        undetermined: Collection[AppOperation],
-    ) -> None:
+    def add(self, operations: Sequence[AppOperation], replay: TrackingReplay) -> None:
         """Add the writes of one database, using the finished replay of its surviving branch."""
         answered = sorted((op for op in operations if op.known), key=lambda op: op.ret)
-        writes = dict(
-            _with_command_identities(op for op in answered if op.writes and not op.is_undelivered)
-        )
+        account = self._account
+        writes = {op: each for op in answered if (each := account.command_of(op)) is not None}
+        lost = set(filter(account.is_discarded, writes))
+        undetermined = {op for op in writes if account.fate_of(op) == "undetermined"}
         for op, identity in writes.items():
             is_affected = op in lost or op in undetermined
             self._is_at_risk[identity] = is_affected or self._lineage.is_at_risk(op)
@@ -212,7 +202,7 @@ class WriteCoverage:
             for op, reason in unchecked:
                 self._mark_unchecked(op, writes[op], reason, [key])
             self.unchecked_keys.update(reason for _, reason in unchecked[:1])
-        for op in writes.keys() & undetermined:
+        for op in undetermined:
             causes = (
                 reason
                 for key in sorted(op.keys)
@@ -220,10 +210,12 @@ class WriteCoverage:
                 if call >= op.call
             )
             reason = next(causes, NO_EVIDENCE)
-            self._mark_unchecked(op, writes[op], reason, op.keys).is_undetermined = True
-        for op in filter(_has_ambiguous_error, operations):
-            is_at_risk = self._is_at_risk[op.call] = self._lineage.is_at_risk(op)
-            self._mark_unchecked(op, op.call, AMBIGUOUS_ERROR, op.keys).is_undetermined = is_at_risk
+            self._mark_unchecked(op, writes[op], reason, op.keys)
+        for op in filter(has_ambiguous_error, operations):
+            identity = account.command_of(op)
+            is_at_risk = self._is_at_risk[identity] = self._lineage.is_at_risk(op)
+            account.enter("undetermined" if is_at_risk else "kept", [op])
+            self._mark_unchecked(op, identity, AMBIGUOUS_ERROR, op.keys)
         calls = {call for unknown_at in replay.unknown_at.values() for call in unknown_at}
         self.untraced_calls += sum(
             op.f == "script" and self._model.trace_of(op.value.args) is None for op in answered
@@ -235,12 +227,11 @@ class WriteCoverage:
 
     def _mark_unchecked(
         self, write: AppOperation, identity: Hashable, reason: str, keys: Iterable[bytes]
-    ) -> _UncheckedWrite:
+    ) -> None:
         """Count a write as unchecked on `keys`. The first reason for a write wins."""
         found = self._unchecked.setdefault(identity, _UncheckedWrite(reason))
         found.operations.append(write)
         found.keys.update(keys)
-        return found
 
     def _unchecked_writes_to_key(
         self,
@@ -276,31 +267,6 @@ class WriteCoverage:
                 self._overwritten[op] = overwritten_keys(self._model, op)
             if key in self._overwritten[op]:
                 return
-
-
-def _has_ambiguous_error(op: AppOperation) -> bool:
-    """Return whether a script's error reply may be its own result, returned after it wrote."""
-    done = op.pair.done
-    return not op.known and done is not None and (done.error or "").startswith(AMBIGUOUS_ERROR)
-
-
-def _with_command_identities(
-    writes: Iterable[AppOperation],
-) -> Iterator[tuple[AppOperation, Hashable]]:
-    """Yield each write with an identity that is equal for all operations of the same command.
-
-    A command that involves several databases, or all keys, is recorded as several operations, but
-    must be counted once.
-    """
-    seen = Counter[Hashable]()
-    for op in writes:
-        if op.whole or op.f == "other":
-            command = op.pair.invoke.time, op.connection, op.value.args
-            command_in_group = command, repr(group_of(op.pair))
-            seen[command_in_group] += 1
-            yield op, (command, seen[command_in_group])
-        else:
-            yield op, op.call
 
 
 def _since_last_flush(

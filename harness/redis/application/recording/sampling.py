@@ -8,12 +8,14 @@ end of each interruption.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Collection, Sequence
 from typing import Final, Protocol
 
 from harness.history.application_events import Verified
 from harness.redis.application.recording.collector import OperationCollector
+from harness.redis.application.recording.command_classes import BLOCKING
 from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.application.recording.sessions import SentCommand, Session, Watch
 
@@ -21,6 +23,7 @@ SAMPLE_SIZE: Final = 2_000
 # A verified operation is still stored if it takes this long or follows a pause this long, so that
 # outages remain visible in the history.
 SLOW_NS: Final = 100_000_000
+_NULL_REPLIES: Final = b"*-1\r\n", b"$-1\r\n", b"_\r\n"
 
 
 class StreamingCheck(Protocol):
@@ -103,6 +106,9 @@ class Sampler:
         self._stride = commands // SAMPLE_SIZE | 1
         self._counts: defaultdict[str, int] = defaultdict(int)  # faster than a Counter
         self._sampled_counts: Counter[str] = Counter()
+        self._acknowledged = 0
+        # By connection, the numbers of the replies to verified writes that await their delivery.
+        self._undelivered: defaultdict[int, list[int]] = defaultdict(list)
         self._ops_until_next_sample = 0
         self._last_sampled_ns = 0
         # The connections that have had a write stored in the history since their last error.
@@ -110,6 +116,10 @@ class Sampler:
 
     def command(self, session: Session, exchange: Exchange, /) -> None:
         kind = self.check.command(session, exchange)
+        if kind == "write" and (reply := exchange.reply) is not None:
+            has_timed_out = exchange.name in BLOCKING and reply in _NULL_REPLIES
+            if not has_timed_out and reply[0] not in b"-!":
+                self._undelivered[session.number].append(exchange.number)
         if self._should_keep(kind, session, exchange):
             self._collected.command(session, exchange)
         elif kind != "read":
@@ -124,10 +134,20 @@ class Sampler:
         watches: Sequence[Watch], /,
     ) -> None:  # fmt: skip
         kind = self.check.transaction(session, exchange, commands, watched=bool(watches))
+        if kind is not None and self.check.wrote:
+            self._undelivered[session.number].append(exchange.number)
         if self._should_keep(kind, session, exchange):
             self._collected.transaction(session, exchange, commands, watches)
         elif self.check.wrote:
             self._omitted_writes[session.number] += 1
+
+    def mark_delivered(self, connection: int, replies: int) -> None:
+        """Count the verified writes among a connection's first `replies` as acknowledged."""
+        if numbers := self._undelivered.pop(connection, None):
+            count = bisect_right(numbers, replies)
+            self._acknowledged += count
+            if count < len(numbers):
+                self._undelivered[connection] = numbers[count:]
 
     def _should_keep(self, kind: str | None, session: Session, exchange: Exchange) -> bool:
         """Return whether to store an operation in the history.
@@ -166,7 +186,7 @@ class Sampler:
         counts = Counter(self._counts)
         return Verified(
             commands=counts.total(),
-            writes=counts.total() - counts["read"],
+            writes=self._acknowledged,
             keys=len(self.check.written()),
             observed=self.check.observed,
             omitted=dict(sorted((counts - self._sampled_counts).items())),

@@ -95,9 +95,9 @@ def test_a_write_is_lost_if_its_effect_is_gone(
     rng = random.Random(seed)
     commands = [command(rng, number) for number in range(1, retained + lost + 1)]
     before, after = commands[:retained], commands[retained:]
-    outcomes = analyze_failover(before, after, READS, measured=measured).outcomes
+    account = analyze_failover(before, after, READS, measured=measured).account
     # The commands are sequential, so each has two consecutive entries in the history.
-    reported = {write.call // 2 for write in outcomes.lost}
+    reported = {write.call // 2 for write in account.writes("lost")}
     assert all(i >= retained for i in reported)
     differing = changed_keys(before, after)
     # `READS` do not show the last id of a stream, which a lost XADD changes even if XDEL follows.
@@ -126,7 +126,7 @@ def test_a_lossless_failover_causes_no_false_positive(
     served.send(READS)
     analysis = served.analysis()
     assert analysis.found.count == 0
-    assert not (measured and analysis.outcomes.discarded)
+    assert not (measured and analysis.account.writes("lost", "superseded", "undetermined"))
 
 
 @pytest.mark.parametrize(
@@ -148,11 +148,11 @@ def test_a_write_that_has_since_expired_is_superseded(
     without_positions: list[int],
     measured: bool,
 ) -> None:
-    outcomes = analyze_failover(retained, lost, [["GET", "a"]], measured=measured).outcomes
+    account = analyze_failover(retained, lost, [["GET", "a"]], measured=measured).account
     expected = with_positions if measured else without_positions
-    assert commands_of(outcomes.lost) == [lost[i] for i in expected]
+    assert commands_of(account.writes("lost")) == [lost[i] for i in expected]
     if measured:
-        assert commands_of(outcomes.superseded) == ([] if expected else lost)
+        assert commands_of(account.harmless_losses()) == ([] if expected else lost)
 
 
 def lost_in_split_brain(*sent: tuple[int, str, str, Any], measured: bool) -> list[tuple[int, int]]:

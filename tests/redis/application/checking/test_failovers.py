@@ -95,12 +95,12 @@ def test_only_lost_writes_are_reported_across_several_failovers(
         served.pause(3000)
     served.send([["LRANGE", "q", "0", "-1"], ["GET", "n"]])
     analysis = served.analysis()
-    outcomes = analysis.outcomes
+    account = analysis.account
     assert not analysis.found.wrong or (lost and not measured)
-    assert all((op.completion_time, [*op.value.args]) in lost for op in outcomes.lost)
+    assert all((op.completion_time, [*op.value.args]) in lost for op in account.writes("lost"))
     if measured:
-        assert len(outcomes.lost) + len(outcomes.superseded) == len(lost)
-        assert not outcomes.undetermined
+        assert len(account.writes("lost")) + len(account.harmless_losses()) == len(lost)
+        assert not account.writes("undetermined")
         assert not analysis.found.undecided
 
 
@@ -181,7 +181,7 @@ def test_a_primary_that_restarts_empty_loses_all_writes(
     served.send([["SET", "new", "1"], ["LRANGE", "l", "0", "-1"], ["SMEMBERS", "z"], ["HLEN", "h"]])
     served.send([["GET", arguments[1]] for arguments in written if arguments[0] == "SET"])
     analysis = served.analysis()
-    assert sorted(commands_of(analysis.outcomes.lost)) == sorted(written)
+    assert sorted(commands_of(analysis.account.writes("lost"))) == sorted(written)
     assert not analysis.found.wrong
 
 
@@ -285,21 +285,21 @@ def test_a_lost_write_is_superseded_if_it_is_undone_or_a_surviving_write_replace
 ) -> None:
     """The first and the last lost write show where the fork is, even without positions."""
     first, last = ["SET", "c", "3"], ["SET", "b", "2"]
-    outcomes = analyze_failover(
+    account = analyze_failover(
         [["SET", "c", "1"]], [first, *writes, last],
         [["GET", "c"], ["GET", "b"], *later, ["EXISTS", "a"]], measured=measured,
-    ).outcomes  # fmt: skip
-    lost = commands_of(outcomes.lost)
+    ).account  # fmt: skip
+    lost = commands_of(account.writes("lost"))
     if not measured and ["FLUSHDB"] in writes:  # no reply depends on the writes before the flush
         assert lost == [*writes[1:], last]
-        assert commands_of(outcomes.undetermined) == [first]
+        assert commands_of(account.writes("undetermined")) == [first]
     elif not measured and later == [["FLUSHDB"]]:  # no reply ever shows the key a
         assert lost == [first, SET_B, last]
-        assert commands_of(outcomes.undetermined) == [SET_A]
+        assert commands_of(account.writes("undetermined")) == [SET_A]
     else:
         assert lost == [first, *([] if is_superseded else writes), last]
     if measured and ["FLUSHDB"] not in writes:
-        assert commands_of(outcomes.superseded) == (writes if is_superseded else [])
+        assert commands_of(account.harmless_losses()) == (writes if is_superseded else [])
 
 
 @WITH_AND_WITHOUT_POSITIONS
@@ -319,10 +319,10 @@ def test_a_loss_is_reported_when_a_later_term_reveals_it(measured: bool) -> None
     served.send([read])
     analysis = served.analysis()
     if measured:
-        assert commands_of(analysis.outcomes.lost) == [push, ["DEL", "q"], trim]
+        assert commands_of(analysis.account.writes("lost")) == [push, ["DEL", "q"], trim]
         assert not analysis.found.wrong
     else:  # the fallback tries one cut at a time, so it finds only the first loss
-        assert commands_of(analysis.outcomes.lost) == [["DEL", "q"]]
+        assert commands_of(analysis.account.writes("lost")) == [["DEL", "q"]]
 
 
 def test_no_cut_is_tried_in_a_history_without_a_failover(monkeypatch: Any) -> None:

@@ -265,7 +265,7 @@ def test_unmodelled_writes_matter_only_on_keys_that_must_be_retained(run, key, v
         assert validity(verdicts) == [valid is True, True, True]
         assert verdicts["kept-writes"].evidence.get("tolerated", 0) == 3 * (valid is True)
     else:
-        assert validity(verdicts) == [True, True, valid]
+        assert validity(verdicts) == [valid, True, valid]
         assert ("3 further writes that may be lost" in verdicts["judged-keys"].why) == (
             valid is True
         )
@@ -546,7 +546,7 @@ def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path, measure
         for read in READS:
             run.send(read, NEW)
         *found, coverage = validity(run.check(**WAIT))
-        assert found == [True, True], (seed, history)
+        assert found == [coverage, True], (seed, history)
         # Without positions, writes that cancel out may leave a confirmed write undetermined.
         assert coverage is True or not measured, (seed, history)
 

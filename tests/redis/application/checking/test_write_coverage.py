@@ -102,7 +102,7 @@ def test_a_later_unknown_command_hides_earlier_writes(
     sent: list[TimedCommand], expected: Any
 ) -> None:
     found = check_commands([*FILLER, *sent, (20_000, "TYPE q", "none")], FAILOVER)
-    assert found["kept-writes"].valid is True
+    assert found["kept-writes"].valid == found["judged-keys"].valid
     assert unchecked_groups(found["judged-keys"]) == expected
 
 

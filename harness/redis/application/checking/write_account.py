@@ -1,0 +1,175 @@
+"""The account of an application's writes, in which each acknowledged write has one fate.
+
+The writes are counted before they are checked. Each stage of the check then enters the fates that
+it establishes. No fate is a default, so a write that a stage drops leaves the account unbalanced.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import Counter
+from collections.abc import Collection, Hashable, Iterable, Iterator
+from functools import cached_property
+from operator import attrgetter
+from typing import Final, Literal, get_args
+
+from harness.history.recorded_commands import database_of, group_of
+from harness.history.script_events import AMBIGUOUS_ERROR
+from harness.redis.application.checking.operations import AppOperation
+
+# docs/reference/results.md defines the fates. If a write's keys differ in fate, the later one wins.
+Fate = Literal["kept", "superseded", "expired", "evicted", "undetermined", "lost"]
+FATES: Final[tuple[Fate, ...]] = get_args(Fate)
+# Whether the final primary's history contains a write, regardless of whether its loss mattered.
+Survival = Literal["kept", "lost", "undetermined"]
+_COMPLETION_TIME: Final = attrgetter("completion_time")
+
+
+class WriteAccount:
+    """The fates of the writes of a history.
+
+    Attributes:
+        acknowledged: The number of write commands whose reply the application received.
+    """
+
+    def __init__(self, verified: int = 0) -> None:
+        """`verified` counts the writes that the streaming check found to be kept."""
+        self.acknowledged = self._verified = verified
+        # The checks copy operations, so the following dicts are keyed by invocation index.
+        self._answered: dict[int, AppOperation] = {}
+        self._commands: dict[int, Hashable] = {}  # only of acknowledged writes
+        self._abandoned: set[int] = set()
+        self._survival: dict[int, Survival] = {}
+        self._fates: dict[Hashable, tuple[Fate, AppOperation]] = {}  # by command
+
+    # --- entries
+
+    def count(self, operations: Iterable[AppOperation]) -> None:
+        """Count the writes among some operations, without giving them a fate."""
+        answered = [op for op in operations if (op.known and op.writes) or has_ambiguous_error(op)]
+        self._answered.update((op.call, op) for op in answered)
+        self._commands.update(
+            _command_identities(op for op in answered if not (op.known and op.is_undelivered))
+        )
+        self.acknowledged = self._verified + len(set(self._commands.values()))
+
+    def place(
+        self,
+        operations: Iterable[AppOperation],
+        abandoned: Collection[AppOperation],
+        guessed: Collection[AppOperation],
+    ) -> None:
+        """Enter the writes of the surviving branch as kept. The others still need a fate."""
+        kept = [op for op in operations if op.writes and op not in abandoned and op not in guessed]
+        self._survival.update((op.call, "kept") for op in kept)
+        self._survival.update((op.call, "lost") for op in abandoned)
+        self._survival.update((op.call, "undetermined") for op in guessed)
+        self._abandoned.update(op.call for op in abandoned)
+        self.enter("kept", kept)
+
+    def enter(self, fate: Fate, writes: Iterable[AppOperation]) -> None:
+        """Give writes a fate, unless they already have a worse one."""
+        for op in writes:
+            if fate in ("lost", "evicted"):
+                self._survival[op.call] = "lost"
+            elif fate == "undetermined" and self._survival.get(op.call) != "lost":
+                self._survival[op.call] = "undetermined"
+            if (command := self._commands.get(op.call)) is not None:
+                old = self._fates.get(command)
+                if old is None or FATES.index(old[0]) < FATES.index(fate):
+                    self._fates[command] = fate, op
+
+    def unsettled(self) -> list[AppOperation]:
+        """Return the acknowledged writes that have no fate."""
+        calls = (call for call, command in self._commands.items() if command not in self._fates)
+        return [self._answered[call] for call in calls]
+
+    # --- queries
+
+    def command_of(self, op: AppOperation) -> Hashable | None:
+        """Return the id that the operations of one acknowledged write share; None for others."""
+        return self._commands.get(op.call)
+
+    def fate_of(self, op: AppOperation) -> Fate | None:
+        entry = self._fates.get(self._commands.get(op.call))
+        return None if entry is None else entry[0]
+
+    def writes(self, *fates: Fate) -> list[AppOperation]:
+        """Return an operation for each write with one of the fates, except for verified writes."""
+        found = (op for fate, op in self._fates.values() if fate in fates)
+        return sorted(found, key=lambda op: op.call)
+
+    def is_discarded(self, op: AppOperation) -> bool:
+        """Return whether a failover or restart discarded an acknowledged write, harmful or not."""
+        is_missing = op.call in self._abandoned or self._survival.get(op.call) == "lost"
+        return is_missing and self.fate_of(op) in ("lost", "superseded", "expired")
+
+    def harmless_losses(self) -> list[AppOperation]:
+        return list(filter(self.is_discarded, self.writes("superseded", "expired")))
+
+    def totals(self) -> dict[str, int]:
+        counts = Counter(fate for fate, _ in self._fates.values())
+        counts["kept"] += self._verified
+        return {"acknowledged": self.acknowledged, **{fate: counts[fate] for fate in FATES}}
+
+    def imbalance(self) -> str | None:
+        """Describe how the fates fail to add up to the acknowledged writes; None if they do."""
+        settled = self._verified + len(self._fates)
+        if settled == self.acknowledged:
+            return None
+        return (
+            f"the harness accounted for {settled:,} of {self.acknowledged:,} acknowledged writes; "
+            "this is a bug in the harness, so please report it with the run's folder"
+        )
+
+    def survival(
+        self, key: bytes, since: int, until: int | None = None, *,
+        connection: int | None = None, database: int | None = None,
+    ) -> Survival:  # fmt: skip
+        """Return whether the database retained the writes to a key that it answered in an interval.
+
+        The times are in ns and inclusive, and `until` defaults to `since`. Writes count even if
+        their replies never reached the application. If they differ, the result is undetermined.
+        A key that the streaming check verified has no writes here, and has lost nothing.
+        """
+        writes = self._by_key.get(key, [])
+        start = bisect_left(writes, since, key=_COMPLETION_TIME)
+        end = bisect_left(writes, (since if until is None else until) + 1, key=_COMPLETION_TIME)
+        found: set[Survival] = {
+            self._survival.get(op.call, "undetermined")
+            for op in writes[start:end]
+            if connection in (None, op.connection)
+            and (database is None or database_of(op.pair) == str(database))
+        }
+        return "undetermined" if len(found) > 1 else next(iter(found), "kept")
+
+    @cached_property
+    def _by_key(self) -> dict[bytes, list[AppOperation]]:
+        found: dict[bytes, list[AppOperation]] = {}
+        for op in sorted(self._answered.values(), key=_COMPLETION_TIME):
+            for key in op.keys if op.may_change_data else ():
+                found.setdefault(key, []).append(op)
+        return found
+
+
+def has_ambiguous_error(op: AppOperation) -> bool:
+    """Return whether a script's error reply may be its own result, returned after it wrote."""
+    done = op.pair.done
+    return not op.known and done is not None and (done.error or "").startswith(AMBIGUOUS_ERROR)
+
+
+def _command_identities(writes: Iterable[AppOperation]) -> Iterator[tuple[int, Hashable]]:
+    """Yield each write's invocation index, with an id that all operations of its command share.
+
+    A command that involves several databases, or all keys, is recorded as several operations, but
+    must be counted once.
+    """
+    seen = Counter[Hashable]()
+    for op in writes:
+        if op.whole or op.f == "other":
+            command = op.pair.invoke.time, op.connection, op.value.args
+            command_in_group = command, repr(group_of(op.pair))
+            seen[command_in_group] += 1
+            yield op.call, (command, seen[command_in_group])
+        else:
+            yield op.call, op.call

@@ -1,0 +1,148 @@
+"""Compares the account of writes with the ground truth of simulated servers."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+
+from harness.checkers.verdict import UNKNOWN
+from harness.history.reasons import Reason
+from harness.history.record import Setting
+from harness.redis.application.checking.loss_effects import EffectTracker
+from harness.redis.application.checking.streaming import StreamingVerifier
+from harness.redis.application.recording import frames
+from targets.engine.models.recorded import RecordedCommands
+from tests.support.application.shard import Shard
+from tests.support.exploration import seeds
+
+# Each write is unique and changes data, so the final primary's log shows whether it survived.
+WRITES = [
+    "SET order:{n} paid", "SET s{k} v{n}", "RPUSH l{k} e{n}", "SADD z{k} e{n}", "HSET h{k} f{n} 1",
+    "INCRBY c{k} {n}",
+]  # fmt: skip
+READS = ["GET s{k}", "LRANGE l{k} 0 -1", "GET c{k}"]
+
+
+def totals(found):
+    return {name: count for name, count in found["kept-writes"].evidence["writes"].items() if count}
+
+
+def random_run(folder, rng, *, restarts, commands):
+    shard, numbers, stale = Shard(folder), iter(range(1, 10**6)), None
+    shard.primary.aof_rewrites = rng.choice([0, None])
+    for term in range(rng.randrange(1, 5)):
+        if term:
+            is_restart = restarts and rng.random() < 0.6
+            old = shard.replace_primary(rng.choice([0, 0, 1, 5, 1000]), restart=is_restart)
+            stale = None if is_restart else old
+        for _ in range(rng.randrange(1, 10)):
+            lines = rng.choices(commands, k=rng.randrange(1, 4))
+            shard.send(*(c.format(n=next(numbers), k=rng.randrange(2)) for c in lines), rng=rng)
+            if stale is not None and rng.random() < 0.2:
+                shard.send(f"SET order:{next(numbers)} late", primary=stale)
+    return shard
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_sampled", [False, True])
+@pytest.mark.parametrize("restarts", [False, True])
+@pytest.mark.parametrize("seed", seeds(12))
+def test_the_account_balances_and_matches_the_servers(tmp_path, seed, restarts, is_sampled):
+    commands = [*WRITES, *READS, *["JSON.SET doc:{n} $ 1"] * (seed % 3 == 0 and not is_sampled)]
+    shard = random_run(tmp_path, random.Random(seed), restarts=restarts, commands=commands)
+    verifier = StreamingVerifier(RecordedCommands(), 0) if is_sampled else None
+    found = shard.check(verifier=verifier)
+    counts, lost, account = totals(found), set(shard.lost), shard.analysis.account
+    assert counts.pop("acknowledged", 0) == sum(counts.values()) == len(shard.acknowledged)
+    assert set(shard.reported("lost")) <= lost
+    assert all(line.startswith("SET s") for line in shard.reported("superseded"))
+    # Only an overwritten value can be discarded without a trace, and only at an unmeasured fork.
+    unnoticed = lost - {*shard.reported("lost"), *shard.reported("undetermined")}
+    assert all(line.startswith("SET s") for line in unnoticed)
+    assert lost.isdisjoint(shard.reported("kept"))
+    if not restarts:
+        assert "undetermined" not in counts
+        assert is_sampled or counts.get("kept", 0) == len(shard.primary.log)
+    if counts.keys() & {"lost", "undetermined"}:
+        assert found["kept-writes"].valid is not True
+    for op in account.writes("kept", "superseded", "undetermined", "lost"):
+        truth = "lost" if " ".join(op.value.args) in lost else "kept"
+        for key in op.keys:
+            assert account.survival(key, op.completion_time) in (truth, "undetermined")
+
+
+@pytest.fixture
+def shard(tmp_path):
+    found = Shard(tmp_path)
+    found.send("SET a 1")
+    found.send("GET a")
+    return found
+
+
+def test_each_discarded_write_has_its_own_fate(shard):
+    for line in "SET b 1", "SET c 1 PX 100", "SET d 1":
+        shard.send(line)
+    shard.replace_primary(lost=3)
+    shard.send("SET b 2")
+    found = shard.check()
+    assert totals(found) == {"acknowledged": 5, "kept": 2, "superseded": 1, "expired": 1, "lost": 1}
+    assert found["kept-writes"].evidence["superseded_writes"] == 2
+
+
+def test_a_dropped_entry_makes_the_check_unknown(shard, monkeypatch):
+    monkeypatch.setattr(EffectTracker, "settled", lambda self: {})
+    shard.send("SET b 1")
+    shard.replace_primary(lost=1)
+    shard.send("SET b 2")
+    verdict = shard.check()["kept-writes"]
+    assert (verdict.valid, verdict.reasons) == (UNKNOWN, (Reason.HARNESS_PROBLEM,))
+    assert "2 of 3 acknowledged writes" in verdict.why
+
+
+@pytest.mark.parametrize(("may_lose", "valid"), [((), UNKNOWN), (("b",), True)])
+def test_an_undetermined_write_matters_unless_it_may_be_lost(shard, may_lose, valid):
+    shard.send("SET b 1")
+    shard.replace_primary(restart=True)
+    shard.send("GET a")
+    shard.send("FLUSHDB")
+    found = shard.check(may_lose=may_lose)
+    assert shard.reported("undetermined") == ["SET b 1"]
+    assert found["kept-writes"].valid == found["judged-keys"].valid == valid
+
+
+@pytest.mark.parametrize("is_sampled", [False, True])
+def test_only_delivered_replies_to_writes_are_acknowledgements(shard, is_sampled):
+    shard.send("LPUSH a wrong-type")
+    shard.tape.exchange("BRPOP jobs 1", b"*-1\r\n")
+    for line, reply in ("MULTI", b"+OK"), ("GET b", b"+QUEUED"), ("EXEC", b"*1\r\n$-1"):
+        shard.tape.exchange(line, reply + b"\r\n")
+    shard.tape.open(99)
+    shard.tape.request("SET c 1", 99)
+    shard.tape.add(frames.REPLY, 99, b"+OK\r\n")
+    verifier = StreamingVerifier(RecordedCommands(), 0) if is_sampled else None
+    assert totals(shard.check(verifier=verifier)) == {"acknowledged": 1, "kept": 1}
+    assert bool(shard.analysis.verified.writes) is is_sampled
+
+
+@pytest.mark.parametrize(
+    ("lines", "save", "verdict"),
+    [
+        (["FLUSHDB"], "3600 1", True),
+        (["FLUSHALL", "RPUSH q job", "LPOP q"], "3600 1", True),
+        (["FLUSHDB", "SET lock 1 PX 100"], "3600 1", True),
+        (["DEL a"], "3600 1", True),
+        (["FLUSHDB", "JSON.SET doc $ 1"], "3600 1", UNKNOWN),
+        (["FLUSHDB", "SET b 1"], "3600 1", False),
+        (["FLUSHDB"], "", False),
+    ],
+)
+def test_an_empty_restart_is_a_loss_only_after_data_or_without_persistence(
+    shard, lines, save, verdict
+):
+    for line in lines:
+        shard.send(line)
+    shard.replace_primary(lost=1000, restart=True)
+    shard.send("SET c 1")
+    shard.check(settings=[Setting("save", save), Setting("appendonly", "no")])
+    assert shard.verdict == verdict
