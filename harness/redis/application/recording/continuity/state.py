@@ -57,6 +57,7 @@ class ClientState:
         broken: The server or the network ended the connection, or the client did after a failure.
         first_database: The database that the handshake selected, which a library restores.
         written: The database in which each key pattern was last written.
+        untracked: The databases in which it wrote key patterns beyond the size limit.
         watched: For each watched key, when it was watched or last read.
         read_fields: For each watched key, the hash fields that were read; None is the whole key.
         reads: When this connection last read the keys that other connections watch.
@@ -75,6 +76,7 @@ class ClientState:
     broken: bool = False
     first_database: int | None = None
     written: dict[bytes, int] = field(default_factory=dict)
+    untracked: set[int] = field(default_factory=set)
     watched: dict[bytes, int] = field(default_factory=dict)
     watched_database: int = 0
     read_fields: dict[bytes, set[bytes | None]] = field(default_factory=dict)

@@ -115,7 +115,12 @@ class ContinuityTracker:
         self._layouts: set[Layout] = set()  # of the transactions that were not suspected
         self._unrenewed: dict[bytes, set[ClientState]] = {}  # ended subscribers, by channel
         self._suspicions: list[Suspicion] = []
-        self._is_incomplete = False
+        # For key patterns beyond the limit, by database: when the newest writer was opened, and
+        # the earliest time at which a writer broke.
+        self._untracked_opened: dict[int, int] = {}
+        self._untracked_broken: dict[int, int] = {}
+        self._is_incomplete = self._has_broken_state = False
+        self._has_forgotten = False  # whether an unexplained act may have a forgotten predecessor
         self._count, self._sample_ns = 0, 50_000_000
         self._samples: list[tuple[int, int]] = []
 
@@ -142,7 +147,13 @@ class ContinuityTracker:
         state.reads.clear()
         state.written = {pattern: db for pattern, db in state.written.items() if db}
         has_state = state.written or state.watched or state.subscriptions
+        for database in state.untracked - {0} if state.broken else ():
+            earliest = self._untracked_broken.get(database, state.last_reply)
+            self._untracked_broken[database] = min(earliest, state.last_reply)
+        # `watched` lacks the keys beyond the limit.
+        self._has_broken_state |= state.broken and state.uses_watch
         if state.broken and (has_state or state.queued is not None):
+            self._has_broken_state = True
             self._broken[state.number] = state
         else:
             self.unwatch(state)
@@ -150,6 +161,7 @@ class ContinuityTracker:
         if len(self._broken) > MAX_BROKEN:
             oldest = self._broken.pop(next(iter(self._broken)))
             self._is_incomplete |= state.opened < (oldest.ended or 0)  # they broke together
+            self._has_forgotten = True
             self.unwatch(oldest)
             self._expect_no_renewal(oldest)
 
@@ -195,8 +207,9 @@ class ContinuityTracker:
                 watcher.updates.append(update)
         pattern = pattern_of(key)
         if pattern not in self._writers and len(self._writers) >= MAX_ENTRIES:
-            if state.first_database is None and not self._is_incomplete:
-                self._is_incomplete = any(old.written for old in self._broken.values())
+            state.untracked.add(database)
+            newest = self._untracked_opened.get(database, 0)
+            self._untracked_opened[database] = max(newest, state.opened)
             return
         writers = self._writers.setdefault(pattern, {})
         # A clean-up of a database does not show that the application stores these keys there.
@@ -231,6 +244,7 @@ class ContinuityTracker:
                 )
             if old.ended is not None:
                 return
+        self._is_incomplete |= self._has_forgotten
 
     # --- WATCH and transactions
 
@@ -272,6 +286,7 @@ class ContinuityTracker:
                     old.queued = None
                     break
             else:
+                self._is_incomplete |= self._has_forgotten
                 if signature in self._unguarded or len(self._unguarded) < MAX_ENTRIES:
                     self._unguarded[signature] += 1
         if found is None and len(self._layouts) < MAX_ENTRIES:
@@ -348,6 +363,7 @@ class ContinuityTracker:
         """Record a refused EXEC. `ran` are the connection's first writes, outside transactions."""
         old = next((c for c in self._interrupted_before(new) if c.queued is not None), None)
         if old is None:
+            self._is_incomplete |= self._has_forgotten
             return
         what = "sent EXEC without MULTI"
         if ran:
@@ -356,6 +372,7 @@ class ContinuityTracker:
         if dropped:
             what += f" and {_describe(dropped[0])} was discarded"
         harmed = bool(dropped) and 0 < len(ran) < MAX_FIRST_WRITES
+        self._is_incomplete |= bool(dropped) and len(ran) >= MAX_FIRST_WRITES
         self._suspect(Suspicion("transaction", old, new, commit.called, what, harmed))
         old.queued = None
 
@@ -413,7 +430,12 @@ class ContinuityTracker:
 
     def blind_spots(self) -> Iterator[BlindSpot]:
         """Yield what the summary lacks."""
-        if self._is_incomplete and self._broken:
+        may_have_moved = any(
+            database != home and opened >= broken
+            for home, broken in self._untracked_broken.items()
+            for database, opened in self._untracked_opened.items()
+        )
+        if may_have_moved or (self._is_incomplete and (self._has_broken_state or self._suspicions)):
             what = "the state of the application's connections exceeded a size limit"
             yield BlindSpot(observation=CLIENT_ACTIVITY, what=what, where=SESSIONS)
 

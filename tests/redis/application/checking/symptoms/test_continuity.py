@@ -205,6 +205,38 @@ def test_state_beyond_the_limit_is_a_blind_spot(run, monkeypatch):
     assert (run.result(), run.result("stuck")) == ("unknown", "passed")
 
 
+@pytest.mark.parametrize("how", BREAKS)
+@pytest.mark.parametrize(
+    ("handshake", "result"), [([], "unknown"), (["SELECT 1"], "unknown"), (["SELECT 3"], "passed")]
+)
+def test_a_connection_whose_keys_are_all_beyond_the_limit(run, monkeypatch, how, handshake, result):
+    monkeypatch.setattr(tracker, "MAX_ENTRIES", 1)
+    run.open("SET j 1")
+    run.interrupt(run.open("SELECT 1", "SELECT 3", "SET k 1"), how)
+    run.open(*handshake, "SET k 1")
+    assert run.result() == result
+
+
+@pytest.mark.parametrize(("watch", "result"), [(["WATCH k"], "unknown"), ([], "passed")])
+def test_a_broken_watch_beyond_the_limit_is_a_blind_spot(run, monkeypatch, watch, result):
+    monkeypatch.setattr(tracker, "MAX_ENTRIES", 1)
+    run.open("WATCH j")
+    run.interrupt(run.open(*watch, "GET k"))
+    run.open("INCR k")
+    run.commit(run.open(), "SET k 2")
+    assert run.result() == result
+
+
+@pytest.mark.parametrize(("handshake", "result"), [([], "unknown"), (["SELECT 3"], "passed")])
+def test_the_successor_of_a_forgotten_connection(run, monkeypatch, handshake, result):
+    monkeypatch.setattr(tracker, "MAX_BROKEN", 1)
+    run.interrupt(run.open("SELECT 3", "SET k 1"))
+    run.now += 1
+    run.interrupt(run.open("SELECT 3", "SET j 1"))
+    run.open(*handshake, "SET k 1")
+    assert run.result() == result
+
+
 @pytest.mark.parametrize(("renewed", "result"), [("a", "possible"), ("ba", "passed")])
 def test_a_partial_renewal_of_subscriptions_is_a_warning(run, renewed, result):
     old = run.open()
