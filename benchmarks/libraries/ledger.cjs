@@ -5,6 +5,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const Redis = require("ioredis");
 
 const { REDIS_URL, LEDGER, SECONDS = 30, RATE_FACTOR = 1 } = process.env;
+const { REDIS_SENTINELS, REDIS_SENTINEL_MASTER } = process.env;
 const LAST_REPLY_TIMEOUT_MS = 15_000;
 const errors = {};
 
@@ -15,7 +16,13 @@ function countError(error) {
 
 /** Return a client that reconnects after a failover and resends its unanswered commands. */
 function connect() {
+  const sentinels = REDIS_SENTINELS?.split(",").map((address) => {
+    const [host, port] = address.split(":");
+    return { host, port };
+  });
   return new Redis(REDIS_URL, {
+    sentinels,
+    name: REDIS_SENTINEL_MASTER,
     maxRetriesPerRequest: null,
     retryStrategy: () => 100,
     reconnectOnError: (error) => /READONLY|MOVED|CLUSTERDOWN/.test(error.message),

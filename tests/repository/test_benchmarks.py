@@ -17,6 +17,7 @@ from tests.support.exploration import soak
 TEST_DATA = SHARED_HISTORIES / "porcupine" / "test_data"
 # The arguments that shorten each benchmark.
 QUICK_ARGUMENTS = {
+    "accounting.py": ["--programs", "stream", "--targets", "redis", "--seeds", "1"],
     "anomalies.py": ["--most", "1000"],
     "bars.py": ["--quick", "--rounds", "1"],
     "bug_reports.py": ["--report", "redis-py-1210"],

@@ -1,0 +1,77 @@
+"""Shared parts of the programs of accounting.py, which log their jobs to ledger.jsonl.
+
+Each line is `[EVENT, JOB, PAYLOAD]`. The events are `added` (the library acknowledged the job),
+`queued` (the job appears in its queue as PAYLOAD), `fetched` (a worker got PAYLOAD) and `ran`.
+"""
+
+from __future__ import annotations
+
+import json
+import multiprocessing
+import os
+import sys
+import time
+from collections.abc import Callable, Iterator
+
+import redis
+from redis.backoff import NoBackoff
+from redis.retry import Retry
+from redis.sentinel import Sentinel
+
+SENTINELS = [each for each in os.environ.get("REDIS_SENTINELS", "").split(",") if each]
+SOCKET_TIMEOUT_S = 3
+RETRY_DELAY_S = 0.2
+RESTART_DELAY_S = 0.5
+DRAIN_S = 2
+
+
+def log(event: str, job: str, payload: str = "") -> None:
+    with open("ledger.jsonl", "a", encoding="utf-8") as ledger:
+        ledger.write(json.dumps([event, job, payload]) + "\n")
+
+
+def connect() -> redis.Redis:
+    """Return a client of the current primary."""
+    if not SENTINELS:
+        return redis.Redis.from_url(os.environ["REDIS_URL"], socket_timeout=SOCKET_TIMEOUT_S)
+    addresses = [each.rsplit(":", 1) for each in SENTINELS]
+    sentinel = Sentinel(addresses, socket_timeout=SOCKET_TIMEOUT_S, retry=Retry(NoBackoff(), 0))
+    client: redis.Redis = sentinel.master_for(os.environ["REDIS_SENTINEL_MASTER"])
+    return client
+
+
+def ticks(rate: int) -> Iterator[int]:
+    """Count from 0 for $SECONDS, at most `rate` times per second."""
+    end, number = time.monotonic() + float(os.environ["SECONDS"]), 0
+    while (now := time.monotonic()) < end:
+        yield number
+        number += 1
+        time.sleep(max(0, now + 1 / rate - time.monotonic()))
+
+
+def back_off(error: Exception, disconnect: Callable[[], object]) -> None:
+    """Wait after an error. After MOVED, only a new connection reaches the primary."""
+    print(repr(error), file=sys.stderr)
+    disconnect()
+    time.sleep(RETRY_DELAY_S)
+
+
+def supervise(produce: Callable[[], None], work: Callable[[], None]) -> None:
+    """Run a producer, and a worker that is restarted when it exits, as by a service manager."""
+    context = multiprocessing.get_context("fork")
+    producer, worker = context.Process(target=produce), context.Process(target=work)
+    worker.start()
+    producer.start()
+    end = time.monotonic() + DRAIN_S
+    while time.monotonic() < end:
+        time.sleep(RETRY_DELAY_S)
+        if producer.is_alive():
+            end = time.monotonic() + DRAIN_S
+        if not worker.is_alive():
+            time.sleep(RESTART_DELAY_S)
+            worker = context.Process(target=work)
+            worker.start()
+    worker.terminate()
+    worker.join(SOCKET_TIMEOUT_S)
+    worker.kill()
+    sys.exit(producer.exitcode)
