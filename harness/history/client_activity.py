@@ -126,6 +126,7 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
         first_added: When the first of those items was added.
         last_added: When the last of those items was added.
         arrivals: For a sample of those items, when each was added and when it became due.
+        answered: When the server answered each of those additions; empty in earlier releases.
         deleted: When the application ended the interval by removing the items, if it did.
         resumed: When a consumer ended the interval, if one did.
         left: Whether the final read found waiting items; None if that is unknown.
@@ -156,6 +157,7 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
     waiting: int = 0
     oldest: int | None = None
     arrivals: list[Span] = []
+    answered: list[int] = []
     untraced: int = 0
 
     @property
@@ -170,7 +172,12 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
 #   vanished    it is missing, and a pop whose reply was not recorded can have taken it
 #   skipped     the readers of its stream continued after it
 #   duplicated  clients received it more often than its addition was acknowledged
-Fate = Literal["dropped", "stranded", "vanished", "skipped", "duplicated"]
+#   missing     it is gone, and no reply contained it
+#   deleted     it is gone from a stream or a move's destination, from which no lost reply took it
+#   recovered   a client received it from the destination of a move whose reply never arrived
+Fate = Literal[
+    "dropped", "stranded", "vanished", "skipped", "duplicated", "missing", "deleted", "recovered"
+]
 
 
 class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):
@@ -180,6 +187,9 @@ class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):
         added: When the item's payload was first added.
         may_recover: The traffic suggests that the application can do without the delivery.
         command: The command that took the item, if any, on `connection` to `node`.
+        answered: When the server answered the first and the last acknowledged addition of the
+            payload; None if there was none, and in earlier releases.
+        crc32: The checksum of that payload, or of a stream entry's id.
     """
 
     key: str
@@ -191,6 +201,68 @@ class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):
     command: str = ""
     connection: int = 0
     node: str = ""
+    answered: Span | None = None
+    crc32: int | None = None
+
+
+class LostPop(msgspec.Struct, frozen=True, kw_only=True):
+    """A command whose reply reached no client, and which may have taken unknown items.
+
+    Attributes:
+        limit: The most items that it takes; None if it is not known to be a pop.
+        after: Items that were added before this time had already left the queue.
+        may_recover: The command may have stored the items elsewhere.
+    """
+
+    command: str
+    connection: int
+    node: str
+    since: int
+    until: int
+    limit: int | None = None
+    after: int = 0
+    is_move: bool = False
+    may_recover: bool = False
+
+
+class QueueBalance(msgspec.Struct, frozen=True, kw_only=True):
+    """The items of one queue. `added` is counted separately from the outcomes, and is their sum.
+
+    Attributes:
+        raw_key: The bytes of the key, decoded as Latin-1. `key` is the printable form.
+        omitted: The items that exceeded a size limit.
+        unreceived: One incident for each item whose outcome may depend on the database's losses.
+        pops: The commands that may have taken the missing items, in the order of their ends.
+        is_exact: Every removal is known by its payload, unlike those of a TTL or LTRIM.
+        is_traced: The commands of all answered scripts that named the key are known.
+    """
+
+    key: str
+    raw_key: str = ""
+    database: int = 0
+    added: int = 0
+    received: int = 0
+    waiting: int = 0
+    removed: int = 0
+    omitted: int = 0
+    unreceived: list[ItemIncident] = []
+    pops: list[LostPop] = []
+    is_exact: bool = True
+    is_traced: bool = True
+
+
+class HiddenScript(msgspec.Struct, frozen=True, kw_only=True):
+    """A call whose reply reached no client, of a script whose commands were never observed.
+
+    Attributes:
+        script: The script's SHA-1, or the function's name.
+        keys: The declared keys, decoded as Latin-1.
+    """
+
+    script: str
+    keys: list[str]
+    since: int
+    until: int
 
 
 class ItemSummary(msgspec.Struct, frozen=True, kw_only=True):
@@ -199,12 +271,15 @@ class ItemSummary(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         received: The number of deliveries to clients.
         untraced: When the last script ran whose commands are unknown.
+        incidents: The duplicates. Releases without `balances` also list the losses here.
     """
 
     queues: int = 0
     received: int = 0
     untraced: int = 0
     incidents: list[ItemIncident] = []
+    balances: list[QueueBalance] | None = None
+    hidden: list[HiddenScript] = []
 
 
 # Why a subscription delivered nothing: the server ended it, the client closed its connection

@@ -233,6 +233,9 @@ def stream_worker(rng: random.Random, seconds: float) -> None:
 
     def read(client: Any) -> Any:
         try:
+            pending = client.xreadgroup("workers", "w1", {"events": "0"}, 10)
+            if pending[0][1]:
+                return pending
             return client.xreadgroup("workers", "w1", {"events": ">"}, 10, int(BLOCK_S * 1000))
         except ERRORS as error:
             if "NOGROUP" not in str(error):

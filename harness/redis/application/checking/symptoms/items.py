@@ -2,26 +2,31 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Iterator
-from typing import Any, Final
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.application_events import TrafficSeen
 from harness.history.client_activity import NO_LEDGER, ClientActivity, ItemIncident, ItemSummary
 from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count
+from harness.judging.application_result import UNTESTED
+from harness.redis.application.checking.checks import Analyzer
 from harness.redis.application.checking.symptoms.base import (
     ClientCheck,
     Symptom,
     activity_of,
     secs,
     symptom,
+    with_deadline,
 )
+from harness.redis.application.checking.symptoms.item_account import ItemAccount
 from harness.redis.application.checking.symptoms.recovery import (
-    AFTERMATH_NS,
     Fault,
     Recovery,
 )
@@ -36,6 +41,22 @@ _EXPLANATIONS: Final = {
 }
 
 
+# Matches a script that pops, claims or computes a command's name, or that reads and removes items.
+_MAY_TAKE: Final = re.compile(
+    r"""["'](b?[lrz]m?pop\w*|b?lmove|xreadgroup|x(auto)?claim)["']|redis\.p?call(?!\s*\(\s*["'])"""
+    r"""|\A(?=.*["'](lindex|[lxz](rev)?range\w*)["'])(?=.*["'](lrem|ltrim|zrem\w*|x?del|unlink)["'])""",
+    re.IGNORECASE | re.DOTALL,
+)
+
+
+class Doubt(NamedTuple):
+    """Something undetermined that could hide a failure, or only a warning if `is_minor`."""
+
+    why: str
+    reason: Reason = Reason.INSUFFICIENT_EVIDENCE
+    is_minor: bool = False
+
+
 class LedgerCheck(ClientCheck):
     """A check that earlier releases decided without a ledger, which their recordings lack."""
 
@@ -48,7 +69,30 @@ class LedgerCheck(ClientCheck):
         return verdict
 
 
-class _ItemCheck(ClientCheck):
+class AccountCheck(LedgerCheck):
+    """A check that reads the account of items."""
+
+    def __init__(self, analyzer: Analyzer) -> None:
+        self._analyzer = analyzer
+
+    def account(self, activity: ClientActivity, recovery: Recovery) -> ItemAccount:
+        return ItemAccount(activity, recovery, self._analyzer)
+
+    def doubts(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Doubt]:
+        if why := self.account(activity, recovery).imbalance():
+            yield Doubt(why)
+
+    def check(self, recorded: Recorded, /) -> Verdict:
+        verdict, activity = super().check(recorded), activity_of(recorded) or ClientActivity()
+        recovery = Recovery(recorded, activity)
+        for doubt in self.doubts(activity, recovery) if verdict.valid is True else ():
+            if not doubt.is_minor:
+                return replace(verdict, valid=UNKNOWN, why=doubt.why, reasons=(doubt.reason,))
+            verdict.evidence.setdefault(UNTESTED, doubt.why)
+        return verdict
+
+
+class _ItemCheck(AccountCheck):
     """A check of the incidents in the ledger of items."""
 
     def applies_to(self, recorded: Recorded) -> bool:
@@ -66,7 +110,7 @@ class LostItems(_ItemCheck):
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         groups = defaultdict(list)
-        for item, fault in _losses(activity, recovery):
+        for item, fault in _losses(self.account(activity, recovery), recovery):
             groups[item.key, item.fate, _is_proven(item, recovery)].append((item, fault))
         for (key, fate, proven), found in groups.items():
             first, fault = min(found, key=lambda each: each[0].until)
@@ -79,13 +123,51 @@ class LostItems(_ItemCheck):
                 f"{_EXPLANATIONS[fate]} ({where}, around the {fault.name} fault)"
             )
             basis: Basis = "proof" if proven else "heuristic"
-            yield symptom(sentence, first.until, 0, proven=proven, allowed_ns=0, basis=basis)
+            if proven and fate == "stranded":  # the entries could still be claimed
+                pending = recovery.working_ns(first.until, recovery.until)
+                overdue = symptom(sentence, first.until, pending, proven=True)
+                yield with_deadline(overdue, recovery, has_ended=False)
+            else:
+                yield symptom(sentence, first.until, 0, proven=proven, allowed_ns=0, basis=basis)
+
+    def doubts(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Doubt]:
+        yield from super().doubts(activity, recovery)
+        account = self.account(activity, recovery)
+        yield from _hidden_scripts(activity.items or ItemSummary(), account, recovery)
+        items = (
+            e.item for e in account.entries if e.may_be_lost_in_delivery and not e.is_tolerated
+        )
+        for item, fault in _in_faults(items, recovery):
+            yield Doubt(
+                f"an item of {item.key} is gone, and the recording does not show whether it was "
+                f"lost with the reply to {item.command} (at {secs(item.until)}, around the "
+                f"{fault.name} fault), lost by the database or removed",
+                is_minor=not _is_proven(item, recovery),
+            )
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
-        return "no item was lost between a queue and its consumers in a fault"
+        account = self.account(activity, recovery)
+        why = "no item was lost between a queue and its consumers in a fault"
+        if tolerated := len(_losses(account, recovery, tolerated=True)):
+            why = f"{format_count(tolerated, 'item')} reached no client, as --may-lose allows"
+        totals = Counter(account.evidence().get("items"))
+        others = {
+            "lost by the database": totals["lost_by_database"],
+            "lost in delivery without a fault": totals["lost_in_delivery"] - tolerated,
+            "undetermined": totals["undetermined"],
+        }
+        return why + "".join(
+            f"; {format_count(count, 'item was', 'items were')} {outcome}"
+            for outcome, count in others.items()
+            if count > 0
+        )
 
     def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
-        return super().measurements(activity, recovery) | {"lost": len(_losses(activity, recovery))}
+        account = self.account(activity, recovery)
+        evidence = {"lost": len(_losses(account, recovery)), **account.evidence()}
+        if tolerated := _losses(account, recovery, tolerated=True):
+            evidence["lost_may_lose"] = len(tolerated)
+        return super().measurements(activity, recovery) | evidence
 
 
 class DuplicateDeliveries(_ItemCheck):
@@ -96,7 +178,7 @@ class DuplicateDeliveries(_ItemCheck):
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         groups = defaultdict(list)
-        for item, fault in _duplicates(activity, recovery):
+        for item, fault in _duplicates(self.account(activity, recovery), recovery):
             groups[item.key].append((item.until, fault))
         for key, found in groups.items():
             time, fault = min(found)
@@ -110,37 +192,50 @@ class DuplicateDeliveries(_ItemCheck):
         return "no fault made a queue deliver an item twice"
 
     def measurements(self, activity: ClientActivity, recovery: Recovery) -> dict[str, Any]:
-        count = len(_duplicates(activity, recovery))
+        count = len(_duplicates(self.account(activity, recovery), recovery))
         return super().measurements(activity, recovery) | {"duplicates": count}
 
 
+def _duplicates(account: ItemAccount, recovery: Recovery) -> list[tuple[ItemIncident, Fault]]:
+    return _in_faults(account.duplicates, recovery)
+
+
+def _losses(
+    account: ItemAccount, recovery: Recovery, *, tolerated: bool = False
+) -> list[tuple[ItemIncident, Fault]]:
+    lost = (each for each in account.entries if each.outcome == "lost_in_delivery")
+    return _in_faults((each.item for each in lost if each.is_tolerated == tolerated), recovery)
+
+
 def _in_faults(
-    activity: ClientActivity, recovery: Recovery
-) -> Iterator[tuple[ItemIncident, Fault]]:
-    for item in (activity.items or ItemSummary()).incidents:
-        if fault := recovery.fault_between(item.since, item.until):
-            yield item, fault
-
-
-def _duplicates(activity: ClientActivity, recovery: Recovery) -> list[tuple[ItemIncident, Fault]]:
-    return [each for each in _in_faults(activity, recovery) if each[0].fate == "duplicated"]
-
-
-def _losses(activity: ClientActivity, recovery: Recovery) -> list[tuple[ItemIncident, Fault]]:
-    """Return the items that no client received, except those that the database may have lost."""
-    safe_since = max((until for _, until in recovery.data_losses()), default=0)
+    items: Iterable[ItemIncident], recovery: Recovery
+) -> list[tuple[ItemIncident, Fault]]:
     return [
-        (item, fault)
-        for item, fault in _in_faults(activity, recovery)
-        if item.fate != "duplicated" and (item.fate != "vanished" or item.added >= safe_since)
+        (item, fault) for item in items if (fault := recovery.fault_between(item.since, item.until))
     ]
 
 
 def _is_proven(item: ItemIncident, recovery: Recovery) -> bool:
-    if item.may_recover or item.until > recovery.until - EXIT_NS:
+    """Return whether the loss of an item in delivery fails the application."""
+    if item.fate == "stranded" and not recovery.is_overdue(item.until, recovery.until, 0):
         return False
-    # The item and its removal may both be among the writes that the database discarded.
-    return not any(
-        since <= item.until + AFTERMATH_NS and item.until <= until
-        for since, until in recovery.data_losses()
-    )
+    return not item.may_recover and item.until <= recovery.until - EXIT_NS
+
+
+def _hidden_scripts(
+    summary: ItemSummary, account: ItemAccount, recovery: Recovery
+) -> Iterator[Doubt]:
+    traffic = (event.what for event in recovery.recorded.events.of(TrafficSeen))
+    texts = {sha: text for each in traffic for sha, text in each.scripts.items()}
+    for call in summary.hidden:
+        fault = recovery.fault_between(call.since, call.until)
+        if fault is None or (call.keys and all(map(account.may_lose, call.keys))):
+            continue
+        if call.script not in texts or _MAY_TAKE.search(texts[call.script]):
+            yield Doubt(
+                f"the script {call.script} may have taken items, but its commands were not "
+                f"observed and its reply never arrived (at {secs(call.until)}, around the "
+                f"{fault.name} fault); let the harness start the servers with --env local, or "
+                "pass --may-lose for the script's keys",
+                Reason.BLIND_SPOT,
+            )

@@ -57,7 +57,7 @@ class Recovery:
     """
 
     def __init__(self, recorded: Recorded, activity: ClientActivity) -> None:
-        events = recorded.events
+        self.recorded, events = recorded, recorded.events
         self.max_recovery_s = max_recovery_of(recorded)
         self.until = max([activity.until, *(event.time for event in events.of(ApplicationEnded))])
         self.primaries = Primaries.of(recorded)

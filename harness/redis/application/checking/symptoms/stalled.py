@@ -12,7 +12,8 @@ from typing import Any, Final
 from harness.history.client_activity import ClientActivity, QueueActivity
 from harness.history.sentences import format_count, join_with_and
 from harness.redis.application.checking.symptoms.base import Symptom, secs, symptom, with_deadline
-from harness.redis.application.checking.symptoms.items import LedgerCheck
+from harness.redis.application.checking.symptoms.item_account import ItemAccount
+from harness.redis.application.checking.symptoms.items import AccountCheck, Doubt
 from harness.redis.application.checking.symptoms.recovery import (
     CATCH_UP_NS,
     MAX_GRACE_NS,
@@ -22,6 +23,7 @@ from harness.redis.application.checking.symptoms.recovery import (
     Fault,
     Recovery,
 )
+from harness.redis.application.checking.write_account import Survival
 
 # Fewer attempts do not show how long the consumer normally pauses.
 MIN_ATTEMPTS: Final = 3
@@ -30,15 +32,25 @@ MIN_BACKLOG: Final = 10  # fewer items may be left over when producer and consum
 MAX_COMMANDS_NAMED: Final = 4
 
 
-class StalledConsumer(LedgerCheck):
+class StalledConsumer(AccountCheck):
     """Checks that the consumers of queues resume after a fault."""
 
     section = "stalled-consumer"
     limited_by = "queues"
 
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
-        stalls = [each for queue in activity.queues if (each := _stall(queue, recovery))]
-        yield from stalls or _stopped_commands(activity, recovery)
+        account = self.account(activity, recovery)
+        stalls = (_stall(q, recovery, _dues(q, account, "kept")) for q in activity.queues)
+        yield from list(filter(None, stalls)) or _stopped_commands(activity, recovery)
+
+    def doubts(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Doubt]:
+        yield from super().doubts(activity, recovery)
+        account = self.account(activity, recovery)
+        for queue in activity.queues:
+            dues = _dues(queue, account, "undetermined")
+            if dues and (found := _stall(queue, recovery, dues)):
+                why = f"unless the database lost the items, which is undetermined, {found.sentence}"
+                yield Doubt(why, is_minor=not found.proven)
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         if not activity.queues:
@@ -55,7 +67,16 @@ class StalledConsumer(LedgerCheck):
         }
 
 
-def _stall(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
+def _dues(queue: QueueActivity, account: ItemAccount, survival: Survival) -> list[int]:
+    """Return the due times of the waiting items whose additions have the given survival."""
+    return [
+        due
+        for (added, due), answered in zip(queue.arrivals, queue.answered, strict=False)
+        if added >= queue.untraced and account.survival(queue.key, answered) == survival
+    ]
+
+
+def _stall(queue: QueueActivity, recovery: Recovery, dues: list[int]) -> Symptom | None:
     """Return the finding for an interval in which no client consumed from a queue."""
     until = queue.resumed or queue.deleted or recovery.until
     fault = recovery.fault_between(
@@ -63,7 +84,7 @@ def _stall(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
     )
     if queue.group is not None:
         return _stopped_group(queue, recovery)
-    since = _waiting_since(queue, recovery, until)
+    since = _waiting_since(queue, recovery, until, dues)
     waited = recovery.working_ns(since, until)
     if fault is None or waited < MIN_GRACE_NS:
         return None
@@ -92,13 +113,24 @@ def _stall(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
     return symptom(sentence, since, waited, proven=False)
 
 
-def _waiting_since(queue: QueueActivity, recovery: Recovery, until: int) -> int:
-    """Return from when an item certainly waited, although the database may have lost others."""
+def _waiting_since(
+    queue: QueueActivity, recovery: Recovery, until: int, retained: list[int]
+) -> int:
+    """Return from when an item waited. `retained` are the due times of the retained items.
+
+    Other items waited too if a reply showed them, or if they can only have been lost after `until`.
+    """
     safe_since = max((end for start, end in recovery.data_losses() if start < until), default=0)
     dues = [due for added, due in queue.arrivals if added >= max(safe_since, queue.untraced)]
+    # Refused attempts name no queue, so a consumer may have tried in vain during every outage.
+    first = min(retained, default=until)
+    longest = max(
+        (min(end, until) - max(start, first) for start, end in recovery.working), default=0
+    )
+    dues.append(first if longest >= max(MAX_GRACE_NS, 2 * queue.pause) else max(first, safe_since))
     if queue.oldest is not None:
         dues.append(queue.oldest)
-    return max(min(dues, default=until), queue.last, queue.untraced)
+    return max(min(dues), queue.last, queue.untraced)
 
 
 def _is_overdue(queue: QueueActivity, recovery: Recovery, fault: Fault, until: int) -> bool:

@@ -7,9 +7,7 @@ one command of each name is processed per node and `SAMPLE_NS`.
 
 from __future__ import annotations
 
-import hashlib
 from collections.abc import Sequence
-from functools import lru_cache
 from typing import Final
 
 from harness.history.client_activity import (
@@ -26,7 +24,7 @@ from harness.redis.application.recording.activity.errors import (
 )
 from harness.redis.application.recording.activity.ledger import LEDGER_COMMANDS
 from harness.redis.application.recording.activity.postings import Postings
-from harness.redis.application.recording.activity.queue_commands import READS
+from harness.redis.application.recording.activity.queue_commands import READS, script_name
 from harness.redis.application.recording.activity.queues import Call, name_text
 from harness.redis.application.recording.activity.subscriptions import (
     PUBLISH_COMMANDS,
@@ -48,19 +46,12 @@ _NEVER_SKIPPED: Final = LEDGER_COMMANDS | PUBLISH_COMMANDS | SCRIPT_CALLS
 _NULLS: Final = (b"$-1\r\n", b"*-1\r\n", b"_\r\n")
 
 
-@lru_cache(maxsize=256)
-def _script_label(name: bytes, script: bytes) -> str:
-    """Return a name for a script or function that is the same for EVAL and EVALSHA."""
-    if name.startswith(b"FCALL"):
-        return f"FCALL {name_text(script)}"
-    sha = name_text(script).lower() if b"SHA" in name else hashlib.sha1(script).hexdigest()
-    return f"EVALSHA {sha[:SCRIPT_ID_CHARS]}"
-
-
 def _label(exchange: Exchange) -> str:
     """Return the kind of a command: its name, and which script it calls."""
     if exchange.name in SCRIPT_CALLS and len(exchange.words) > 1:
-        return _script_label(exchange.name, exchange.words[1])
+        name = script_name(exchange.name, exchange.words[1])
+        is_function = exchange.name.startswith(b"FCALL")
+        return f"FCALL {name}" if is_function else f"EVALSHA {name[:SCRIPT_ID_CHARS]}"
     return name_text(exchange.name)
 
 
@@ -338,7 +329,7 @@ class FinalReadActivity(ConnectionActivity):
         super().__init__(tracker, Source(0, "", "", 0))
 
     def exchange(self, exchange: Exchange, database: int) -> None:
-        if exchange.name != b"TYPE" and exchange.name not in READS:
+        if exchange.name not in (b"TYPE", b"XPENDING") and exchange.name not in READS:
             self.skip_until[exchange.name] = END_NS
         elif exchange.reply == b"+none\r\n":
             self._tracker.ledger.read_back(database, exchange.words, b"*0\r\n")

@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from harness.history.client_activity import MIN_GRACE_NS, Fate, ItemIncident, QueueActivity
+from harness.history.client_activity import MIN_GRACE_NS, QueueActivity, Span
 from harness.redis.application.recording.activity.queue_commands import Step
 from harness.redis.application.recording.activity.queues import Call, Consumers, name_text
 from harness.redis.application.recording.activity.sightings import Sample, Search
@@ -38,6 +38,16 @@ class Clocks(NamedTuple):
     wall_ahead_ns: float
 
 
+class Pop(NamedTuple):
+    """A command that may have taken items without a delivered reply; see `LostPop`."""
+
+    name: bytes
+    call: Call
+    limit: int | None = None
+    after: int = 0
+    has_backup: bool = False
+
+
 class Item(msgspec.Struct):
     """All copies of one payload in one key. The payload of a stream entry is its id.
 
@@ -45,8 +55,11 @@ class Item(msgspec.Struct):
         digest: The hash of the payload.
         waiting: The call that added each waiting copy.
         in_transit: The call that took each copy in transit.
+        missing: The call that added each copy that is gone, although no reply contained it.
+        removed: The copies that the application removed or replaced before a client received them.
+        answered: When the server answered the first and the last acknowledged addition.
         early: The copies that were taken before the reply to their addition was recorded.
-        is_resent: The payload was added again while its only copy was in transit.
+        is_resent: The payload was added again while its only copy was, or may have been, taken.
         is_scripted: A script added the payload.
         has_backup: A script may have stored the payload elsewhere.
         prefix: The start of the payload, while a search may need it.
@@ -62,6 +75,11 @@ class Item(msgspec.Struct):
     last_taken: int = 0
     waiting: list[Call] = []
     in_transit: list[Call] = []
+    missing: tuple[Call, ...] = ()
+    removed: int = 0
+    answered: Span | None = None
+    crc32: int | None = None
+    unacknowledged: int = 0
     held: int = 0
     early: int = 0
     acknowledged: int = 0
@@ -95,6 +113,15 @@ class Account:
         is_emptied: A pop emptied the key or waited for items, unlike one that trims a leaderboard.
         is_exact: Every removal is known by its payload.
         is_retired: The application destroyed the stream's last group, and has not read since.
+        is_batched: A client sent a read together with the removal of the same range.
+        is_reclaimed: A client claims pending entries, or lists them.
+        reread: When a consumer last requested its own pending entries.
+        totals: The items that were `added`, and the settled items by outcome.
+        destinations: The keys to which items were moved.
+        scripts: The scripts that took items.
+        unidentified: The latest pops of scripts without a known item, and the returned strings.
+        presumed: The missing copies that such pops are presumed to have taken.
+        pending: The digests that the final read found among the groups' pending entries.
         node: The node that last added an item.
         drained: Items that were added before this time no longer wait.
         untraced: When a script whose commands are unknown last named the key.
@@ -110,18 +137,25 @@ class Account:
     """
 
     def __init__(self, key: bytes, clocks: Clocks) -> None:
-        self.key, self._clocks = key, clocks
+        self.key, self.clocks = key, clocks
         self.consumers = Consumers()
         self.items: dict[int, Item] = {}
         self.stored: OrderedDict[int, Item] = OrderedDict()
         self.held: dict[int, Item] = {}
         self.is_queue = self.is_ranking = self.is_stream = self.is_retired = False
         self.is_exact, self.is_popped, self.is_emptied = True, False, False
+        self.is_batched = self.is_reclaimed = False
+        self.reread = self.presumed = 0
+        self.totals: Counter[str] = Counter()
+        self.destinations: set[Account] = set()
+        self.scripts: set[str] = set()
+        self.unidentified: list[tuple[Step, list[bytes]]] = []
+        self.pending: set[int] = set()
         self.node = ""
         self.drained = self.untraced = self.received = self.omitted = 0
         self.horizon = math.inf
         self.groups: dict[bytes, int] = {}
-        self.unanswered: list[tuple[bytes, Call]] = []
+        self.unanswered: list[Pop] = []
         self.sample = Sample()
         self.last_read = self.poll = b""
         self.reading: dict[int, tuple[Step, Counter[int]]] = {}
@@ -141,10 +175,12 @@ class Account:
         if item.early and call.called <= item.last_taken:
             item.early -= 1
             return item
-        if item.in_transit and not item.received:
+        if (item.in_transit or item.search) and not item.received:
             item.is_resent = True
         if score is None or not item.waiting:  # a sorted set has one copy of each member
             item.waiting.append(call)
+        else:
+            item.removed += 1
         item.early, self.stored[digest] = 0, item
         return item
 
@@ -192,6 +228,7 @@ class Account:
 
     def discard(self, item: Item) -> None:
         """Remove all copies."""
+        item.removed += len(item.waiting)
         item.waiting, item.held = [], 0
         self.stored.pop(item.digest, None)
         self.held.pop(item.digest, None)
@@ -201,15 +238,13 @@ class Account:
             self.discard(item)
             self.is_exact = False
 
-    def forget_settled(self, before: int) -> None:
-        self.items = {
-            digest: item
-            for digest, item in self.items.items()
-            if item.last_taken >= before
-            or digest in self.stored
-            or item.in_transit
-            or item.duplicates
-        }
+    def recall(self, digest: int) -> bool:
+        """Return whether a payload is stored, after restoring a copy that seemed to be missing."""
+        if digest not in self.stored and (item := self.items.get(digest)) and item.missing:
+            item.waiting, item.missing = [item.missing[-1]], item.missing[:-1]
+            self.stored[digest] = item
+            self.presumed -= 1
+        return digest in self.stored
 
     # --- waits
 
@@ -220,7 +255,7 @@ class Account:
         if item.score is None:
             return added.returned
         for unit in _NS_PER_UNIT:
-            time = item.score * unit - self._clocks.wall_ahead_ns
+            time = item.score * unit - self.clocks.wall_ahead_ns
             if abs(time - added.returned) < _TEN_YEARS_NS:
                 return max(time, added.returned)
         return added.returned if item.score <= self.horizon else math.inf
@@ -239,7 +274,7 @@ class Account:
         """Record a consumer's progress. `due` is the due time of the item that it received."""
         self.measure_wait(call)
         if self._ending is not None:
-            (first, wait), self._ending, clock = self._ending, None, self._clocks.history
+            (first, wait), self._ending, clock = self._ending, None, self.clocks.history
             if wait.waiting:
                 oldest = clock(int(due)) if due < first.called else None
                 self._waits.append(replace(wait, resumed=clock(first.called), oldest=oldest))
@@ -250,8 +285,11 @@ class Account:
         if self.is_queue and call.called - self.consumers.last >= MIN_GRACE_NS:
             wait = self._wait(call.called)
             if wait.waiting:
-                self._waits.append(replace(wait, deleted=self._clocks.history(call.called)))
+                self._waits.append(replace(wait, deleted=self.clocks.history(call.called)))
         for item in list(self.stored.values()):
+            # The deletion cannot explain an item that an earlier pop has failed to find.
+            if len(item.waiting) == 1 and item.waiting[0].returned < self.drained:
+                item.missing += (item.waiting.pop(),)
             self.discard(item)
 
     def _copies(self) -> Iterator[tuple[Item, Call]]:
@@ -264,14 +302,19 @@ class Account:
 
     def _wait(self, until: int) -> QueueActivity:
         """Describe the items that have waited between the consumers' last progress and `until`."""
-        consumers, clock = self.consumers, self._clocks.history
+        consumers, clock = self.consumers, self.clocks.history
         last = consumers.last or consumers.first
         copies = [
-            (added.called, int(due))
+            (added, int(due))
             for item, added in self._copies()
             if (due := self.due(item, added)) <= until
         ]
-        arrivals = sorted((clock(added), clock(due)) for added, due in copies if added > last)
+        arrivals = sorted(
+            (clock(added.called), clock(due), clock(added.returned))
+            for added, due in copies
+            if added.called > last
+        )
+        step = len(arrivals) // MAX_ARRIVALS + 1
         return QueueActivity(
             key=name_text(self.key),
             command=consumers.command.decode(),
@@ -286,13 +329,14 @@ class Account:
             left=None if self.final is None else bool(copies),
             waiting=len(copies),
             oldest=clock(min(due for _, due in copies)) if copies and self.final else None,
-            arrivals=arrivals[:: len(arrivals) // MAX_ARRIVALS + 1],
+            arrivals=[(added, due) for added, due, _ in arrivals[::step]],
+            answered=[answered for _, _, answered in arrivals[::step]],
             untraced=clock(self.untraced) if self.untraced else 0,
         )
 
     def waits(self, until: int) -> Iterator[QueueActivity]:
         """Yield the long waits that ended, the final state, and the groups that fell behind."""
-        clock, final = self._clocks.history, self._wait(until)
+        clock, final = self.clocks.history, self._wait(until)
         for wait in (*self._waits, final):
             yield self.consumers.with_failures(wait, clock)
         for group, last in self.groups.items():
@@ -300,65 +344,3 @@ class Account:
                 yield QueueActivity(
                     key=final.key, group=name_text(group), command="XREADGROUP", last=clock(last)
                 )
-
-    # --- incidents
-
-    def incidents(self) -> Iterator[ItemIncident]:
-        """Yield one incident for each copy that no client received, or that was received again."""
-        for item in self.items.values():
-            for _ in range(item.duplicates):
-                yield self._incident("duplicated", item, item.first_seen, item.last_taken)
-            if item.in_transit:
-                yield from self._unreceived(item)
-        if self.final is not None and self.is_stream:
-            for item, added in self._copies():
-                is_passed = added.returned < self.drained
-                if is_passed and self.consumers.first < added.called and not item.in_transit:
-                    yield self._incident("skipped", item, added.called, added.returned)
-        elif self.final is not None and self.is_exact:
-            pops = sorted(self.unanswered, key=lambda pop: pop[1].returned)
-            for digest, item in self.stored.items():
-                missing = min(len(item.waiting), item.acknowledged - item.received)
-                for added in item.waiting[: max(0, missing - self.final[digest])]:
-                    if pop := next((p for p in pops if added.called < p[1].returned), None):
-                        pops.remove(pop)
-                        yield self._loss("vanished", item, *pop)
-
-    def _unreceived(self, item: Item) -> Iterator[ItemIncident]:
-        left = len(item.waiting) if self.final is None else self.final[item.digest]
-        accounted = item.received + (0 if self.is_stream else left)
-        # A member that recurs, or a constant that a script pushes, only wakes the consumers up.
-        if accounted and (item.is_resent or item.is_scripted or item.score is not None):
-            return
-        if (holder := item.holder) is not None:
-            copy = holder.items.get(item.digest)
-            is_gone = holder.final is not None and not holder.final[item.digest]
-            if is_gone or (holder is not self and not (copy and copy.waiting)):
-                return
-        fate: Fate = "dropped" if holder is None else "stranded"
-        for call in item.in_transit[: max(0, max(item.acknowledged, 1) - accounted)]:
-            yield self._loss(fate, item, item.taken_by, call)
-
-    def _loss(self, fate: Fate, item: Item, name: bytes, pop: Call) -> ItemIncident:
-        incident = self._incident(fate, item, pop.called, pop.returned)
-        return replace(incident, command=name.decode(), connection=pop.connection, node=pop.node)
-
-    def _incident(self, fate: Fate, item: Item, since: int, until: int) -> ItemIncident:
-        clock = self._clocks.history
-        may_recover = (
-            item.has_backup
-            or not item.acknowledged
-            or (item.search is not None and item.search.is_found)
-            or (item.score is not None and (item.is_scripted or not self.is_emptied))
-            or fate in ("stranded", "skipped")  # the item is still stored
-            or self.untraced > until
-            or self.consumers.attempts <= 1  # a key for one reply, whose request can be repeated
-        )
-        return ItemIncident(
-            key=name_text(self.key),
-            fate=fate,
-            added=clock(item.first_seen),
-            since=clock(since),
-            until=clock(until),
-            may_recover=may_recover,
-        )

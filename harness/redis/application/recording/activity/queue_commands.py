@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import hashlib
 from collections.abc import Callable, Iterator, Sequence
+from functools import lru_cache
 from typing import Any, Final
 
 import msgspec
 
-from harness.redis.application.recording.activity.queues import Call
+from harness.redis.application.recording.activity.queues import Call, name_text
 from harness.redis.command_table import BLOCKING_POPS, COMMANDS, timeout_position
 from harness.redis.resp import Command
 
@@ -31,8 +33,10 @@ ZADD_OPTIONS: Final = names("CH GT INCR LT NX XX")
 class Script(msgspec.Struct):
     """A traced script. MONITOR shows its commands, but only the script's own reply is known."""
 
+    name: str
     commands: Sequence[Command]
     reply: Any
+    is_answered: bool
 
 
 class Step(msgspec.Struct):
@@ -54,6 +58,22 @@ def strings(reply: Any) -> Iterator[bytes]:
             pending += reversed(part)
         elif type(part) is bytes:
             yield part
+
+
+@lru_cache(maxsize=256)
+def script_name(command: bytes, script: bytes) -> str:
+    """Return a script's SHA-1, or a function's name."""
+    if command.startswith(b"FCALL"):
+        return name_text(script)
+    return name_text(script).lower() if b"SHA" in command else hashlib.sha1(script).hexdigest()
+
+
+def pop_count(words: Command) -> int:
+    """Return how many items a command of `POPS` takes at most."""
+    is_counted = len(words) > 2 and (
+        words[0].upper() in ONE_KEY_POPS - MOVES or words[-2].upper() == b"COUNT"
+    )
+    return min(int(words[-1]), 1 << 62) if is_counted and words[-1].isdigit() else 1
 
 
 def payloads_popped(step: Step) -> tuple[bytes, Sequence[bytes]]:

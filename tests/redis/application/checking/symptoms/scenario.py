@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from types import SimpleNamespace
 
 from harness.history import events
 from harness.history.application_events import ApplicationEnded
@@ -10,6 +11,7 @@ from harness.history.observations import Stall, StallsSeen
 from harness.history.operations import History
 from harness.history.recorded import Recorded
 from harness.judging.blind_spots import apply_blind_spots
+from harness.redis.application.checking.loss_policy import LossPolicy
 from harness.redis.application.checking.symptoms.continuity import ConnectionLeak, SessionState
 from harness.redis.application.checking.symptoms.items import DuplicateDeliveries, LostItems
 from harness.redis.application.checking.symptoms.resubscribed import Resubscribed
@@ -26,12 +28,15 @@ from tests.support.timelines import record_with
 OK, ONE, NULL, JOB = b"+OK\r\n", b":1\r\n", b"$-1\r\n", b"$3\r\njob\r\n"
 READONLY = b"-READONLY You can't write against a read only replica.\r\n"
 NOSCRIPT = b"-NOSCRIPT No matching script.\r\n"
+ENTRY = [b"1-0", [b"a", b"b"]]
 SHARDS = {"n1": "s1", "n2": "s1", "n3": "s1", "n4": "s2"}
 CHECKS = {
     "session-state": SessionState(), "connection-leak": ConnectionLeak(),
-    "lost-items": LostItems(), "duplicate-deliveries": DuplicateDeliveries(),
-    "stalled": StalledConsumer(), "stuck": StuckOnError(), "stale-primary": StalePrimary(),
+    "stuck": StuckOnError(), "stale-primary": StalePrimary(),
     "resubscribed": Resubscribed(), "time-to-recover": TimeToRecover(),
+}  # fmt: skip
+ITEM_CHECKS = {
+    "lost-items": LostItems, "duplicate-deliveries": DuplicateDeliveries, "stalled": StalledConsumer
 }  # fmt: skip
 SERVER = RecordedCommands()
 
@@ -65,6 +70,7 @@ class Scenario:
         self._frames, self._events, self._connections = [], [], 0
         self._primaries = [(0, "s1", "n1"), (0, "s2", "n4")]
         self.monitor = None
+        self.discarded = 0, "lost"  # until when the writes were not kept, and their survival
 
     def frame(self, time, kind, connection, data=b""):
         self._frames.append(frames.Frame(kind, connection, ns(time), data))
@@ -138,15 +144,40 @@ class Scenario:
         timed = sorted(self._events, key=lambda each: each[0])
         recording = self.recording(**options)
         timed += [(end, what) for what in (*last, recording.activity, *recording.blind_spots)]
-        timed.append((end, recording.continuity))
+        timed += [(end, recording.continuity), (end, recording.seen)]
         ops = [
             op
             for index, (time, what) in enumerate(timed)
             for op in events.operations(what, None, 2 * index, ns(time))
         ]
         recorded = Recorded(History(ops), spec and record_with(spec))
-        verdicts = {name: check.check(recorded) for name, check in CHECKS.items()}
-        return apply_blind_spots(verdicts, CHECKS, recorded)[0]
+        checks = CHECKS | {name: check(self) for name, check in ITEM_CHECKS.items()}
+        verdicts = {name: check.check(recorded) for name, check in checks.items()}
+        return apply_blind_spots(verdicts, checks, recorded)[0]
+
+    def of(self, recorded):
+        """Replace the analysis of the writes, because scripted replies need not be consistent."""
+        return SimpleNamespace(account=self, policy=LossPolicy(recorded, SERVER))
+
+    def survival(self, key, since, until, database):
+        return self.discarded[1] if since < ns(self.discarded[0]) else "kept"
+
+
+def drop_reply(run, time, command, reply):
+    """Send a command on a new connection, which breaks before the reply is delivered."""
+    connection = run.connect(time)
+    run.call(time, connection, command, None)
+    if reply is not None:
+        run.frame(time + 0.001, frames.REPLY, connection, reply)
+    run.close(time + 0.002, connection, by=frames.BY_SERVER)
+
+
+def one_job(folder):
+    run = Scenario(folder)
+    run.calls([0.1, 0.5], run.connect(0), "LPOP q", NULL)
+    run.call(1, run.connect(0), "RPUSH q job", ONE)
+    run.fault("reset", 2)
+    return run
 
 
 def outcome(verdict):

@@ -10,7 +10,7 @@ from collections import Counter
 import pytest
 
 from harness.redis.application.recording import frames
-from harness.redis.application.recording.activity import ledger
+from harness.redis.application.recording.activity import accounts, ledger
 from harness.redis.application.recording.activity.items import Clocks, Item
 from harness.redis.application.recording.activity.postings import Postings
 from harness.redis.application.recording.activity.queues import Call
@@ -18,26 +18,18 @@ from harness.redis.application.recording.monitor import Monitor
 from harness.redis.application.recording.reply_matching import Exchange
 from harness.redis.resp import encode
 from tests.redis.application.checking.symptoms.scenario import (
+    ENTRY,
     JOB,
     NULL,
     ONE,
     Scenario,
+    drop_reply,
     every,
     final_read,
+    one_job,
     outcome,
 )
 from tests.support.exploration import seeds
-
-ENTRY = [b"1-0", [b"a", b"b"]]
-
-
-def drop_reply(run, time, command, reply):
-    """Send a command on a new connection, which breaks before the reply is delivered."""
-    connection = run.connect(time)
-    run.call(time, connection, command, None)
-    if reply is not None:
-        run.frame(time + 0.001, frames.REPLY, connection, reply)
-    run.close(time + 0.002, connection, by=frames.BY_SERVER)
 
 
 class Simulation:
@@ -105,6 +97,7 @@ def test_the_ledger_agrees_with_a_simulated_queue(tmp_path, kind, seed):
             world.consumer = world.run.connect(time)
             if restarts:
                 world.queue.clear()
+                world.run.discarded = time, "lost"
         world.add(time, number)
         if not (quits and number >= 80) and (number % 2 or rng.random() < 0.9):
             world.take(time + 0.01, drops=2 < time < 6 and rng.random() < drop_rate)
@@ -118,14 +111,6 @@ def test_the_ledger_agrees_with_a_simulated_queue(tmp_path, kind, seed):
     assert verdicts["duplicate-deliveries"].evidence["duplicates"] == duplicates
     assert outcome(verdicts["stalled"]) == ("failed" if quits else "passed")
     assert verdicts["stalled"].evidence["waiting"] == len(world.queue)
-
-
-def one_job(folder):
-    run = Scenario(folder)
-    run.calls([0.1, 0.5], run.connect(0), "LPOP q", NULL)
-    run.call(1, run.connect(0), "RPUSH q job", ONE)
-    run.fault("reset", 2)
-    return run
 
 
 @pytest.mark.parametrize(
@@ -161,7 +146,7 @@ def test_a_pop_only_acknowledges_an_item_that_was_read(tmp_path):
 
 @pytest.mark.parametrize(
     ("fault", "left", "expected"),
-    [("slow", [], "failed"), ("slow", [b"job"], "passed"), ("kill", [], "passed")],
+    [("slow", [], "failed"), ("slow", [b"job"], "passed"), ("kill", [], "failed")],
 )
 def test_a_pop_without_a_recorded_reply_explains_a_missing_item(tmp_path, fault, left, expected):
     run = one_job(tmp_path)
@@ -233,8 +218,8 @@ def test_audit_lists_and_leaderboards_are_not_queues(tmp_path, commands, queues)
 
 @pytest.mark.slow
 def test_memory_grows_only_with_the_items_in_flight(monkeypatch):
-    monkeypatch.setattr(ledger, "SWEEP_COMMANDS", 100)
-    monkeypatch.setattr(ledger, "MAX_UNCONSUMED_ITEMS", 100)
+    monkeypatch.setattr(accounts, "SWEEP_COMMANDS", 100)
+    monkeypatch.setattr(accounts, "MAX_UNCONSUMED_ITEMS", 100)
     gc.collect()
     others = sum(type(each) is Item for each in gc.get_objects())
     postings = Postings(ledger.Ledger(Clocks(int, 0)))
@@ -249,8 +234,8 @@ def test_memory_grows_only_with_the_items_in_flight(monkeypatch):
 
 @pytest.mark.parametrize(("command", "expected"), [("LPOP q", "unknown"), ("LINDEX q 0", "passed")])
 def test_forgotten_items_of_a_queue_are_a_blind_spot(tmp_path, monkeypatch, command, expected):
-    monkeypatch.setattr(ledger, "SWEEP_COMMANDS", 1)
-    monkeypatch.setattr(ledger, "MAX_UNCONSUMED_ITEMS", 1)
+    monkeypatch.setattr(accounts, "SWEEP_COMMANDS", 1)
+    monkeypatch.setattr(accounts, "MAX_UNCONSUMED_ITEMS", 1)
     run = Scenario(tmp_path)
     run.call(1, run.connect(0), "RPUSH q job other", ONE)
     run.fault("reset", 2)
@@ -260,8 +245,8 @@ def test_forgotten_items_of_a_queue_are_a_blind_spot(tmp_path, monkeypatch, comm
 
 @pytest.mark.parametrize(("key", "expected"), [("q", "unknown"), ("other", "passed")])
 def test_a_forgotten_key_is_a_blind_spot_once_it_is_consumed(tmp_path, monkeypatch, key, expected):
-    monkeypatch.setattr(ledger, "SWEEP_COMMANDS", 1)
-    monkeypatch.setattr(ledger, "MAX_UNCONSUMED_KEYS", 1)
+    monkeypatch.setattr(accounts, "SWEEP_COMMANDS", 1)
+    monkeypatch.setattr(accounts, "MAX_UNCONSUMED_KEYS", 1)
     run = Scenario(tmp_path)
     for time, name in enumerate("qabcd"):
         run.call(time, run.connect(0), f"RPUSH {name} job", ONE)
@@ -341,11 +326,24 @@ def test_a_read_delivers_an_item_only_if_workers_read_before_they_pop(tmp_path, 
     assert outcome(run.verdicts(9)["lost-items"]) == expected
 
 
-@pytest.mark.parametrize(("fault", "expected"), [("slow-disk", "failed"), ("power", "possible")])
-def test_only_a_fault_that_can_lose_data_excuses_a_loss(tmp_path, fault, expected):
-    run = seventh_job_is_lost(tmp_path)
-    run.fault(fault, 1, 5)
-    assert outcome(run.verdicts(9)["lost-items"]) == expected
+@pytest.mark.parametrize("is_recorded", [True, False])
+@pytest.mark.parametrize(
+    ("survival", "entry", "expected"),
+    [
+        ("kept", "lost_in_delivery", "failed"),
+        ("lost", "lost_by_database", "passed"),
+        ("undetermined", "undetermined", "unknown"),
+    ],
+)
+def test_the_account_of_writes_decides_who_lost_an_item(
+    tmp_path, survival, entry, expected, is_recorded
+):
+    run = seventh_job_is_lost(tmp_path, is_recorded=is_recorded)
+    run.fault("power", 1, 5)
+    run.discarded = 5, survival
+    verdict = run.verdicts(9, last=final_read({"LRANGE q 0 -1": []}))["lost-items"]
+    assert outcome(verdict) == expected
+    assert +Counter(verdict.evidence["items"]) == {"added": 7, "received": 6, entry: 1}
 
 
 @pytest.mark.parametrize("is_delivered", [True, False])

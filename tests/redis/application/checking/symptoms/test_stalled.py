@@ -59,7 +59,7 @@ def test_a_consumer_that_a_fault_ended_has_stalled(tmp_path, push, pop):
     verdict = interrupted(tmp_path, push, pop).verdicts(8)["stalled"]
     assert outcome(verdict) == "failed"
     assert verdict.why.startswith("the consumer of q")
-    assert "work waited for 4.9 s" in verdict.why
+    assert "work waited for 5.0 s" in verdict.why
     assert f"{pop.split()[0]} worked until the kill fault at 2.0 s and never again" in verdict.why
     assert verdict.evidence["guide"] == "docs/reference/client-failures.md#stalled-consumer"
 

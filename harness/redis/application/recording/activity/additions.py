@@ -1,0 +1,73 @@
+"""Applies the commands that add items to the accounts."""
+
+from __future__ import annotations
+
+import zlib
+from functools import partial
+from typing import Final
+
+from harness.redis.application.recording.activity.accounts import Accounts
+from harness.redis.application.recording.activity.deliveries import Deliveries
+from harness.redis.application.recording.activity.items import ANONYMOUS, Account, Item
+from harness.redis.application.recording.activity.queue_commands import (
+    ZADD_OPTIONS,
+    Step,
+)
+from harness.redis.application.recording.activity.sightings import MAX_PAYLOAD_BYTES
+
+MAX_ANONYMOUS: Final = 1_000  # per stream
+
+
+class Additions:
+    """Adds items. An item counts in the totals once its producer receives the acknowledgement."""
+
+    def __init__(self, accounts: Accounts, deliveries: Deliveries) -> None:
+        self._accounts, self._deliveries = accounts, deliveries
+
+    def push(self, step: Step) -> None:
+        account = self._accounts.open(step.call, step.words[1])
+        if step.reply or (step.script and not step.name.endswith(b"X")):
+            for payload in step.words[4 if step.name == b"LINSERT" else 2 :]:
+                self._add(step, account, payload, None)
+
+    def schedule(self, step: Step) -> None:
+        account, words, at = self._accounts.open(step.call, step.words[1]), step.words, 2
+        while words[at].upper() in ZADD_OPTIONS:
+            at += 1
+        options = [word.upper() for word in words[2:at]]
+        account.is_ranking |= b"INCR" in options
+        for score, member in zip(words[at::2], words[at + 1 :: 2], strict=True):
+            if (b"NX" if hash(member) in account.stored else b"XX") not in options:
+                self._add(step, account, member, float(score))
+
+    def append(self, step: Step) -> None:
+        account = self._accounts.open(step.call, step.words[1])
+        account.is_stream = True
+        if step.script is not None:  # the entry's id is unknown, so any later read settles it
+            account.add(ANONYMOUS, step.call)
+            del account.items[ANONYMOUS].waiting[MAX_ANONYMOUS:-1]
+        elif type(step.reply) is bytes:
+            self._add(step, account, step.reply, None)
+
+    def rank(self, step: Step) -> None:
+        self._accounts.open(step.call, step.words[1]).is_ranking = True
+
+    def _add(self, step: Step, account: Account, payload: bytes, score: float | None) -> None:
+        item = account.add(hash(payload), step.call, score)
+        item.is_scripted = step.script is not None
+        if account.is_popped and not account.is_stream:
+            item.prefix = payload[:MAX_PAYLOAD_BYTES]
+        item.unacknowledged += 1
+        step.receipts.append(partial(_acknowledge, account, item, payload, step.call.returned))
+        if account.unidentified:
+            self._deliveries.identify(account, payload, step.call)
+
+
+def _acknowledge(account: Account, item: Item, payload: bytes, answered: int) -> None:
+    account.totals["added"] += 1
+    first, last = item.answered or (answered, answered)
+    item.answered, item.crc32 = (min(first, answered), max(last, answered)), zlib.crc32(payload)
+    item.acknowledged += 1
+    item.unacknowledged -= 1
+    if item.received >= item.acknowledged:  # the pop came first
+        account.sample.add(payload)

@@ -1,0 +1,217 @@
+"""Applies the pops and reads that hand items to clients."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter, deque
+from functools import partial
+from itertools import islice
+from typing import Final
+
+from harness.history.client_activity import (
+    MIN_GRACE_NS,
+)
+from harness.redis.application.recording.activity.accounts import Accounts
+from harness.redis.application.recording.activity.items import Account, Item, Pop
+from harness.redis.application.recording.activity.queue_commands import (
+    MOVES,
+    POPS,
+    Script,
+    Step,
+    may_store,
+    payloads_popped,
+    payloads_read,
+    pop_count,
+    strings,
+)
+from harness.redis.application.recording.activity.queues import Call, Failure
+from harness.redis.application.recording.activity.sightings import MAX_PAYLOAD_BYTES, Sightings
+from harness.redis.resp import Command
+
+MAX_UNIDENTIFIED: Final = 32  # per queue, the latest replies of scripts without a known item
+MAX_PRESUMED: Final = 2_000  # per queue; further items that scripts did not return are removed
+MAX_SUSPECTS: Final = 100  # at each end of a queue, the items that an unanswered pop may have taken
+OVERDUE_NS: Final = 20_000_000  # most replies are delivered sooner, and need no search
+
+
+class Deliveries:
+    """Follows items from the reply that contains them to the client."""
+
+    def __init__(self, accounts: Accounts) -> None:
+        self.sightings = Sightings()
+        self._accounts = accounts
+        self._taken: deque[tuple[int, Account, Item]] = deque()  # in the last `OVERDUE_NS`
+
+    def search_overdue(self, now: float) -> None:
+        """Begin to search other replies for the items whose own reply has not arrived."""
+        while self._taken:
+            taken, account, item = self._taken[0]
+            if item.in_transit:
+                if now - taken < OVERDUE_NS:
+                    return
+                self._search(account, item)
+            self._taken.popleft()
+
+    def _search(self, account: Account, item: Item) -> None:
+        if item.search is None:
+            item.search = self.sightings.start(
+                item.digest, item.prefix, account.sample, account.key
+            )
+
+    def progress(self, step: Step, account: Account, due: float = math.inf) -> None:
+        if account.consumers.connection != step.call.connection:
+            self._accounts.consumed_on.setdefault(step.call.connection, set()).add(account)
+        account.progressed(step.name, step.call, due)
+
+    def found_nothing(self, step: Step, account: Account) -> None:
+        call = step.call
+        if account.stored and account.node != call.node:  # the items are on another node
+            account.consumers.failed(step.name, Failure(call.returned, call.returned))
+        else:
+            account.drained = max(account.drained, call.called)
+            account.is_emptied |= not account.stored
+            self.progress(step, account)
+
+    def pop(self, step: Step) -> None:
+        accounts = self._accounts.queues_of(step.name, step.words, step.call)
+        if step.script is not None:
+            account = next((each for each in accounts if each.stored), accounts[0])
+            self._pop_in_script(step, step.script, account)
+            return
+        key, payloads = payloads_popped(step)
+        for account in accounts:
+            if not payloads:
+                step.receipts.append(partial(self.found_nothing, step, account))
+            elif account.key != key:  # the consumer is busy with another of its queues
+                step.receipts.append(partial(self.progress, step, account))
+            else:
+                for payload in payloads:
+                    self.take(step, account, payload)
+
+    def unanswered(self, words: Command, call: Call, *, has_backup: bool = False) -> None:
+        """Record a pop that the server may have executed, although no reply was recorded."""
+        name = words[0].upper()
+        for queue in self._accounts.queues_of(name, words, call):
+            after = queue.drained if queue.drained <= call.called else 0
+            is_move = name in MOVES
+            queue.unanswered.append(Pop(name, call, pop_count(words), after, has_backup or is_move))
+            if is_move:
+                queue.destinations.add(self._accounts.open(call, words[2]))
+            elif name in POPS:
+                for end in iter(queue.stored.values()), reversed(queue.stored.values()):
+                    for item in islice(end, MAX_SUSPECTS):
+                        self._search(queue, item)
+
+    def _pop_in_script(self, step: Step, script: Script, account: Account) -> None:
+        """Take the items that the script returned. Otherwise assume that it removed the oldest."""
+        account.scripts.add(script.name)
+        if not script.is_answered:
+            self.unanswered(step.words, step.call, has_backup=any(map(may_store, script.commands)))
+            return
+        count, texts = pop_count(step.words), list(strings(script.reply))
+        if returned := [each for each in texts if account.recall(hash(each))]:
+            for payload in returned[:count]:
+                self.take(step, account, payload)
+            return
+        self.progress(step, account)
+        if texts:
+            step.receipts.append(lambda: None)  # shows `identify` that the reply is in transit
+            account.unidentified = [*account.unidentified[1 - MAX_UNIDENTIFIED :], (step, texts)]
+        for _ in range(min(count, len(account.stored))):
+            item = next(iter(account.stored.values()))
+            account.is_exact &= script.reply is None and account.received > 0
+            # The queue may have been empty instead, because the item was lost earlier.
+            if (added := account.remove(item, step.call)) and account.presumed < MAX_PRESUMED:
+                item.missing += (added,)
+                account.presumed += 1
+            elif added:
+                item.removed += 1
+            if step.name in MOVES:
+                self._accounts.open(step.call, step.words[2]).add(item.digest, step.call)
+
+    def identify(self, account: Account, payload: bytes, added: Call) -> None:
+        """Take a new item if a script returned it before the reply to its addition was recorded."""
+        for step, texts in account.unidentified:
+            if added.called <= step.call.returned and step.call is not added and payload in texts:
+                texts.remove(payload)
+                is_delivered = not step.receipts
+                self.take(step, account, payload)
+                if is_delivered:
+                    step.receipts.pop()()
+                return
+
+    def take(self, step: Step, account: Account, payload: bytes) -> None:
+        call, item = step.call, account.item(hash(payload), step.call)
+        was_read = account.settle_read(item, call)
+        if item.acknowledged > item.received:
+            account.sample.add(payload)
+        account.measure_wait(call)
+        added = account.remove(item, call)
+        account.is_emptied |= added is not None and not account.stored
+        if step.name in MOVES:
+            item.holder = self._accounts.open(call, step.words[2])
+            item.holder.add(item.digest, call)
+            account.destinations.add(item.holder)
+            was_read |= item.holder is account  # a rotation delivers its items again on purpose
+        if was_read:
+            step.receipts.append(partial(self.progress, step, account))
+            return
+        if step.script is not None:
+            item.has_backup = any(may_store(words) for words in step.script.commands)
+        item.in_transit.append(call)
+        item.taken_by, item.prefix = step.name, payload[:MAX_PAYLOAD_BYTES]
+        if item.holder is None:
+            self._taken.append((call.returned, account, item))
+        step.receipts.append(partial(self._receive, step, account, item, added))
+
+    def _receive(self, step: Step, account: Account, item: Item, added: Call | None) -> None:
+        item.in_transit.remove(step.call)
+        account.sample.received.append(item.prefix)
+        if not item.in_transit:
+            if item.search is not None:
+                self.sightings.stop(item.search)
+            item.search, item.prefix = None, b""
+        item.received += 1
+        account.received += 1
+        self.progress(step, account, account.due(item, added) if added else math.inf)
+        copy = item.holder.stored.get(item.digest) if item.holder else None
+        # A move back to the queue from which the item came does not process the item.
+        if item.holder and copy and copy.waiting and not copy.acknowledged:
+            item.holder.hold(copy)
+
+    def read(self, step: Step) -> None:
+        account, words = self._accounts.open(step.call, step.words[1]), step.words
+        if step.name == b"ZRANGE" and b"REV" in map(bytes.upper, words[4:]):
+            account.is_ranking = True
+        elif b"SCORE" in step.name or b"BYSCORE" in map(bytes.upper, words[4:]):
+            account.horizon = max(float(bound.lstrip(b"(")) for bound in words[2:4])
+        if step.script is None:
+            shown = Counter(map(hash, payloads_read(step.name, words, step.reply)))
+            step.receipts.append(partial(self._show, step, account, shown))
+            account.reading[step.call.connection] = step, shown
+        elif step.name.startswith(b"Z"):
+            self.progress(step, account)
+
+    def _show(self, step: Step, account: Account, digests: Counter[int]) -> None:
+        """Record that a client has received items without removing them."""
+        account.reading.pop(step.call.connection, None)
+        unread = [
+            item
+            for digest, count in digests.items()
+            if (item := account.stored.get(digest)) and item.waiting and item.held < count
+        ]
+        due = min((account.due(item, item.waiting[-1]) for item in unread), default=math.inf)
+        # A monitor may glance at new items of a queue whose workers are gone. A scheduler that
+        # polls a sorted set decides for itself which members are due.
+        is_poll = account.is_poll(step.name)
+        is_glance = not is_poll and step.call.called - due < MIN_GRACE_NS
+        if (is_poll and step.name.startswith(b"Z")) or ((unread or not digests) and not is_glance):
+            self.progress(step, account, due)
+        for item in unread:
+            item.reader, account.last_read = step.call.connection, step.name
+            while item.waiting and item.held < digests[item.digest]:
+                account.hold(item)
+                item.received += 1
+                account.received += 1
+            if account.is_stream:
+                account.discard(item)

@@ -1,0 +1,137 @@
+"""Applies the commands that remove items without a pop."""
+
+from __future__ import annotations
+
+import math
+
+import msgspec
+
+from harness.redis.application.recording.activity.accounts import Accounts
+from harness.redis.application.recording.activity.deliveries import Deliveries
+from harness.redis.application.recording.activity.items import Account, Pop
+from harness.redis.application.recording.activity.queue_commands import (
+    READS,
+    Script,
+    Step,
+    removed_by,
+    strings,
+)
+from harness.redis.application.recording.activity.queues import Call
+from harness.redis.resp import Command
+
+
+class Removals:
+    """Removes items, and recognizes the removals that complete a read as consumption."""
+
+    def __init__(self, accounts: Accounts, deliveries: Deliveries) -> None:
+        self._accounts, self._deliveries = accounts, deliveries
+
+    def remove(self, step: Step) -> None:
+        """Apply a removal. It consumes items if the client, or its script, has read them."""
+        if (account := self._accounts.by_key.get((step.call.database, step.words[1]))) is None:
+            return
+        if step.name == b"LTRIM":
+            start, stop = map(int, step.words[2:])
+            if start <= stop and (start < 0) == (stop < 0):  # a cap on the length
+                account.keep_newest(stop - start + 1)
+                account.is_exact = False
+                return
+        if self._take_batch(step, account):
+            return
+        had_read = bool(account.held)
+        if step.script is not None and any(
+            words[0].upper() in READS and words[1] == account.key for words in step.script.commands
+        ):
+            had_read = True
+            self._take_returned(step, step.script, account)
+            self._deliveries.progress(step, account)
+        elif had_read and (account.is_popped or not account.is_poll(account.last_read)):
+            self._deliveries.progress(step, account)
+        _apply_removal(step, account)
+        if step.name.startswith(b"ZREMRANGE") and account.horizon == math.inf:
+            return  # a sliding window, or a cap on the size
+        # The destination of a move holds items too, but nobody has read them there.
+        if had_read and not account.held and account.consumers.attempts:
+            account.is_queue, account.poll = True, account.last_read
+
+    def _take_returned(self, step: Step, script: Script, account: Account) -> None:
+        """Apply a script's ZREM as a pop of the members that the script returned."""
+        if step.name == b"ZREM":
+            account.scripts.add(script.name)
+            returned = set(strings(script.reply))
+            for member in step.words[2:]:
+                if member in returned and hash(member) in account.stored:
+                    self._deliveries.take(step, account, member)
+
+    def _take_batch(self, removal: Step, account: Account) -> bool:
+        """Apply a removal as a pop if it was sent with its read, in a transaction or pipeline."""
+        if account.is_stream or removal.call.connection not in account.reading:
+            return False
+        read, shown = account.reading[removal.call.connection]
+        if (payloads := removed_by(read, removal)) is None:
+            return False
+        del account.reading[removal.call.connection]
+        account.is_exact = False
+        account.is_queue |= bool(payloads)
+        account.is_batched = True
+        shown.subtract(map(hash, payloads))  # the receipts of the pop deliver these
+        for payload in payloads:
+            self._deliveries.take(read, account, payload)
+        return bool(payloads) and removal.name not in (b"DEL", b"UNLINK")
+
+    def delete(self, step: Step) -> None:
+        for key in step.words[1:]:
+            self.remove(msgspec.structs.replace(step, words=(step.name, key)))
+
+    def flush(self, step: Step) -> None:
+        for (database, _), account in self._accounts.by_key.items():
+            if step.name != b"FLUSHDB" or database == step.call.database:
+                account.deleted(step.call)
+
+    def change_group(self, step: Step) -> None:
+        account = self._accounts.open(step.call, step.words[2])
+        if step.words[1].upper() == b"DESTROY":
+            account.groups.pop(step.words[3], None)
+            if not account.groups:
+                account.deleted(step.call)
+                account.is_retired = True
+
+    def expire(self, step: Step) -> None:
+        if account := self._accounts.by_key.get((step.call.database, step.words[1])):
+            account.is_exact = False
+
+    def unanswered(self, name: bytes, words: Command, call: Call) -> None:
+        """Record a removal that the server may have executed, although no reply was recorded."""
+        for account in self._accounts.named(words, call):
+            if name in (b"LREM", b"ZREM"):
+                for payload in words[3 if name == b"LREM" else 2 :]:
+                    if item := account.stored.get(hash(payload)):
+                        item.removed += len(item.waiting)  # unless it is received or found later
+            else:
+                account.is_exact = False
+                if account.is_batched:
+                    account.unanswered.append(Pop(name, call))
+
+
+def _apply_removal(step: Step, account: Account) -> None:
+    name, words = step.name, step.words
+    if name == b"LREM":
+        if item := account.stored.get(hash(words[3])):
+            copies = len(item.waiting) + item.held
+            for _ in range(min(abs(int(words[2])) or copies, copies)):
+                item.removed += account.remove(item, step.call) is not None
+    elif name in (b"XACK", b"XDEL", b"ZREM"):
+        for payload in words[3 if name == b"XACK" else 2 :]:
+            if item := account.items.get(hash(payload)):
+                account.discard(item)
+                item.in_transit = [] if account.is_stream else item.in_transit
+    elif name in (b"LTRIM", b"ZREMRANGEBYRANK", b"ZREMRANGEBYSCORE"):
+        # The account has no order. Either the range is what the client read, or it is unknown.
+        account.is_exact = False
+        if not account.held and step.reply != 0:
+            account.deleted(step.call)
+        for item in list(account.held.values()):
+            for _ in range(item.held):
+                account.remove(item, step.call)
+    else:
+        account.deleted(step.call)

@@ -1,0 +1,169 @@
+"""Assigns each acknowledged item of a key to what the traffic and the final read show about it.
+
+Copies of a payload are indistinguishable, so they are matched with the evidence in a fixed order:
+received, still stored, in transit, removed, missing. A copy without evidence gets no outcome, which
+leaves the key's balance short. `checking.symptoms.item_account` decides who lost an item.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from harness.history.client_activity import (
+    Fate,
+    ItemIncident,
+    LostPop,
+    QueueBalance,
+)
+from harness.redis.application.recording.activity.items import Account, Item, Pop
+from harness.redis.application.recording.activity.queue_commands import (
+    MOVES,
+)
+from harness.redis.application.recording.activity.queues import Call, name_text
+
+
+def forget_settled(account: Account, before: int) -> None:
+    """Add the items that were received or removed before a time to the totals, and forget them."""
+    remembered = {}
+    for digest, item in account.items.items():
+        is_open = digest in account.stored or item.in_transit or item.missing or item.unacknowledged
+        if is_open or item.last_taken >= before or item.duplicates:
+            remembered[digest] = item
+        else:
+            _settle(account, item)
+    account.items = remembered
+
+
+def balance_of(account: Account, database: int) -> QueueBalance:
+    """Settle all items. Call this once, after the final read."""
+    account.unanswered.sort(key=lambda pop: pop.call.returned)
+    unreceived = [each for item in account.items.values() for each in _settle(account, item)]
+    totals, clock = account.totals, account.clocks.history
+    forgotten = min(account.omitted, totals["removed"])
+    pops = [
+        LostPop(
+            command=pop.name.decode(), connection=pop.call.connection, node=pop.call.node,
+            since=clock(pop.call.called), until=clock(pop.call.returned), limit=pop.limit,
+            after=clock(pop.after) if pop.after else 0, is_move=pop.name in MOVES,
+            may_recover=pop.has_backup or account.untraced > pop.call.returned,
+        )
+        for pop in account.unanswered
+    ]  # fmt: skip
+    return QueueBalance(
+        key=name_text(account.key),
+        raw_key=account.key.decode("latin-1"),
+        database=database,
+        added=totals["added"],
+        received=totals["received"],
+        waiting=totals["waiting"],
+        removed=totals["removed"] - forgotten,
+        omitted=forgotten,
+        is_exact=account.is_exact,
+        is_traced=not account.untraced,
+        unreceived=unreceived,
+        pops=pops if any(each.fate == "missing" for each in unreceived) else [],
+    )
+
+
+def duplicates_of(account: Account) -> Iterator[ItemIncident]:
+    for item in account.items.values():
+        if item.duplicates:
+            found = _incident(account, item, "duplicated", item.first_seen, item.last_taken)
+            yield from [found] * item.duplicates
+
+
+def _settle(account: Account, item: Item) -> list[ItemIncident]:
+    """Add a payload's copies to the totals, except for the copies whose incidents are returned."""
+    totals, rest = account.totals, max(0, item.acknowledged - item.received)
+    totals["received"] += item.acknowledged - rest
+    if item.in_transit and not (item.acknowledged or item.received):
+        totals["added"] += 1  # the reply shows an item whose addition was not acknowledged
+        rest = 1
+    if not rest:
+        return []
+    left = len(item.waiting) if account.final is None else account.final[item.digest]
+    if account.is_stream:
+        left = 0 if item.in_transit else min(left, len(item.waiting))
+        if left == rest == 1 and (passed := _passed_entry(account, item)):
+            return [passed]
+    totals["waiting"] += (left := min(left, rest))
+    # A member that recurs, or a constant that a script pushes, only wakes the consumers up.
+    is_spare = bool(item.received or left) and (
+        item.is_resent or item.is_scripted or item.score is not None
+    )
+    found = [_in_transit(account, item, call) for call in item.in_transit[: rest - left]]
+    removed = min(item.removed, rest - left - len(found))
+    missing = [*item.missing, *item.waiting][: rest - left - len(found) - removed]
+    found += [_missing(account, item, added) for added in missing]
+    totals["removed"] += removed + len(found) * is_spare
+    return [] if is_spare else found
+
+
+def _first_pop_after(account: Account, added: Call) -> Pop | None:
+    return next((pop for pop in account.unanswered if added.called < pop.call.returned), None)
+
+
+def _passed_entry(account: Account, item: Item) -> ItemIncident | None:
+    """Return the incident of a stored stream entry that its readers have left behind."""
+    added = item.waiting[0]
+    if item.digest in account.pending and (pop := _first_pop_after(account, added)):
+        return _loss(account, item, "stranded", pop)
+    is_passed = account.consumers.first < added.called and added.returned < account.drained
+    if is_passed and account.final is not None:
+        return _incident(account, item, "skipped", added.called, added.returned)
+    return None
+
+
+def _in_transit(account: Account, item: Item, call: Call) -> ItemIncident:
+    fate: Fate = "dropped"
+    if (holder := item.holder) is not None:
+        copy = holder.items.get(item.digest)
+        is_stored = holder.final is None or holder.final[item.digest] > 0
+        is_unread = holder is account or (copy is not None and bool(copy.waiting))
+        fate = "stranded" if is_stored and is_unread else "deleted"
+        if copy is not None and copy.received and holder is not account:
+            fate = "recovered"
+    return _loss(account, item, fate, Pop(item.taken_by, call))
+
+
+def _missing(account: Account, item: Item, added: Call) -> ItemIncident:
+    is_moved = any(each.final and each.final[item.digest] for each in account.destinations)
+    if is_moved and (pop := _first_pop_after(account, added)):
+        return _loss(account, item, "stranded", pop)
+    fate: Fate = "deleted" if account.is_stream else "missing"  # reads remove no stream entry
+    return _incident(account, item, fate, added.called, added.returned)
+
+
+def _loss(account: Account, item: Item, fate: Fate, pop: Pop) -> ItemIncident:
+    call = pop.call
+    incident = _incident(account, item, fate, call.called, call.returned)
+    return replace(incident, command=pop.name.decode(), connection=call.connection, node=call.node)
+
+
+def _incident(account: Account, item: Item, fate: Fate, since: int, until: int) -> ItemIncident:
+    clock = account.clocks.history
+    is_abandoned = (
+        item.digest in account.pending and not account.is_reclaimed and account.reread < until
+    )
+    may_recover = (
+        item.has_backup
+        or not item.acknowledged
+        or (item.search is not None and item.search.is_found)
+        or (item.score is not None and (item.is_scripted or not account.is_emptied))
+        or fate == "skipped"
+        or (fate == "stranded" and not is_abandoned)
+        or (fate != "missing" and account.untraced > until)
+        or account.consumers.attempts <= 1  # a key for one reply, whose request can be repeated
+    )
+    return ItemIncident(
+        key=name_text(account.key),
+        fate=fate,
+        added=clock(item.first_seen),
+        since=clock(since),
+        until=clock(until),
+        may_recover=may_recover,
+        answered=item.answered and (clock(item.answered[0]), clock(item.answered[1])),
+        crc32=item.crc32,
+    )

@@ -1,0 +1,79 @@
+"""Applies XREAD, XREADGROUP and the claims of pending entries to the accounts."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+from harness.redis.application.recording.activity.accounts import Accounts
+from harness.redis.application.recording.activity.deliveries import Deliveries
+from harness.redis.application.recording.activity.items import ANONYMOUS, Account, Item
+from harness.redis.application.recording.activity.queue_commands import (
+    Step,
+)
+from harness.redis.application.recording.replies import to_resp2_shape
+
+
+class StreamReads:
+    """Follows the entries of streams, which stay stored after a client has received them."""
+
+    def __init__(self, accounts: Accounts, deliveries: Deliveries) -> None:
+        self._accounts, self._deliveries = accounts, deliveries
+
+    def read(self, step: Step) -> None:
+        entries = dict(to_resp2_shape(step.name, step.reply) or ())
+        accounts = self._accounts.queues_of(step.name, step.words, step.call)
+        for account, start in zip(accounts, step.words[-len(accounts) :], strict=True):
+            reads_pending = step.name == b"XREADGROUP" and start != b">"
+            if step.name == b"XREADGROUP":
+                account.groups[step.words[2]] = step.call.returned
+            if reads_pending:
+                account.reread = max(account.reread, step.call.called)
+            if step.script is not None:
+                self._deliveries.progress(step, account)
+                account.keep_newest(0)
+            elif found := entries.get(account.key):
+                self._take_entries(step, account, found)
+            elif not reads_pending:
+                step.receipts.append(partial(self._deliveries.found_nothing, step, account))
+
+    def list_pending(self, step: Step) -> None:
+        """Apply XPENDING. Only the form with a range returns the ids that a claim needs."""
+        self._accounts.open(step.call, step.words[1]).is_reclaimed |= len(step.words) > 3
+
+    def claim(self, step: Step) -> None:
+        account = self._accounts.open(step.call, step.words[1])
+        account.is_reclaimed = True
+        if step.reply and step.words[-1].upper() != b"JUSTID":
+            self._take_entries(
+                step, account, step.reply if step.name == b"XCLAIM" else step.reply[1]
+            )
+
+    def _take_entries(self, step: Step, account: Account, entries: Sequence[Any]) -> None:
+        account.is_stream = True
+        for entry in filter(None, entries):
+            item = account.item(hash(entry[0]), step.call)
+            if step.name != b"XREAD":  # which leaves the entry available to the same request
+                item.in_transit, item.taken_by = [step.call], step.name
+                item.holder = None if b"NOACK" in map(bytes.upper, step.words) else account
+            step.receipts.append(partial(self._receive_entry, step, account, item))
+
+    def _receive_entry(self, step: Step, account: Account, item: Item) -> None:
+        group = None if step.name == b"XREAD" else step.words[2]
+        account.measure_wait(step.call)
+        added, item.last_taken = None, step.call.returned
+        # An id recurs, and waits again, if the application deletes the stream and chooses its ids.
+        if not item.received or item.waiting or group in item.groups:
+            added = account.remove(item, step.call)
+            item.received += 1
+            account.received += 1
+        if group is not None and group not in item.groups:
+            item.groups += (group,)
+        item.in_transit = []
+        self._deliveries.progress(step, account, account.due(item, added) if added else math.inf)
+        if added is not None:  # entries are read in order
+            account.drained = max(account.drained, added.called)
+        if anonymous := account.stored.get(ANONYMOUS):
+            account.discard(anonymous)

@@ -1,0 +1,297 @@
+"""The account of items balances, and gives each item the outcome that it really had."""
+
+from __future__ import annotations
+
+import io
+import random
+import zlib
+from collections import Counter
+
+import pytest
+
+from harness.redis.application.checking.checks import Analyzer
+from harness.redis.application.checking.symptoms.item_account import ItemAccount
+from harness.redis.application.checking.symptoms.recovery import Recovery
+from harness.redis.application.recording import frames
+from harness.redis.application.recording.activity import accounts, ledger
+from harness.redis.application.recording.activity.items import Account
+from harness.redis.application.recording.monitor import Monitor
+from harness.redis.resp import decode, encode
+from harness.spec import Spec
+from targets.engine.models.recorded import RecordedCommands
+from tests.redis.application.checking.failover_recording import NEW, OLD, Failover
+from tests.redis.application.checking.symptoms.scenario import (
+    ENTRY,
+    JOB,
+    NULL,
+    ONE,
+    Scenario,
+    drop_reply,
+    every,
+    final_read,
+    one_job,
+    outcome,
+)
+from tests.support.exploration import seeds
+
+EMPTY = final_read({"LRANGE q 0 -1": []})
+COMMANDS = {  # add, take, remove, read
+    "list": ("RPUSH q {}", "LPOP q", "LREM q 1 {}", "LRANGE q 0 -1"),
+    "move": ("LPUSH q {}", "RPOPLPUSH q busy", "LREM q 1 {}", "LRANGE q 0 -1"),
+    "zset": ("ZADD q 1 {}", "ZPOPMIN q", "ZREM q {}", "ZRANGE q 0 -1"),
+    "stream": (
+        "XADD q {} a b",
+        "XREADGROUP GROUP g c COUNT 1 STREAMS q >",
+        "XDEL q {}",
+        "XRANGE q - +",
+    ),
+}
+
+
+class Program:
+    """A random program on servers whose failover loses writes. `truth` has each job's outcome."""
+
+    def __init__(self, path, rng, kind):
+        self.run, self.rng, self.kind = Failover(path, measured=True), rng, kind
+        self.add, self.take, self.remove, self.read = COMMANDS[kind]
+        self.truth, self.queue = {}, []
+        if kind == "stream":
+            self.run.send("XGROUP CREATE q g 0 MKSTREAM")
+        self.run.send(self.take)
+
+    def step(self, number, connection, *, is_kept):
+        run, choice = self.run, self.rng.random()
+        if choice < 0.55 or not self.queue:
+            self.queue.append(job := f"{number}-0")
+            run.send(self.add.format(job), connection)
+            self.truth[job] = "waiting" if is_kept else "lost_by_database"
+        elif choice < 0.75:
+            run.send(self.take, connection)
+            self.truth[self.queue.pop(0)] = "received"
+        elif choice < 0.8 and is_kept:
+            run.send(self.remove.format(job := self.queue.pop()), connection)
+            self.end(job, "removed")
+        else:
+            run.open(number, "n1" if connection == OLD else "n2")
+            if choice < 0.87:
+                run.send(self.take, number, delivered=False)
+            else:
+                run.tape.request(self.take, number)
+            if 0.87 <= choice < 0.94:
+                run.execute(self.take, number)
+            run.tape.close(number)
+            if choice < 0.94 and (job := self.queue.pop(0)) and is_kept:
+                self.end(job, "lost_in_delivery")
+
+    def end(self, job, result):
+        if self.truth[job] != "received":
+            self.truth[job] = result
+
+    def account(self):
+        reads = [self.read, "LRANGE busy 0 -1", *["XPENDING q g - + 99"] * (self.kind == "stream")]
+        self.run.check()
+        last = final_read({each: decode(self.run.execute(each, NEW)) for each in reads})
+        activity = self.run.tape.recording(last=last).activity
+        recovery = Recovery(self.run.recorded, activity)
+        return ItemAccount(activity, recovery, Analyzer(RecordedCommands()))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", COMMANDS)
+@pytest.mark.parametrize("seed", seeds(8))
+def test_each_job_has_its_true_outcome(tmp_path, kind, seed):
+    rng = random.Random(seed)
+    program = Program(tmp_path / "traffic.bin", rng, kind)
+    for number in range(100, rng.randrange(101, 130)):
+        program.step(number, OLD, is_kept=True)
+    program.run.partition()
+    replicated = list(program.queue)
+    for number in range(200, rng.randrange(200, 215)):
+        program.step(number, OLD, is_kept=False)
+    program.run.promote()
+    program.queue = replicated
+    for number in range(300, rng.randrange(301, 330)):
+        program.step(number, NEW, is_kept=True)
+    evidence, truth = program.account().evidence(), program.truth
+    assert +Counter(evidence["items"]) == Counter(truth.values(), added=len(truth))
+    assert {each["crc32"]: each["outcome"] for each in evidence["unreceived"]} == {
+        zlib.crc32(job.encode()): result for job, result in truth.items() if "lost" in result
+    }
+
+
+def scripts(run, calls):
+    """Run traced scripts. A call is (time, commands, reply or None, whether it is delivered)."""
+    output = "\r\n"
+    for time, commands, reply, is_delivered in calls:
+        number = run.connect(time)
+        run.frame(time, frames.PORT, number, b"%d" % number)
+        run.call(time, number, "EVALSHA take 0", reply if is_delivered else None)
+        if reply and not is_delivered:
+            run.frame(time + 0.001, frames.REPLY, number, reply)
+        run.close(time + 0.002, number)
+        for source, line in (
+            (f"127.0.0.1:{number}", "EVALSHA take 0"),
+            *(("lua", c) for c in commands),
+        ):
+            words = " ".join(f'"{word}"' for word in line.split())
+            output += f"+{time + 0.0005:.6f} [0 {source}] {words}\r\n"
+    output += '+50.000000 [0 127.0.0.1:9999] "PING"\r\n'
+    run.monitor = lambda: Monitor({"n1": io.BytesIO(output.encode())}, 0)
+
+
+def random_command(rng):
+    job, (key, other) = rng.choice("abcd"), rng.choices("qr", k=2)
+    payload, entries = job.encode(), [[job.encode(), []]]
+    return rng.choice([
+        *[(f"RPUSH {key} {job}", 1), (f"ZADD z 1 {job}", 1), ("XADD s * a b", payload)] * 3,
+        (f"LPOP {key}", payload), (f"LPOP {key}", None), (f"RPOPLPUSH {key} {other}", payload),
+        (f"LRANGE {key} 0 9", [payload]), (f"LREM {key} 1 {job}", 1), (f"LTRIM {key} 0 1", 1),
+        (f"LTRIM {key} 1 -1", 1), (f"DEL {rng.choice('qzs')}", 1), ("ZPOPMIN z", [payload, b"1"]),
+        ("ZRANGEBYSCORE z 0 5", [payload]), (f"ZREM z {job}", 1), ("ZREMRANGEBYSCORE z 0 5", 1),
+        ("XREADGROUP GROUP g c STREAMS s >", [[b"s", entries]]), (f"XACK s g {job}", 1),
+        ("XREAD STREAMS s 0", [[b"s", entries]]), ("XRANGE s - +", entries), ("EVAL x 1 q", 1),
+    ])  # fmt: skip
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(30))
+def test_arbitrary_traffic_balances(tmp_path, monkeypatch, seed):
+    rng, run, calls = random.Random(seed), Scenario(tmp_path), []
+    monkeypatch.setattr(accounts, "SWEEP_COMMANDS", rng.choice([3, 1_000]))
+    monkeypatch.setattr(ledger, "MAX_INCIDENTS", rng.choice([1, 1_000]))
+    monkeypatch.setattr(ledger, "MAX_QUEUES", rng.choice([1, 1_000]))
+    for time in every(0.1, 0.1, 15):
+        (command, reply), choice = random_command(rng), rng.random()
+        recorded = encode(reply) if rng.random() < 0.7 else None
+        if choice < 0.2:
+            calls.append((time, [random_command(rng)[0], command], recorded, rng.random() < 0.8))
+        elif choice < 0.35:
+            drop_reply(run, time, command, recorded)
+        else:
+            run.call(time, connection := run.connect(time), command, None)
+            run.frame(
+                time := time + rng.choice([0.01, 0.25]), frames.REPLY, connection, encode(reply)
+            )
+            run.frame(time + rng.choice([0, 0, 2]), frames.DELIVERED, connection)
+    scripts(run, calls)
+    run.fault("kill", 5, 6)
+    run.discarded = rng.uniform(0, 9), rng.choice(["lost", "undetermined"])
+    last = final_read({"LRANGE q 0 -1": [b"a"], "ZRANGE z 0 -1": [], "XRANGE s - +": [[b"a", []]]})
+    for key, row in run.verdicts(20, last=last)["lost-items"].evidence["queues"].items():
+        assert row.pop("added") == sum(row.values()), key
+        assert min(row.values()) >= 0
+
+
+def test_an_imbalance_makes_the_checks_unknown(tmp_path, monkeypatch):
+    monkeypatch.setattr(Account, "discard", lambda account, item: item.waiting.clear())
+    run = one_job(tmp_path)
+    run.call(3, run.connect(3), "DEL q", ONE)
+    verdicts = run.verdicts(9)
+    for name in "lost-items", "stalled", "duplicate-deliveries":
+        assert outcome(verdicts[name]) == "unknown"
+        assert "accounted for 0 of 1 items of q" in verdicts[name].why
+
+
+@pytest.mark.parametrize(
+    ("may_lose", "must_keep", "expected"),
+    [("q", "r", "passed"), ("r", "s", "failed"), ("*", "q", "failed")],
+)
+def test_the_loss_policy_applies_to_items(tmp_path, may_lose, must_keep, expected):
+    run = one_job(tmp_path)
+    drop_reply(run, 2, "LPOP q", JOB)
+    spec = Spec(application="app", may_lose=(may_lose,), must_keep=(must_keep,))
+    verdict = run.verdicts(9, spec)["lost-items"]
+    assert (outcome(verdict), verdict.evidence["items"]["lost_in_delivery"]) == (expected, 1)
+
+
+@pytest.mark.parametrize(
+    ("later", "expected"),
+    [(["LPOP q", "FLUSHDB"], "failed"), (["EXPIRE q 1"], "unknown"), (["FLUSHDB"], "passed")],
+)
+def test_a_removal_hides_no_item_that_was_already_missing(tmp_path, later, expected):
+    run = one_job(tmp_path)
+    drop_reply(run, 2, "LPOP q", None)
+    for time, command in enumerate(later, 3):
+        run.call(time, run.connect(time), command, NULL if "POP" in command else ONE)
+    assert outcome(run.verdicts(9, last=EMPTY)["lost-items"]) == expected
+
+
+@pytest.mark.parametrize(
+    ("command", "reply", "expected"),
+    [
+        ("EVAL return(redis.call('LPOP',KEYS[1])) 1 r", JOB, "unknown"),
+        ("EVAL return(redis.call('LPOP',KEYS[1])) 1 r", None, "unknown"),
+        ("EVAL return(redis.call('LPOP',KEYS[1])) 1 r", NULL, "passed"),
+        ("EVAL return(redis.call(ARGV[1],KEYS[1])) 1 r LPOP", JOB, "unknown"),
+        ("EVAL redis.call('zrem','r',redis.call('zrange','r',0,0)[1]) 0", None, "unknown"),
+        ("EVAL return(redis.call('INCR',KEYS[1])) 1 r", None, "passed"),
+        ("FCALL take 1 r", JOB, "unknown"),
+    ],
+)
+def test_a_lost_reply_of_an_untraced_script_is_a_blind_spot(tmp_path, command, reply, expected):
+    run = one_job(tmp_path)
+    run.call(2, run.connect(2), command, JOB)
+    assert outcome(run.verdicts(9)["lost-items"]) == "passed"
+    drop_reply(run, 2.1, command, reply)
+    assert outcome(run.verdicts(9)["lost-items"]) == expected
+
+
+@pytest.mark.parametrize(("is_traced", "expected"), [(True, "failed"), (False, "unknown")])
+def test_an_unanswered_script_explains_a_missing_item(tmp_path, is_traced, expected):
+    run = one_job(tmp_path)
+    run.call(0.6, run.connect(0), "LPOP q", encode(b"other"))
+    calls = [(0.7, ["LPOP q"], NULL, True), (3, ["LPOP q"], NULL, True)]
+    if is_traced:
+        calls.insert(1, (2, ["LPOP q"], None, False))
+    else:
+        drop_reply(run, 2, "EVALSHA take 0", None)
+    scripts(run, calls)
+    assert outcome(run.verdicts(9, last=EMPTY)["lost-items"]) == expected
+
+
+def test_a_script_may_return_an_item_before_its_addition_is_answered(tmp_path):
+    run = Scenario(tmp_path)
+    run.call(1, run.connect(1), "RPUSH q job", ONE, takes=0.2)
+    scripts(run, [(1.1, ["LPOP q"], JOB, True)])
+    totals = run.verdicts(9, last=EMPTY)["lost-items"].evidence["items"]
+    assert +Counter(totals) == {"added": 1, "received": 1}
+
+
+@pytest.mark.parametrize("reply", [encode([[b"q", [ENTRY]]]), None])
+@pytest.mark.parametrize(
+    ("other", "end", "max_recovery_s", "expected"),
+    [
+        ("XPENDING q g", 9, None, "failed"),
+        ("XPENDING q g", 4, None, "possible"),
+        ("XPENDING q g", 9, 60, "unknown"),
+        ("XAUTOCLAIM q g c 60000 0", 9, None, "possible"),
+    ],
+)
+def test_a_pending_entry_that_nobody_claims_is_lost(
+    tmp_path, reply, other, end, max_recovery_s, expected
+):
+    run, read = Scenario(tmp_path), "XREADGROUP GROUP g c STREAMS q >"
+    run.call(0.5, client := run.connect(0), read, NULL)
+    run.call(1, client, "XADD q * a b", encode(ENTRY[0]))
+    run.fault("reset", 2)
+    drop_reply(run, 2, read, reply)
+    run.call(3, client, other, encode([b"0-0", [], []]))
+    last = final_read({"XRANGE q - +": [ENTRY], "XPENDING q g - + 2": [[ENTRY[0], b"c", 1, 1]]})
+    spec = Spec(application="app", max_recovery_s=max_recovery_s)
+    verdict = run.verdicts(end, spec, last=last)["lost-items"]
+    assert outcome(verdict) == expected
+    assert +Counter(verdict.evidence["items"]) == {"added": 1, "lost_in_delivery": 1}
+
+
+@pytest.mark.parametrize(
+    ("survival", "expected"), [("kept", "failed"), ("lost", "passed"), ("undetermined", "unknown")]
+)
+def test_items_wait_across_a_restart_if_the_database_kept_them(tmp_path, survival, expected):
+    run = Scenario(tmp_path)
+    run.calls(every(0.1, 0.1, 2), consumer := run.connect(0), "LPOP q", NULL)
+    run.fault("reset", 2, drops=[consumer])
+    run.calls(every(0.5, 2.1, 10), run.connect(2), "RPUSH q job", ONE)
+    run.fault("kill", 10, 11)
+    run.call(11.5, run.connect(11), "DEL q", ONE)
+    run.discarded = 10, survival
+    assert outcome(run.verdicts(12, last=EMPTY)["stalled"]) == expected
