@@ -133,6 +133,8 @@ class Blocking:
             position = self._node.shard.tracker.wait_position(blocked.keys)
             if position:
                 sometimes("a blocking command timed out on a key with uncommitted changes")
+            if error is None:
+                session.record_position(self._node.shard.appends.last_write)
             session.reply(blocked.nil if error is None else error, position)
             session.unblock()
 

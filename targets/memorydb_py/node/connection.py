@@ -10,6 +10,8 @@ from harness.redis.resp import Error, Push, Simple, encode
 from targets.memorydb_py.node.access.users import User
 from targets.servers.session import Server, Session
 
+MAX_POSITIONS = 4096  # beyond this, a client is not polling INFO positions
+
 
 @dataclass
 class TrackingState:
@@ -49,10 +51,12 @@ class Connection(Session):
         subscriptions: (kind, name) pairs; see `channels`.
         last_command: The name of the last command.
         active_ns: When that command arrived, by `Host.spent_ns`.
+        positions: The name of each command since the last INFO, with the log offsets before and
+            after it. None if they are not recorded.
     """
 
     __slots__ = (
-        "active_ns", "has_waited", "last_command", "library", "name", "readonly",
+        "active_ns", "has_waited", "last_command", "library", "name", "positions", "readonly",
         "replies_wanted", "since", "subscriptions", "tracking", "user",
     )  # fmt: skip
 
@@ -68,6 +72,7 @@ class Connection(Session):
         self.subscriptions: dict[tuple[bytes, bytes], None] = {}
         self.since = asyncio.get_running_loop().time()
         self.last_command = "NULL"
+        self.positions: list[tuple[str, int, int]] | None = None
         self.has_waited = False  # whether a backlog in the log already delayed the current command
 
     @property
@@ -90,6 +95,13 @@ class Connection(Session):
             and self.tracking is None
             and self.user.allows_all
         )
+
+    def record_position(self, offset: int, *, wrote: bool = False) -> None:
+        """Record the log offset just after the current command, for INFO positions."""
+        if self.positions is not None and len(self.positions) < MAX_POSITIONS:
+            self.positions.append((self.last_command, offset - wrote, offset))
+        else:
+            self.positions = None
 
     def address(self, end: str = "peername") -> str:
         """Return the client's `host:port`, or the node's if `end` is `sockname`."""

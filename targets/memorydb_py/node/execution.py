@@ -16,7 +16,7 @@ from typing import Any, Protocol
 
 from harness.host import Host
 from harness.points import sometimes
-from harness.redis.resp import Command
+from harness.redis.resp import Command, Error
 from targets.engine.parsing import quote_for_error
 from targets.engine.protocol import Blocked, Context, Engine, Outcome
 from targets.engine.table import CommandSpec
@@ -232,6 +232,8 @@ class Execution:
         """Send a reply once the data that it reveals, and entry `after`, are committed."""
         is_new_writer = outcome.effects and session.written <= self._tracker.committed
         position = max(self.log_outcome(session, outcome), after)
+        if session.positions is not None and not isinstance(reply, Error):
+            session.record_position(self._appends.last_write, wrote=bool(outcome.effects))
         if is_new_writer:
             self._appends.record_writer()
         if outcome.functions:

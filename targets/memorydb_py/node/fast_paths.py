@@ -225,7 +225,11 @@ class NodeFastPath:
                 node.statistics.error(reply)
             if not spec.write:
                 node.execution.count_hits(outcome)
+            elif node.activity.script_monitors:
+                node.activity.announce_writer(session.address(), command)
             position = node.execution.log_outcome(session, outcome)
+            if session.positions is not None and not isinstance(reply, Error):
+                session.record_position(node.shard.appends.last_write, wrote=bool(outcome.effects))
             if not session.closing:  # an invalidation may have exceeded its output limit
                 _hold_or_send_reply(session, encode(reply, session.protocol), position, replies)
             if node.blocking.ready:
@@ -237,12 +241,17 @@ class NodeFastPath:
         began = node.host.spent_ns()
         outcome: Any = node.engine.execute(mset, node.execution.current_context())
         node.statistics.by_name["SET"].add(len(commands), node.host.spent_ns() - began)
+        if node.activity.script_monitors:
+            for session, command in zip(sessions, commands, strict=True):
+                node.activity.announce_writer(session.address(), command)
         # Log the original SETs instead of the MSET. The commands before it are deletions of expired
         # keys.
         outcome.effects[-1:] = commands
         position, hold = node.execution.log_outcome(None, outcome), replies.hold
         for session in sessions:
             session.last_command, session.active_ns, session.written = "SET", began, position
+            if session.positions is not None:
+                session.record_position(position, wrote=True)
             if not session.closing:
                 hold(session.socket, b"+OK\r\n", position)
         if node.blocking.ready:

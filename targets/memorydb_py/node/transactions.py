@@ -105,6 +105,7 @@ class TransactionExecutor:
                 return
             outcome.events = [event for event in outcome.events if event.name != b"keymiss"]
             node.execution.log_outcome(None, outcome)
+        session.record_position(node.shard.appends.last_write)
         session.reply(NIL_ARRAY, self._tracker.wait_position(watched))
         if session.blocked:  # the engine replied asynchronously
             session.unblock()

@@ -135,6 +135,8 @@ class _Connection:
         """Record that the application has received the first `replies` replies."""
         while self._undelivered and self._undelivered[0][0] <= replies:
             self._undelivered.popleft()
+        if self._reader.sampler is not None:
+            self._reader.sampler.mark_delivered(self._session.number, replies)
 
     def end(self) -> None:
         """Finish the pending commands, and mark the replies that the application never received."""
@@ -177,9 +179,7 @@ class _Connection:
             self._attach_script_traces(monitored, exchange)
         if self._check is not None:
             self._check.executed_ns = executed_ns
-        # Only runs against existing servers need these counts, to detect other clients' writes.
-        # Such runs never verify while reading.
-        elif reply is not None and reply[0] not in b"-!":
+        if reply is not None and reply[0] not in b"-!":
             self._reader.executed[self._session.node, exchange.name] += 1
         activity = self.activity
         if activity is not None and (
@@ -197,7 +197,7 @@ class _Connection:
         if len(recorded) > previous_count and reply is not None:
             added = recorded[previous_count:]
             self._undelivered.extend((exchange.number, each) for each in added)
-            self.probes.add(added, None if monitored is None else executed_ns)
+            self.probes.add(exchange, added, None if monitored is None else executed_ns)
 
     def _attach_script_traces(self, monitored: MonitoredConnection, exchange: Exchange) -> None:
         """Attach the commands that scripts executed, according to MONITOR, to their call.

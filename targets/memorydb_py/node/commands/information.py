@@ -261,4 +261,11 @@ _SECTIONS: dict[str, Callable[[Node], dict[str, Any]]] = {
 @COMMANDS.command("INFO", -1, "loading stale")
 def _info_command(node: Node, session: Connection, command: Command) -> None:
     sections = [w.decode("latin-1").lower() for w in command[1:]]
-    session.reply(format_info_sections(node, sections).encode())
+    text = format_info_sections(node, sections)
+    if "positions" in sections:
+        entries = ",".join(f"{name}={old}-{new}" for name, old, new in session.positions or ())
+        text += "\r\n" * bool(text) + f"# Positions\r\nclient_positions:{entries}\r\n"
+    # The harness's first probe on a connection is a plain INFO.
+    if not sections or "positions" in sections:
+        session.positions = []
+    session.reply(text.encode())

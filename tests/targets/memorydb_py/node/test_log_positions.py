@@ -24,6 +24,29 @@ async def log_offset(client: NodeConnection) -> int:
     return int((await replication_info(client))["log_offset"])
 
 
+def test_a_client_gets_the_positions_of_its_own_commands() -> None:
+    async def scenario(shards: Shards) -> None:
+        client, other = await shards.to_primary(), await shards.to_primary()
+        await client.ask("INFO")
+        expected = []
+        for name, wrote, commands in (
+            ("SET", True, ["SET a x", "INCR a"]),
+            ("DEL", False, ["DEL missing"]),
+            ("BLPOP", False, ["BLPOP missing 0.01"]),
+            ("EXEC", True, ["MULTI", "SET a 1", "INCR a", "EXEC"]),
+            ("EVAL", True, [("EVAL", "return redis.call('DEL', KEYS[1])", 1, "a")]),
+        ):
+            await client.asks(*commands)
+            offset = await log_offset(client)
+            expected.append(f"{name}={offset - wrote}-{offset}")
+            await other.ask("INCR n")
+        for each, entries in (client, expected), (client, []), (other, []):
+            reply = await each.ask("INFO positions")
+            assert reply.decode().split()[-1] == "client_positions:" + ",".join(entries)
+
+    Shards(1, options=SHORT).run(scenario)
+
+
 def test_offset_advances_only_with_writes() -> None:
     async def scenario(shards: Shards) -> None:
         client = await shards.to_primary()
