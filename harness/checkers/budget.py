@@ -1,4 +1,4 @@
-"""Time and memory limits for checkers."""
+"""Work, time and memory limits for checkers."""
 
 from __future__ import annotations
 
@@ -25,6 +25,39 @@ class BudgetExceeded(BaseException):
     This is a `BaseException` because it may be raised inside a user's model, where `except
     Exception` must not swallow it.
     """
+
+
+class WorkBudget:
+    """A reproducible limit on the work and the memory of all searches of one check.
+
+    Attributes:
+        left: The remaining units of work; not positive once the budget is exhausted.
+        bytes: The memory for the states of searches.
+        used_bytes: The estimated size of the states that may still be in memory.
+    """
+
+    def __init__(self, units: int = sys.maxsize, bytes_: int = 1 << 30) -> None:
+        self.left, self.bytes = units, bytes_
+        self.used_bytes = 0
+
+    def spend(self, units: int) -> None:
+        self.left -= units
+
+    def share(self, fraction: float, at_most: int = sys.maxsize) -> BudgetShare:
+        """Return a part of the remaining work, so that one step cannot starve the later steps."""
+        return BudgetShare(self, max(0, self.left - min(int(self.left * fraction), at_most)))
+
+
+class BudgetShare:
+    """The work that a step may spend until only `reserved` units of the budget remain."""
+
+    def __init__(self, budget: WorkBudget, reserved: int) -> None:
+        self._budget, self._reserved = budget, reserved
+        self.spend = budget.spend
+
+    @property
+    def left(self) -> int:
+        return self._budget.left - self._reserved
 
 
 class Meter:

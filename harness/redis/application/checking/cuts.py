@@ -20,18 +20,16 @@ from typing import Any, Final, NamedTuple
 
 from harness.history.columns import OPEN
 from harness.redis.application.checking.branches import Assignment, BranchReplay
+from harness.redis.application.checking.budget import STEP_SHARE, cost
 from harness.redis.application.checking.execution import UndoSpan, execute_or_forget
 from harness.redis.application.checking.lineage import Lineage
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import NO_EPOCH, AppOperation, key_groups
 from harness.redis.application.checking.replay import Replay
 
-# The budget of all cuts, in executed commands: this constant, plus a multiple of the history.
-MIN_BUDGET: Final = 5_000
-# Unexplained replies add this much, because only a cut can then tell which writes were lost.
-UNEXPLAINED_BUDGET: Final = 200_000
-BUDGET_PER_COMMAND: Final = 2
-SCRIPT_COST: Final = 20  # a script counts as this many commands
+# If every reply is explained, cuts only confirm writes. That is worth this much work, plus two
+# passes over the history.
+CONFIRMATION_UNITS: Final = 5_000
 TRIAL_COST: Final = 20  # trying a cut also copies the keys that the later operations write
 # Most wrong cuts fail at once, so a trial replays ever longer prefixes of the later operations.
 FIRST_PREFIX, PREFIX_GROWTH = 4, 8
@@ -116,14 +114,15 @@ class CutFinder:
     ) -> None:
         self._model, self._lineage, self._assignment = model, lineage, assignment
         self._refutes = refutes
-        self._budget = MIN_BUDGET
+        self._budget = model.budget.share(STEP_SHARE)
 
     def resolve(
         self, operations: Sequence[AppOperation], replay: BranchReplay, unknown: Collection[bytes]
     ) -> None:
         """Update the assignment, given the operations and the replay of the surviving branch."""
-        self._budget = max(self._budget, UNEXPLAINED_BUDGET if replay.unexplained else 0)
-        self._budget += BUDGET_PER_COMMAND * _cost(operations)
+        if not replay.unexplained:
+            at_most = CONFIRMATION_UNITS + 2 * cost(operations)
+            self._budget = self._model.budget.share(STEP_SHARE, at_most)
         forks: dict[tuple[int, int], list[_Group]] = {}
         lost_after: dict[int, int] = {}
         all_groups = list(self._groups(operations, replay, unknown))
@@ -201,7 +200,9 @@ class CutFinder:
             if not group.unexplained:
                 cuts = cuts._replace(latest=len(writes))
             elif cuts.latest < len(writes):
+                left = self._budget.left  # a hard proof must not starve the other groups' cuts
                 is_refuted = self._refutes(group.operations, group.unexplained)
+                self._budget = self._model.budget.share(STEP_SHARE, left)
                 if is_refuted is False:
                     continue  # another order explains the replies without a loss
                 is_proven = is_proven or bool(is_refuted)
@@ -233,10 +234,12 @@ class CutFinder:
                 keyspace.restore_keys(start)
                 for cut in cuts:
                     is_known_to_fit = cut == len(group.survivors) and not group.unexplained
-                    if is_known_to_fit or (self._budget > 0 and self._fits(keyspace, later)):
+                    if is_known_to_fit or (self._budget.left > 0 and self._fits(keyspace, later)):
                         found.append(cut)
+                    elif found and self._budget.left <= 0:
+                        found.append(cut)  # it is not refuted
                     self._execute(keyspace, group.survivors[cut : cut + 1])
-                if self._budget <= 0:
+                if self._budget.left <= 0:
                     break
                 untried = cuts.start
             if found:
@@ -250,7 +253,7 @@ class CutFinder:
         Most forks lose few writes, so the latest window comes first and is the smallest.
         """
         windows, end = list[range](), candidates.latest + 1
-        while end > candidates.earliest and self._budget > 0:
+        while end > candidates.earliest and self._budget.left > 0:
             windows.append(range(max(candidates.earliest, end - 2 ** len(windows)), end))
             end = windows[-1].start
         keyspace, executed, found = self._model.keyspace(group.unknown), 0, []
@@ -263,7 +266,7 @@ class CutFinder:
         return found[::-1]
 
     def _execute(self, keyspace: Keyspace, writes: Sequence[AppOperation]) -> None:
-        self._budget -= _cost(writes)
+        self._budget.spend(cost(writes))
         for op in writes:
             execute_or_forget(keyspace, op)
 
@@ -273,14 +276,10 @@ class CutFinder:
         while True:
             replay = _TrialReplay(self._model, keyspace)
             replay.run(later[:size], later[size].call if size < len(later) else OPEN - 1)
-            self._budget -= TRIAL_COST + _cost(replay.roll_back())
+            self._budget.spend(TRIAL_COST + cost(replay.roll_back()))
             if replay.unexplained or size >= len(later):
                 return not replay.unexplained
             size *= PREFIX_GROWTH
-
-
-def _cost(operations: Sequence[AppOperation]) -> int:
-    return sum(SCRIPT_COST if op.f == "script" else 1 for op in operations)
 
 
 def _with_adjacent_flushes(

@@ -55,7 +55,7 @@ class Lookahead:
         writes = sorted(state.concurrent_writes(op), key=lambda o: o.ret)
         if (
             state.pipelines.is_pipelined(op)
-            and state.reexecutions_left > 0
+            and state.budget.left > 0
             and self._try_whole_pipelines(op)
         ):
             self._commit(op)
@@ -63,10 +63,14 @@ class Lookahead:
         if self._try_order_from_replies(op, writes):
             state.spans[-1].done.append(op)
             return True
+        # Without budget, only the operation itself is tried. Unanswered writes are the exception,
+        # because a stale read is reported unless they explain it.
+        is_free = not op.may_change_data and not any(o.known and o.may_change_data for o in writes)
+        attempts = MAX_ATTEMPTS if is_free or state.budget.left > 0 else 1
         # First execute the writes only in the order in which their values later appear in replies.
         # If that fails, allow any order.
         for self._follows_sightings in (True, False):
-            self._attempts_left = MAX_ATTEMPTS
+            self._attempts_left = attempts
             if self._search_depth_first(op, frozenset({op.connection})):
                 self._commit(op)
                 return True
@@ -230,6 +234,7 @@ class Lookahead:
         state.save(op)
         savepoint = Savepoint(keyspace, keyspace.keys if op.whole else op.keys)
         if not try_execute(keyspace, op):
+            state.charge([op])
             return False
         savepoint.save_unnamed()
         self._tentative_ops.append((op, savepoint))
@@ -240,7 +245,7 @@ class Lookahead:
 
     def _undo(self, start: int) -> None:
         """Undo the tentatively executed operations from index `start` on."""
-        self._state.reexecutions_left -= len(self._tentative_ops) - start
+        self._state.charge([op for op, _ in self._tentative_ops[start:]])
         while len(self._tentative_ops) > start:
             op, savepoint = self._tentative_ops.pop()
             savepoint.restore()

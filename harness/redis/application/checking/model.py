@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Container, Hashable, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
+from harness.checkers.budget import WorkBudget
 from harness.history.recorded_commands import RecordedCommand
 from harness.models.base import Model
 from harness.redis.resp import Command
@@ -136,6 +137,7 @@ class ServerModel(Model, Protocol):
     its recorded reply, and `f` is the kind of operation (see `AppOperation`).
 
     Attributes:
+        budget: Limits all searches that use this model.
         slack_ms: The tolerated clock error.
         clustered: Whether each node has only some of the keys.
         shared: Whether the database may contain keys that the history does not show.
@@ -143,6 +145,7 @@ class ServerModel(Model, Protocol):
 
     # Whether the server under test executes commands with the same engine as the model.
     is_engine: bool
+    budget: WorkBudget
     slack_ms: int
     clustered: bool
     shared: bool
@@ -262,6 +265,14 @@ class ServerModel(Model, Protocol):
         There are several if the replies do not show what the server did, such as whether a key
         expired.
         """
+        ...
+
+    def size(self, state: Any, keys: Container[bytes]) -> int:
+        """Return the number of elements that a write to `keys` must copy in a model state."""
+        ...
+
+    def clear_cache(self) -> None:
+        """Free the states of earlier searches."""
         ...
 
     def either(self, first: Any, second: Any) -> Any:

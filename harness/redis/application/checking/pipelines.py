@@ -17,17 +17,21 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from harness.checkers.budget import BudgetShare
 from harness.checkers.linearizability.checker import decide_entries
 from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.history.columns import OPEN
 from harness.models.base import INCONSISTENT
+from harness.redis.application.checking.budget import (
+    BYTES_PER_ELEMENT,
+    ELEMENTS_PER_UNIT,
+    SEARCH_SHARE,
+    cost,
+)
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import NO_CONNECTION, AppOperation
 
-# One search state may stand for several possible keyspaces, which costs extra work. A search may
-# process this many extra keyspaces for each configuration in its budget.
-ALTERNATIVES_PER_CONFIGURATION: Final = 5
 # Begins the `f` of an unanswered operation that took effect by its completion, or never.
 _OPTIONAL: Final = "optional "
 
@@ -110,33 +114,38 @@ class _PipelinePosition(NamedTuple):
 
 
 class _BudgetExceeded(Exception):
-    """A linearizability search had to process more possible keyspaces than its budget allows."""
+    """A linearizability search has used up its share of the work, or its memory."""
 
 
 class _SearchModel:
     """Wraps the server model for a search: sets the initial state, and limits the total work.
 
-    A budget counts configurations, but one model state may represent many alternative keyspaces:
-    each unanswered write may double their number, if its key may have expired. So this model also
-    counts the alternatives, and raises `_BudgetExceeded` if there are too many.
+    Each value is a command with its keys and its cost. Steps are charged by cost, because a script,
+    a large key or a state with many alternative keyspaces takes far longer than a simple command.
     """
 
     recurs = True
     cost = 50
 
-    def __init__(self, model: ServerModel, state: Any, budget: Budget) -> None:
+    def __init__(self, model: ServerModel, state: Any, share: BudgetShare) -> None:
         self._model = model
         self._initial = state
-        self._alternatives_left = ALTERNATIVES_PER_CONFIGURATION * budget.configurations
+        self._share, self._budget = share, model.budget
+        self._states: set[Any] = set()
 
     def init(self) -> Any:
         return self._initial
 
     def step(self, state: Any, f: str, value: Any, known: bool) -> Any:
-        self._alternatives_left -= self._model.width(state) - 1
-        if self._alternatives_left < 0:
+        if self._share.left <= 0 or self._budget.used_bytes > self._budget.bytes:
             raise _BudgetExceeded
-        after = self._model.step(state, f.removeprefix(_OPTIONAL), value, known)
+        command, keys, units = value
+        elements = self._model.size(state, () if f == "read" else keys)
+        self._share.spend(units * self._model.width(state) + elements // ELEMENTS_PER_UNIT)
+        after = self._model.step(state, f.removeprefix(_OPTIONAL), command, known)
+        if elements and after not in self._states:
+            self._states.add(after)
+            self._budget.used_bytes += elements * BYTES_PER_ELEMENT
         return self._model.either(state, after) if f.startswith(_OPTIONAL) else after
 
 
@@ -161,7 +170,7 @@ class _PipelinedModel(_SearchModel):
 
 def search_linearization(
     model: ServerModel, state: Any, operations: Iterable[AppOperation], until: int, budget: Budget,
-    executed: Container[int] | None = None,
+    executed: Container[int] | None = None, share: BudgetShare | None = None,
 ) -> tuple[Sequence[AppOperation], Outcome]:  # fmt: skip
     """Search for an order of the operations that explains their replies and respects pipelines.
 
@@ -170,25 +179,35 @@ def search_linearization(
         state: The model state before the operations.
         operations: The operations to order.
         until: A history index. Operations that complete later are treated as still in flight.
-        budget: The limits of the search.
+        budget: Further limits for a search that is only worth a short attempt.
         executed: The invocation indexes of the unanswered operations that must take effect before
             the server closes their connection. By default, each does so then or never, and the
             order lists it in both cases.
+        share: The part of the model's budget that the search may spend.
 
     Returns:
         The operations in order of invocation, and the outcome, whose indexes refer to that list.
     """
+    share = share or model.budget.share(SEARCH_SHARE)
+    if share.left <= 0:
+        return [], Outcome(None, "configurations")
+    if model.budget.used_bytes > model.budget.bytes // 4:
+        model.clear_cache()
+        model.budget.used_bytes = 0
+    budget = Budget(min(budget.configurations, share.left), min(budget.bytes, model.budget.bytes))
     by_call = sorted(operations, key=lambda op: op.call)
     entries = [_to_search_entry(op, until, executed) for op in by_call]
-    searched = _SearchModel(model, state, budget)
+    searched = _SearchModel(model, state, share)
     if positions := _pipeline_positions(by_call):
         count = 1 + max(position.pipeline for position in positions.values())
-        searched = _PipelinedModel(model, (state, (0,) * count), budget)
+        searched = _PipelinedModel(model, (state, (0,) * count), share)
         entries = [replace(e, value=(positions.get(i), e.value)) for i, e in enumerate(entries)]
     try:
-        return by_call, decide_entries(entries, searched, budget)
+        outcome = decide_entries(entries, searched, budget)
     except _BudgetExceeded:
-        return by_call, Outcome(None, "configurations", configurations=budget.configurations)
+        outcome = Outcome(None, "configurations")
+    share.spend(len(entries) + outcome.configurations)
+    return by_call, outcome
 
 
 def _pipeline_positions(operations: Sequence[AppOperation]) -> dict[int, _PipelinePosition]:
@@ -214,6 +233,7 @@ def _pipeline_positions(operations: Sequence[AppOperation]) -> dict[int, _Pipeli
 
 def _to_search_entry(op: AppOperation, until: int, executed: Container[int] | None) -> Entry:
     """Convert an operation to an entry for the search, as if the history ended at index `until`."""
+    value = op.value, op.keys, cost([op])
     if op.closed <= until and (executed is None or op.call in executed):
-        return Entry(_OPTIONAL * (executed is None) + op.f, op.value, False, op.call, op.closed)
-    return Entry(op.f, op.value, op.known, op.call, op.ret if op.ret <= until else OPEN)
+        return Entry(_OPTIONAL * (executed is None) + op.f, value, False, op.call, op.closed)
+    return Entry(op.f, value, op.known, op.call, op.ret if op.ret <= until else OPEN)

@@ -25,11 +25,9 @@ SEARCH_DEPTHS: Final = (1, 2, 4, 8, 32)
 MAX_MOVED_SPANS: Final = 6
 # The maximum number of operations that are re-executed to find a position for one operation.
 MAX_REEXECUTED: Final = 2_000
-# Searches that involve pipelines share one budget of model steps, which grows by this much for each
-# operation in the history.
-STEPS_PER_OP: Final = 20
 # When an operation is moved earlier, at most this many later commands of its pipeline move too.
 MAX_FOLLOWING_COMMANDS: Final = 32
+# A reordering is only a shortcut, so each of its searches is short.
 BUDGET: Final = Budget(configurations=2_000)
 # The smallest budget worth spending on a search that involves pipelines.
 MIN_CONFIGURATIONS: Final = 100
@@ -51,11 +49,6 @@ class Reordering:
         self._model = model
         self._state = state
         self._budget = BUDGET  # The current budget of a search that involves pipelines.
-        self._steps_left = 0  # The remaining budget for all searches that involve pipelines.
-
-    def start(self, operations: Sequence[AppOperation]) -> None:
-        """Start a replay of operations, given in order of invocation."""
-        self._steps_left = 1_000_000 + STEPS_PER_OP * len(operations)
 
     def note_unexplained(self, op: AppOperation) -> None:
         """Add an operation whose reply no order explains to `bound`, if it depends on more keys.
@@ -101,10 +94,9 @@ class Reordering:
             while following and completed < following[-1].call:
                 following.pop()
             if other.whole or not all(other.keys.isdisjoint(each.keys) for each in (op, *own)):
-                if min(budget_left, self._state.reexecutions_left) <= 0:
+                if min(budget_left, self._state.budget.left) <= 0:
                     break
                 budget_left -= len(recent)
-                self._state.reexecutions_left -= len(recent)
                 span = span or self._state.merge_last_spans(span_count)
                 span.save(key for o in following for key in o.keys)
                 later = [each for each in recent[position:] if each not in own]
@@ -122,6 +114,7 @@ class Reordering:
     def _reexecute(self, span: UndoSpan, order: Sequence[AppOperation]) -> bool:
         """Undo a batch of operations and redo them in `order`; return whether all replies fit."""
         span.restore()
+        self._state.charge(order)
         return all(try_execute(self._state.keyspace, o) for o in order)
 
     def search(self, op: AppOperation) -> bool:
@@ -143,7 +136,7 @@ class Reordering:
         With `pipelined`, the search also includes the keys that pipelines link to the keys of `op`.
         """
         for span_count in SEARCH_DEPTHS:
-            if span_count > len(self._state.spans):
+            if span_count > len(self._state.spans) or self._state.budget.left <= 0:
                 break
             span = self._state.merge_last_spans(span_count)
             keys = self._connected_keys(op, span.done, pipelined=pipelined)
@@ -219,18 +212,11 @@ class Reordering:
         pipelined = self._state.pipelines.is_pipelined(op)
         budget = SCRIPT_BUDGET if scripted else BUDGET
         if pipelined:
-            max_configurations = self._steps_left // (1 + len(others))
-            if max_configurations < MIN_CONFIGURATIONS:
-                return False
-            max_configurations = min(
-                max_configurations, budget.configurations, self._budget.configurations
-            )
-            budget = Budget(configurations=max_configurations)
+            budget = Budget(configurations=min(budget.configurations, self._budget.configurations))
         operations, outcome = search_linearization(
-            model, state, [*others, op], op.ret, budget, self._state.early
+            model, state, [*others, op], op.ret, budget, self._state.early, self._state.budget
         )
         if pipelined:
-            self._steps_left -= outcome.configurations * len(operations)
             # Once writes have been lost, every search fails, so each failure halves the budget.
             half = max(MIN_CONFIGURATIONS, self._budget.configurations // 2)
             self._budget = BUDGET if outcome.valid else Budget(configurations=half)

@@ -4,17 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from itertools import takewhile
-from typing import Final
 
+from harness.checkers.budget import BudgetShare
+from harness.redis.application.checking.budget import cost
 from harness.redis.application.checking.execution import UndoSpan, may_change
 from harness.redis.application.checking.model import Keyspace
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.pipelines import Pipelines
-
-# A replay may re-execute MIN_REEXECUTIONS operations, plus REEXECUTIONS_PER_OP for each of its
-# operations. This keeps its cost linear in the length of the history.
-MIN_REEXECUTIONS: Final = 50_000
-REEXECUTIONS_PER_OP: Final = 5
 
 
 class ReplayState:
@@ -28,10 +24,10 @@ class ReplayState:
         early: The invocation indexes of the operations that were executed before their reply
             arrived.
         spans: The most recently executed operations, in batches that can still be reordered.
-        reexecutions_left: The remaining budget for executing operations more than once.
+        budget: The work that remains for executing operations more than once.
     """
 
-    def __init__(self, keyspace: Keyspace, *, independent_keys: bool) -> None:
+    def __init__(self, keyspace: Keyspace, budget: BudgetShare, *, independent_keys: bool) -> None:
         """Create the state of a replay that has not started yet.
 
         Args:
@@ -46,13 +42,17 @@ class ReplayState:
         self.pipelines = Pipelines()
         self.early: set[int] = set()
         self.spans = [UndoSpan(keyspace)]
-        self.reexecutions_left = 0
+        self.budget = budget
         self._independent_keys = independent_keys
 
     def start(self, operations: Sequence[AppOperation]) -> None:
         """Start a replay of operations, given in order of invocation."""
         self.operations = operations
-        self.reexecutions_left = MIN_REEXECUTIONS + REEXECUTIONS_PER_OP * len(operations)
+
+    def charge(self, operations: Sequence[AppOperation]) -> None:
+        """Charge the budget for executing operations again, with a copy of the keys they write."""
+        keys = (key for op in operations if not op.is_read for key in op.keys)
+        self.budget.spend(cost(operations, sum(map(self.keyspace.size, keys))))
 
     def begin(self, op: AppOperation) -> None:
         """Register an operation as in flight, because its request was sent."""

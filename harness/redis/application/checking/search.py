@@ -15,24 +15,19 @@ from typing import Any, Final
 import msgspec
 from msgspec.structs import replace
 
+from harness.checkers.budget import BudgetShare
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.history.columns import OPEN
 from harness.history.recorded_commands import command_of
+from harness.redis.application.checking.budget import STEP_SHARE
 from harness.redis.application.checking.loss_effects import LostWrite
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.pipelines import search_linearization
 from harness.redis.command_table import KEY_LISTINGS
 
-BUDGET: Final = Budget(configurations=200_000, bytes=1 << 28)
-# The search budget for histories with scripts, which is smaller because they are slow to model.
-SCRIPT_BUDGET: Final = Budget(configurations=20_000, bytes=1 << 28)
-# The budget for testing one hypothesis, such as the loss of one write.
-SHORT_BUDGET: Final = Budget(configurations=5_000, bytes=1 << 26)
-# The budget of all searches together, which takes about a minute.
-MAX_CONFIGURATIONS: Final = 400_000
-# The search budget for determining which unanswered operations must have been executed.
-MAX_PROBED_CONFIGURATIONS: Final = 50_000
+# One of many hypotheses, such as the loss of one write, is only worth a short search.
+FULL_SEARCH, SHORT_SEARCH = Budget(), Budget(configurations=5_000)
 MIN_SEGMENT_OPS: Final = 64  # The minimum number of operations that are searched together.
 # To explain a reply by one acknowledged write that never took effect, try at most this many writes.
 MAX_DROPPED_CANDIDATES: Final = 64
@@ -165,9 +160,8 @@ class Search:
         self._model = model
         # The invocation indices of the operations whose replies the replay could not explain.
         self._unexplained: frozenset[int] = frozenset()
-        # The searches of `_maybe_unexecuted` are charged to this separate, smaller budget, so that
-        # they cannot use up the main budget and leave other searches undecided.
-        self._probes = SearchViolations(searched=MAX_CONFIGURATIONS - MAX_PROBED_CONFIGURATIONS)
+        # The searches of `_maybe_unexecuted` are optional, and must not leave others undecided.
+        self._probes: BudgetShare | None = None
 
     def check(
         self,
@@ -185,6 +179,7 @@ class Search:
             max_operations: A group with more operations is undecided, without a search.
         """
         self._unexplained = frozenset(op.call for op in unexplained)
+        self._probes = self._model.budget.share(STEP_SHARE)
         group_of: dict[bytes, frozenset[bytes]] = {}
         invalid_groups: set[frozenset[bytes]] = set()
         for keys, subset in connected_key_components(
@@ -310,8 +305,8 @@ class Search:
         def is_valid_without(*omitted: AppOperation) -> bool | None:
             others = [op for op in segment if op not in omitted]
             return _SegmentChecker(
-                self._model, self._probes, state, others, 0
-            ).is_linearizable_until(OPEN - 1)
+                self._model, SearchViolations(), state, others, 0
+            ).is_linearizable_until(OPEN - 1, self._probes)
 
         if not unanswered or is_valid_without(*unanswered) or not is_valid_without():
             return unanswered
@@ -337,7 +332,7 @@ class _SegmentChecker:
 
         Args:
             model: The model of the server.
-            found: Receives the violations, and accounts for the search budget.
+            found: Receives the violations, and counts the configurations.
             state: The model state at the start of the segment.
             operations: The operations of the segment.
             explained: The history index up to which some order is known to explain all replies.
@@ -351,11 +346,14 @@ class _SegmentChecker:
     def check(self) -> bool:
         """Check the operations; return whether the search reached a verdict within its budget."""
         while True:
-            outcome = self._search_order(self._state, self._operations, BUDGET)
+            outcome = self._search_order(self._state, self._operations, FULL_SEARCH)
             if outcome.valid is not False:
                 return outcome.valid is True
             suspect = self._first_unexplained_operation()
-            if suspect is None:
+            if suspect is None and outcome.stuck >= 0:
+                # The violation is proven, and no order got past this reply.
+                suspect = sorted(self._operations, key=lambda op: op.call)[outcome.stuck]
+            if suspect is None or not suspect.known:
                 return False
             if self._is_listing_error(suspect):
                 self._operations.remove(suspect)
@@ -381,29 +379,30 @@ class _SegmentChecker:
         until = later[min(len(later), OPS_AFTER_LISTING) - 1] if later else 0
         return (
             bool(later)
-            and self._search_order(self._state, others, SHORT_BUDGET, until).valid is True
+            and self._search_order(self._state, others, SHORT_SEARCH, until).valid is True
         )
 
-    def is_linearizable_until(self, until: int) -> bool | None:
+    def is_linearizable_until(self, until: int, share: BudgetShare | None = None) -> bool | None:
         """Return whether an order explains all replies up to history index `until`; None if
         undecided."""
-        scripted = any(op.is_scripted for op in self._operations)
-        budget = SCRIPT_BUDGET if scripted else BUDGET
-        return self._search_order(self._state, self._operations, budget, until).valid
+        return self._search_order(self._state, self._operations, FULL_SEARCH, until, share).valid
 
     def _search_order(
-        self, state: Any, operations: Iterable[AppOperation], budget: Budget, until: int = OPEN - 1
+        self,
+        state: Any,
+        operations: Iterable[AppOperation],
+        budget: Budget,
+        until: int = OPEN - 1,
+        share: BudgetShare | None = None,
     ) -> Outcome:
         """Search for an order that explains the replies up to history index `until`."""
-        left = min(budget.configurations, MAX_CONFIGURATIONS - self._found.searched)
-        if left <= 0:
-            return Outcome(None, "configurations")
         _, outcome = search_linearization(
             self._model,
             state,
             (op for op in operations if op.call < until),
             until,
-            replace(budget, configurations=left),
+            budget,
+            share=share,
         )
         self._found.searched += outcome.configurations
         return outcome
@@ -418,7 +417,7 @@ class _SegmentChecker:
         while low < high:
             middle = min((low + high) // 2, low + ahead - 1)
             valid = self._search_order(
-                self._state, self._operations, BUDGET, completed[middle].ret
+                self._state, self._operations, FULL_SEARCH, completed[middle].ret
             ).valid
             if valid is None:
                 return None
@@ -442,7 +441,7 @@ class _SegmentChecker:
             others = [each for each in self._operations if each is not op]
             if (
                 op is not suspect
-                and self._search_order(self._state, others, SHORT_BUDGET, suspect.ret).valid is True
+                and self._search_order(self._state, others, SHORT_SEARCH, suspect.ret).valid is True
             ):
                 self._found.lost.append(LostWrite(op, suspect))
                 self._operations = others

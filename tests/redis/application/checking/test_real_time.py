@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 import pytest
 
-from harness.redis.application.checking import search
+from harness.redis.application.checking import budget
 from harness.redis.application.checking.reordering import Reordering
 from harness.redis.resp import encode
 from tests.redis.application.recording.recording_builder import Tape, bulk
@@ -123,7 +123,7 @@ def test_a_key_that_the_replay_forgot_hides_no_wrong_reply(tape, command, right,
 
 @pytest.mark.slow
 def test_reading_a_forgotten_key_with_many_others_needs_few_searches(tape, monkeypatch):
-    monkeypatch.setattr(search, "MAX_CONFIGURATIONS", 2_000)
+    monkeypatch.setattr(budget, "MIN_UNITS", 20_000)
     make_the_replay_forget_x(tape)
     for user in range(200):
         tape.exchange(f"SET u{user} 1")
@@ -154,7 +154,7 @@ def test_a_key_may_expire_if_a_concurrent_write_had_a_ttl(tape, options):
 
 @pytest.mark.slow
 def test_a_flush_among_many_writes_needs_few_configurations(tape, monkeypatch):
-    monkeypatch.setattr(search, "MAX_CONFIGURATIONS", 2_000)
+    monkeypatch.setattr(budget, "MIN_UNITS", 20_000)
     make_the_replay_forget_x(tape)
     writers = range(3, 19)
     for each in writers:
