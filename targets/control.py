@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, Generic, TypeVar
 
@@ -27,6 +28,7 @@ class ControlPath:
 
     Attributes:
         missing: The commands that are never sent.
+        sent: How often each command was sent, by node and command name.
     """
 
     missing: frozenset[str] = frozenset()
@@ -43,6 +45,7 @@ class ControlPath:
         self._keep = keep or getattr(env, "uses_tunnels", False)  # a tunnel is slow to open
         self._credentials = credentials
         self._probe_prefix = probe_prefix
+        self.sent: Counter[tuple[str, bytes]] = Counter()
         self._connections: dict[str, RedisConnection] = {}
         self._last_errors: dict[str, str] = {}  # Each node's latest error, until a query succeeds.
 
@@ -73,6 +76,8 @@ class ControlPath:
             async with asyncio.timeout(timeout_s):
                 if not connection.is_open:
                     await connection.open()
+                for name, *_ in commands:
+                    self.sent[node, str(name).encode()] += 1
                 received = await connection.calls(*commands)
                 if error := next((r for r in received if isinstance(r, Exception)), None):
                     raise error

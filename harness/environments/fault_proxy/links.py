@@ -180,6 +180,7 @@ class Link:
         self.to = to
         self.on_refused: Callable[[str], Awaitable[None]] | None = None
         self.origins: set[str] = set()  # local addresses of the outgoing connections
+        self.recorded_ports: set[int] = set()  # the local ports of those that are recorded
         self._healed = asyncio.Event()
 
     async def accept(
@@ -209,6 +210,8 @@ class Link:
             return
         try:
             upstream = await self._connect()
+            if recorded_as and not is_socket(self.to):
+                self.recorded_ports.add(upstream.getsockname()[1])
             if secured is not None:
                 upstream = await secured.to_server(upstream, self.to[0])
         except OSError as e:

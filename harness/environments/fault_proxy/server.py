@@ -240,6 +240,12 @@ class Proxy:
             moved.append(new.number)
         return moved
 
+    async def do_known_ports(self, sink: str) -> list[int]:
+        """Return the source ports of recorded connections to `sink`, and all listening ports."""
+        listening = {port.number for each in (*self.ports.values(), self.retired) for port in each}
+        recorded = (link.recorded_ports for (_, to), link in self.links.items() if to == sink)
+        return sorted(listening.union(*recorded))
+
     async def do_reset(self, source: str, sink: str) -> int:
         found = (self.links.get(pair) for pair in self._flows_on_all_ports((source, sink)))
         return sum(self.traffic.reset_all(link.there.number) for link in found if link is not None)

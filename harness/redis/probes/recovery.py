@@ -24,6 +24,7 @@ TIMEOUT_S, RETRY_S = 1.0, 0.05
 WRITE_REFUSAL_CODES = frozenset(
     {"READONLY", "LOADING", "MASTERDOWN", "NOREPLICAS", "MISCONF", "OOM", *ROUTING_CODES}
 )
+KEY_INFIX = "recovered:"  # identifies the probe's keys
 
 
 async def await_write(
@@ -52,7 +53,7 @@ async def await_write(
             return  # the shard's slots have migrated in the meantime
         node = next(any_node) if database.leaderless else current.primary
         if node is not None:
-            keys = (f"{prefix}recovered:{i}" for i in count())
+            keys = (f"{prefix}{KEY_INFIX}{i}" for i in count())
             key = next(key for key in keys if current.serves(slot_of(key)))
             connection = open_to(node)
             try:

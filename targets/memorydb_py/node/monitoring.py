@@ -67,7 +67,8 @@ class CommandMonitoring:
         self.slow: deque[SlowLogEntry] = deque()
         self.spikes: dict[bytes, LatencyHistory] = {}
         self.monitors: dict[int, Connection] = {}
-        self.script_monitors: set[int] = set()  # monitors that receive only scripts and PING
+        self.script_monitors: set[int] = set()  # the monitors that sent MONITOR-SCRIPTS
+        self.announced_writers: set[str] = set()  # the addresses that those monitors know
         self.long_ns = self._slow_ns = self._spike_ns = NEVER_NS
         self._host = host
         self._spent_ns = host.spent_ns
@@ -117,16 +118,24 @@ class CommandMonitoring:
     def feed_monitors(self, origin: str, spec: CommandSpec[Any], command: Command) -> None:
         """Send a command to the MONITOR clients. `origin` is the client's address, or `lua`."""
         is_script_traffic = origin == "lua" or spec.nested or spec.name == "PING"
+        if spec.write and not is_script_traffic:
+            self.announce_writer(origin, command)
         if "admin" in spec.flags or not (is_script_traffic or self.has_full_monitor):
             return
-        args = (
-            w.decode("latin-1").translate(_ESCAPES) for w in _redact_passwords(spec.name, command)
-        )
+        args = _quote(_redact_passwords(spec.name, command))
         seconds, ns = divmod(self._host.wall_ns(), 10**9)
-        line = f"{seconds}.{ns // 1000:06d} [0 {origin}] " + " ".join(f'"{w}"' for w in args)
+        line = f"{seconds}.{ns // 1000:06d} [0 {origin}] {args}"
         for number, monitor in list(self.monitors.items()):
             if is_script_traffic or number not in self.script_monitors:
                 monitor.push(Simple(line.encode()))
+
+    def announce_writer(self, origin: str, command: Command) -> None:
+        """Show the start of a connection's first write to the MONITOR-SCRIPTS clients."""
+        if self.script_monitors and origin not in self.announced_writers:
+            self.announced_writers.add(origin)
+            line = Simple(f"first-write [0 {origin}] {_quote(command[:2])}".encode())
+            for number in sorted(self.script_monitors):
+                self.monitors[number].push(line)
 
     @property
     def has_full_monitor(self) -> bool:
@@ -136,6 +145,10 @@ class CommandMonitoring:
     def stop_monitoring(self, session: Connection) -> None:
         self.monitors.pop(session.number, None)
         self.script_monitors.discard(session.number)
+
+
+def _quote(args: Sequence[bytes]) -> str:
+    return " ".join(f'"{each.decode("latin-1").translate(_ESCAPES)}"' for each in args)
 
 
 def _redact_passwords(name: str, command: Command) -> Sequence[bytes]:

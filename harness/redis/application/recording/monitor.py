@@ -17,7 +17,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import IO, Final, NamedTuple
 
 from harness.redis.application.recording.reply_matching import Exchange, Trace
@@ -39,6 +39,26 @@ _MONITOR_LINE: Final = re.compile(
     rb"\n\+(?:(\d++\.\d++) \[\d++ (?:lua\] ([^\r]*)|[^ ]*:(\d++)\] "
     rb'((?i:"(?:eval|fcall|ping"|info")[^\r]*))?|)|(gap|closed))'
 )
+# Matches a client's command, also in the reference MemoryDB's lines without a time. The groups are
+# the client's port or socket file, the command's name, and the start of its first argument.
+_CLIENT_COMMAND: Final = re.compile(
+    rb"\n\+[^ \r]++ \[\d++ (?:\[[^\]]*+\]|[^ :]++):([^\]]++)\] "
+    rb'"(?!INFO"|PING")([^"]*+)"(?: "([^"]{,200}))?'
+)
+# Matches only the end of such a command's address, which is almost twice as fast.
+_ADDRESS_END: Final = re.compile(rb'\] "(?!INFO"|PING")(?<! lua...)(?<=(.....)...)')
+
+
+class ClockJump(NamedTuple):
+    """A step of the wall clock, from which MONITOR takes its timestamps.
+
+    Attributes:
+        seen_ns: A time of the recorder's clock shortly after the step.
+        offset_ns: How far the wall clock is then ahead of the recorder's clock.
+    """
+
+    seen_ns: int
+    offset_ns: int
 
 
 class _ScriptCall:
@@ -81,13 +101,14 @@ class _MonitorOutput:
         read_ns: The time up to which the output has been parsed.
     """
 
-    def __init__(self, file: IO[bytes], offset_ns: int) -> None:
+    def __init__(self, file: IO[bytes], offset_ns: int, jumps: Iterable[ClockJump]) -> None:
         file.seek(0)
         self.clients: dict[bytes, _UnmatchedLines] = {}
         self.followed: set[bytes] = set()  # the ports of open recorded connections
         self.has_traces = True
         self.read_ns = -1
         self._file, self._offset_ns = file, offset_ns
+        self._jumps, self._wall_ns = deque(jumps), 0
         self._partial_line = b""
         # The time of the latest line since MONITOR output was last lost. It is in a list so that
         # script calls can share it and see later updates.
@@ -126,6 +147,13 @@ class _MonitorOutput:
             if not times or times[-1] < time_ns:
                 del self.clients[port]
 
+    def _offset_at(self, wall_ns: int) -> int:
+        """Return the clock offset for the next line, after any jump that its timestamp shows."""
+        went_back, self._wall_ns = wall_ns < self._wall_ns, wall_ns
+        while self._jumps and (went_back or wall_ns - self._offset_ns > self._jumps[0].seen_ns):
+            self._offset_ns, went_back = self._jumps.popleft().offset_ns, False
+        return self._offset_ns
+
     def _parse_lines(self, lines: bytes) -> None:
         clients, offset_ns, time_ns = self.clients, self._offset_ns, self.read_ns
         for seconds, script_command, port, arguments, marker in _MONITOR_LINE.findall(lines):
@@ -134,7 +162,10 @@ class _MonitorOutput:
                     self._script.ended = marker == b"closed"
                 self._gap_free_until, self._script = [-1], None
                 continue
-            timestamp_ns = int(float(seconds) * 1e9) - offset_ns
+            wall_ns = int(float(seconds) * 1e9)
+            if self._jumps:
+                offset_ns = self._offset_at(wall_ns)
+            timestamp_ns = wall_ns - offset_ns
             # Commands within one microsecond have equal timestamps. Make the times strictly
             # increasing to preserve their order.
             time_ns = timestamp_ns if timestamp_ns > time_ns else time_ns + 1
@@ -236,14 +267,33 @@ class MonitoredConnection:
 class Monitor:
     """The MONITOR output of all observed nodes, for one pass over a recording."""
 
-    def __init__(self, files: Mapping[str, IO[bytes]], offset_ns: int) -> None:
+    def __init__(
+        self, files: Mapping[str, IO[bytes]], offset_ns: int, jumps: Sequence[ClockJump] = ()
+    ) -> None:
         """Prepare to read each node's output from its beginning.
 
         Args:
             files: The stored MONITOR output of each node.
-            offset_ns: How far the wall clock is ahead of the recorder's clock.
+            offset_ns: How far the wall clock is ahead of the recorder's clock at first.
+            jumps: The later changes of that offset.
         """
-        self._outputs = {node: _MonitorOutput(file, offset_ns) for node, file in files.items()}
+        self._files = files
+        self._outputs = {n: _MonitorOutput(file, offset_ns, jumps) for n, file in files.items()}
+
+    def commands_of_other_ports(
+        self, node: str, ports: Iterable[int]
+    ) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the name and first argument of each command that came from none of `ports`.
+
+        This consumes the node's output, and omits INFO and PING.
+        """
+        file, known = self._files[node], {b"%d" % port for port in ports}
+        while lines := file.read(CHUNK_BYTES) + file.readline():
+            if known.issuperset(_ADDRESS_END.findall(lines)):  # ephemeral ports have five digits
+                continue
+            for port, name, first in _CLIENT_COMMAND.findall(b"\n" + lines):
+                if port not in known:
+                    yield name, first
 
     def connection(self, node: str, port: bytes, opened_ns: int) -> MonitoredConnection | None:
         """Start matching a recorded connection with MONITOR lines; None if its node was not

@@ -9,14 +9,13 @@ from functools import partial
 from typing import Final
 
 import redis.exceptions as rx
+from msgspec import structs
 
-from harness.checkers.durability.interference import describe_unrecorded_writes
 from harness.environments.protocol import CanStart, ServesApplications
 from harness.history.application_events import UnrecordedTrafficSeen
-from harness.history.observations import OPERATIONS, BlindSpot
 from harness.redis.application.recording import frames
 from harness.redis.application.recording.operations import Recording
-from harness.redis.application.running.unrecorded_writes import exceeds_background
+from harness.redis.application.running.unrecorded_writes import blind_spot_of, exceeds_background
 from harness.redis.application.running.variables import credentials_of
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply
 from harness.redis.client.connection import configured_for
@@ -47,7 +46,7 @@ class ForeignActivityTracker:
 
     async def measure_background(self, seconds: float) -> None:
         """Sample the other clients' traffic. The application must not be running."""
-        probe = _new_bypass_probe(self._run)
+        probe = new_bypass_probe(self._run)
         async with probe.watched():
             await asyncio.sleep(seconds)
             self._background, self._background_s = await probe.seen({}, {}, ()), seconds
@@ -100,14 +99,9 @@ class ForeignActivityTracker:
                 f"a server redirected the application to {address}, which bypasses the recorder, "
                 f"and unrecorded writes reached {', '.join(seen.written)}; they were not checked"
             )
+            self._run.note(structs.replace(blind_spot_of(seen), what=what))
         elif exceeds_background(seen, self._background, scale, recording.unanswered.total()):
-            what = (
-                f"{describe_unrecorded_writes(seen)}; these unchecked writes may be the "
-                "application's, so make sure that it uses only the addresses in its environment"
-            )
-        else:
-            return seen
-        self._run.note(BlindSpot(observation=OPERATIONS, what=what, where=", ".join(seen.written)))
+            self._run.note(blind_spot_of(seen))
         return seen
 
     def _foreign_redirection(self) -> str | None:
@@ -135,11 +129,11 @@ async def track_foreign_activity(
 ) -> ForeignActivityTracker | None:
     """List the existing keys and start detecting unrecorded writes, before the application runs.
 
-    Returns None if the run started the servers itself: they are empty and have no other clients.
+    Returns None if the run started the servers itself; see `started_servers`.
     """
     if isinstance(env, CanStart):
         return None
-    bypass_probe = _new_bypass_probe(run)
+    bypass_probe = new_bypass_probe(run)
     await run.undo.enter_async_context(bypass_probe.watched())
     existing: ExistingKeys | None = {}
     for node in env.nodes if run.target.leaderless else run.target.topology().primaries:
@@ -161,6 +155,6 @@ def control_connection(run: RunContext, node: str) -> RedisConnection:
     return configured_for(run.target, RedisConnection(address, credentials, REPLY_TIMEOUT_S))
 
 
-def _new_bypass_probe(run: RunContext) -> BypassProbe:
+def new_bypass_probe(run: RunContext) -> BypassProbe:
     assert isinstance(run.env, ServesApplications)
     return BypassProbe(run.env.nodes, partial(control_connection, run), run.env.origins)

@@ -18,7 +18,13 @@ from functools import partial
 from typing import IO, Final
 
 from harness.errors import EnvironmentFailed
-from harness.redis.application.recording.monitor import CLOSED, GAP, Monitor
+from harness.redis.application.recording.monitor import (
+    CLOSED,
+    GAP,
+    RESOLUTION_NS,
+    ClockJump,
+    Monitor,
+)
 from harness.redis.application.running.final_read import open_authenticated_socket
 from harness.redis.application.running.variables import credentials_of
 from harness.redis.resp import pack
@@ -34,15 +40,42 @@ RECEIVE_BYTES: Final = 1 << 20
 # A server flushes its output between commands. A flush below this size is assumed to have arrived
 # completely.
 MAX_COMPLETE_FLUSH_BYTES: Final = 1 << 15
+CLOCK_SAMPLES: Final = 5  # a single reading is wrong if the thread is preempted during it
+
+
+class WallClock:
+    """Follows the offset of the wall clock, which jumps when it is set or the machine resumes."""
+
+    def __init__(self) -> None:
+        _, self.first_offset_ns = min(self._read() for _ in range(CLOCK_SAMPLES))
+        self.jumps: list[ClockJump] = []
+        self._lock = threading.Lock()
+
+    @staticmethod
+    def _read() -> tuple[int, int]:
+        """Return the maximum error of a reading, and the offset."""
+        before, wall, after = time.monotonic_ns(), time.time_ns(), time.monotonic_ns()
+        return after - before, wall - after
+
+    def poll(self) -> None:
+        with self._lock:
+            error, offset = min(self._read() for _ in range(CLOCK_SAMPLES))
+            known = self.jumps[-1].offset_ns if self.jumps else self.first_offset_ns
+            if abs(offset - known) > error + RESOLUTION_NS:
+                self.jumps.append(ClockJump(time.monotonic_ns(), offset))
 
 
 class _NodeObserver(threading.Thread):
     """A thread that copies one node's MONITOR output to a file, and reconnects after a restart."""
 
-    def __init__(self, connect: Callable[[], socket.socket], command: str, file: IO[bytes]) -> None:
+    def __init__(
+        self, connect: Callable[[], socket.socket], command: str, file: IO[bytes], clock: WallClock
+    ) -> None:
         super().__init__(daemon=True)
         self.attached, self.stopping = threading.Event(), threading.Event()
         self._connect, self._command, self._file = connect, command, file
+        self.was_accepted = False
+        self._clock = clock
         self._writing = threading.Lock()
         self._detached = False
 
@@ -65,6 +98,7 @@ class _NodeObserver(threading.Thread):
         if server.recv(5) != b"+OK\r\n":
             self.stopping.wait(ATTACH_TIMEOUT_S if self.attached.is_set() else 0)
             return
+        self.was_accepted = True
         self.attached.set()
         tail = b""  # The most recent output since the last reply to PING.
         while True:
@@ -90,6 +124,7 @@ class _NodeObserver(threading.Thread):
     def _write(self, data: bytes) -> bool:
         """Append data to the file; return False and stop if the observer is detached or the file is
         full."""
+        self._clock.poll()
         with self._writing:
             if self._detached or self._file.tell() > MAX_BYTES:
                 self.stopping.set()
@@ -129,7 +164,7 @@ class MonitorObserver:
 
     def __init__(self, run: RunContext, files: dict[str, IO[bytes]]) -> None:
         self._files = files
-        self._offset_ns = time.time_ns() - time.monotonic_ns()
+        self._clock = WallClock()
         command = getattr(run.target, "monitor_command", "MONITOR")
         credentials = credentials_of(run.target)
 
@@ -137,12 +172,17 @@ class MonitorObserver:
             return open_authenticated_socket(run.env.control_address(node), credentials)
 
         self._threads = [
-            _NodeObserver(partial(connect, node), command, file) for node, file in files.items()
+            _NodeObserver(partial(connect, node), command, file, self._clock)
+            for node, file in files.items()
         ]
         for thread in self._threads:
             thread.start()
         for thread in self._threads:
             thread.attached.wait(ATTACH_TIMEOUT_S)
+
+    @property
+    def sees_all_nodes(self) -> bool:
+        return bool(self._threads) and all(thread.was_accepted for thread in self._threads)
 
     def stop(self) -> None:
         for thread in self._threads:
@@ -152,7 +192,7 @@ class MonitorObserver:
 
     def monitor(self) -> Monitor:
         """Return the collected output from its beginning. Call `stop` first."""
-        return Monitor(self._files, self._offset_ns)
+        return Monitor(self._files, self._clock.first_offset_ns, self._clock.jumps)
 
 
 @contextlib.contextmanager

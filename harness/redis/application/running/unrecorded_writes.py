@@ -9,7 +9,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
+from harness.checkers.durability.interference import describe_unrecorded_writes
 from harness.history.application_events import UnrecordedTrafficSeen
+from harness.history.observations import OPERATIONS, BlindSpot
 
 # Unrelated clients may write this many times as fast as they did in the sample.
 RATE_TOLERANCE: Final = 2
@@ -40,6 +42,15 @@ def exceeds_background(
         for name, count in written.items()
         if name not in seen.of_scripts
     )
+
+
+def blind_spot_of(seen: UnrecordedTrafficSeen) -> BlindSpot:
+    """Return the blind spot for unrecorded writes that may be the application's."""
+    what = (
+        f"{describe_unrecorded_writes(seen)}; these unchecked writes may be the application's, so "
+        "make sure that it uses only the addresses in its environment"
+    )
+    return BlindSpot(observation=OPERATIONS, what=what, where=", ".join(seen.written))
 
 
 def _writes_by_command(seen: UnrecordedTrafficSeen) -> Counter[str]:

@@ -22,7 +22,8 @@ add_container(COMMANDS, "SLOWLOG")
 add_container(COMMANDS, "LATENCY")
 
 
-# MONITOR disables the native fast path. MONITOR-SCRIPTS does not, and shows only scripts and PING.
+# MONITOR disables the native fast path. MONITOR-SCRIPTS does not, and shows only scripts, PING
+# and the first write of each connection.
 @COMMANDS.command("MONITOR-SCRIPTS", 1, _ADMIN_FLAGS)
 @COMMANDS.command("MONITOR", 1, _ADMIN_FLAGS)
 @as_command_handler
@@ -33,6 +34,7 @@ def _monitor_command(node: Node, session: Connection, command: Command) -> bytes
     node.activity.monitors[session.number] = session
     if command[0].upper() == b"MONITOR-SCRIPTS":
         node.activity.script_monitors.add(session.number)
+        node.activity.announced_writers.clear()
     return OK
 
 

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import io
+from types import SimpleNamespace
 
 import pytest
 
 from harness.redis.application.recording.monitor import CLOSED, GAP, Monitor
 from harness.redis.application.recording.reply_matching import Exchange
+from harness.redis.application.running import monitor_observer
 
 CALL = (b"EVALSHA", b"abc", b"1", b"k")
 CALL_IN_MONITOR = '"EVALSHA" "abc" "1" "k"'
@@ -118,6 +120,42 @@ def test_clock_skew_never_assigns_a_trace_to_the_wrong_call(shift_ms):
     for n in range(10):
         expected = None if shift_ms else [[(b"SET", b"k", b"%d" % n)]]
         assert traces_of_call(monitored, 101 + 10 * n, 109 + 10 * n) == expected
+
+
+@pytest.mark.parametrize(
+    "steps_ms", [{}, {3: 47_000}, {3: -47_000}, {2: 900, 6: -900}, {2: -900, 3: -50, 8: 5_000}]
+)
+def test_traces_survive_jumps_of_the_wall_clock(monkeypatch, steps_ms):
+    now, offset, lines = 100, 100_000, []
+    fake = SimpleNamespace(monotonic_ns=lambda: now * MS, time_ns=lambda: (now + offset) * MS)
+    monkeypatch.setattr(monitor_observer, "time", fake)
+    clock = monitor_observer.WallClock()
+    for n in range(10):
+        offset += steps_ms.get(n, 0)
+        at = now + 5 + offset
+        lines += [monitor_line(at, 7, CALL_IN_MONITOR), monitor_line(at, "lua", f'"DEL" "{n}"')]
+        now += 10
+        clock.poll()
+    output = io.BytesIO(b"".join(lines) + CLOSED)
+    monitored = Monitor({"n1": output}, clock.first_offset_ns, clock.jumps).connection(
+        "n1", b"7", 0
+    )
+    assert len(clock.jumps) == len(steps_ms)
+    for n in range(10):
+        assert traces_of_call(monitored, 101 + 10 * n, 109 + 10 * n) == [[(b"DEL", b"%d" % n)]]
+
+
+def test_the_commands_of_unknown_connections_are_listed():
+    lines = [
+        *[monitor_line(1, 7, '"SET" "k" "[0 127.0.0.1:8] "')] * 2_000,
+        monitor_line(2, "lua", '"SET" "a:1] " "1"'),
+        GAP,
+        monitor_line(3, 8, '"flushall"'),
+        b'+4.0 [0 unix:/a b/s] "DEL" "u"\r\n+PONG\r\n+5.0 [2 [::1]:9] "DEL" "v" "w"\r\n',
+        b'+first-write [0 127.0.0.1:9] "XGROUP" "CREATE"\r\n',
+    ]
+    found = Monitor({"n1": io.BytesIO(b"".join(lines))}, 0).commands_of_other_ports("n1", [7])
+    assert [*found] == [(b"flushall", b""), (b"DEL", b"u"), (b"DEL", b"v"), (b"XGROUP", b"CREATE")]
 
 
 def test_a_refused_call_is_not_matched_to_the_monitor_line_of_its_retry():
