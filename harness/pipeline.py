@@ -87,12 +87,12 @@ def _check_and_report(
         report(checked)
         if checked.error is not None:
             raise checked.error
+        redact_long_values(folder)
     except BaseException:
         # Remove an application's private values even if the check fails or is interrupted.
         with contextlib.suppress(HarnessError, *WORKLOAD_MISMATCH_ERRORS):
             redact_long_values(folder)
         raise
-    redact_long_values(folder)
     return checked.results
 
 

@@ -1,7 +1,8 @@
 """Handles Ctrl-C during a run.
 
 The first Ctrl-C ends the run early but still produces a verdict. The second stops the harness
-immediately.
+immediately. Checking a recording can take minutes, and a CI runner sends only one signal, so the
+first Ctrl-C aborts that check unless it is about to finish.
 """
 
 from __future__ import annotations
@@ -13,9 +14,12 @@ from collections.abc import Callable
 from types import FrameType
 from typing import Any, Final
 
+from harness.running.events import PhaseBegan
+
 # `timeout` and `uv run` deliver one Ctrl-C twice, to the process and to its process group. Two
 # signals within this time count as one.
 DUPLICATE_SIGINT_WINDOW_S: Final = 0.1
+CHECK_GRACE_S: Final = 0.5  # for the check of a recording to finish after the first Ctrl-C
 
 
 class Interrupts:
@@ -47,16 +51,22 @@ class Interrupts:
             and self._original is signal.default_int_handler
         )
         self._listening = self._enabled
+        self._has_recording = self._is_checking_recording = self._must_abort_check = False
+        self._abort_timer: threading.Timer | None = None
 
     def __enter__(self) -> Interrupts:
         return self
 
     def __exit__(self, *error: object) -> None:
+        self._set_checking(False)
         if self._enabled:
             signal.signal(signal.SIGINT, self._original)
 
     def listen(self, event: object) -> None:
         """Install the counting SIGINT handler when the run emits its first event."""
+        if isinstance(event, PhaseBegan):
+            self._has_recording |= event.phase == "read-traffic"
+            self._set_checking(event.phase == "parse-traffic")
         if self._listening:
             self._listening = False
             handler = signal.getsignal(signal.SIGINT)
@@ -65,7 +75,7 @@ class Interrupts:
                 signal.signal(signal.SIGINT, self._handle_sigint)
 
     def before_checking(self) -> None:
-        """Let the checks run to completion after the first Ctrl-C.
+        """Let the checks start after the first Ctrl-C.
 
         Raises `KeyboardInterrupt` if Ctrl-C has already been pressed twice.
         """
@@ -74,12 +84,25 @@ class Interrupts:
             signal.signal(signal.SIGINT, self._handle_sigint)
         if self.count > 1:
             raise KeyboardInterrupt
+        self._set_checking(self._has_recording)
+
+    def _set_checking(self, is_checking: bool) -> None:
+        """Schedule or cancel the abort, which must not interrupt the stopping of the servers."""
+        self._is_checking_recording = is_checking
+        if self._abort_timer is not None:
+            self._abort_timer.cancel()
+        if is_checking and self._must_abort_check and self.count == 1:
+            arguments = threading.get_ident(), signal.SIGINT
+            self._abort_timer = threading.Timer(CHECK_GRACE_S, signal.pthread_kill, arguments)
+            self._abort_timer.start()
 
     def _handle_sigint(self, number: int, frame: FrameType | None) -> None:
         now = os.times().elapsed  # the simulator replaces the clocks of the `time` module
         if self.count == 1 and now - self._first_at < DUPLICATE_SIGINT_WINDOW_S:
             return
         self.count += 1
+        self._must_abort_check = self._has_recording
+        self._set_checking(self._is_checking_recording)
         if self.count > 1:
             raise KeyboardInterrupt
         self._first_at = now

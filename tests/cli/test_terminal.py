@@ -14,6 +14,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -35,6 +36,7 @@ from harness.errors import UsageError
 from harness.history.record import Verdict
 from harness.results import Run, find_run
 from harness.results.listing import entries
+from harness.running.events import PhaseBegan
 from harness.violations.titles import title
 
 RUN = "run --target redis-model --env simulated --workload set --rate 100 --seed 1"
@@ -387,6 +389,37 @@ def test_a_second_ctrl_c_during_cleanup_skips_the_checks(ctrl_c: Callable[[], No
         for stop in (ctrl_c, counter.before_checking):
             with pytest.raises(KeyboardInterrupt):
                 stop()
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "aborts"),
+    [
+        (["read-traffic"], ["parse-traffic"], True),
+        (["read-traffic", "check"], [], True),
+        (["read-traffic", "stop"], ["check"], True),
+        (["read-traffic", "parse-traffic"], ["write-traffic"], False),
+        (["apply"], ["read-traffic", "check"], False),
+        (["drive", "check"], [], False),
+    ],
+)
+def test_the_first_ctrl_c_aborts_only_the_check_of_a_recording(
+    ctrl_c: Callable[[], None],
+    monkeypatch: pytest.MonkeyPatch,
+    before: list[str],
+    after: list[str],
+    aborts: bool,
+) -> None:
+    monkeypatch.setattr(interrupts, "CHECK_GRACE_S", 600)
+    with interrupts.Interrupts(lambda: None) as counter:
+        signal.signal(signal.SIGINT, lambda *_: None)  # as asyncio does
+        actions = {"ctrl-c": ctrl_c, "check": counter.before_checking}
+        for step in *before, "ctrl-c", *after:
+            actions.get(step, partial(counter.listen, PhaseBegan(step)))()
+        timer = counter._abort_timer
+        assert (timer is not None and not timer.finished.is_set()) == aborts
+        if aborts:
+            with pytest.raises(KeyboardInterrupt):
+                timer.function(*timer.args)
 
 
 def test_one_interruption_that_arrives_twice_counts_once(

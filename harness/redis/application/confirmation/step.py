@@ -7,15 +7,17 @@ import contextlib
 import math
 import tempfile
 import time
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from harness.checkers.datatypes.expiry import ClockErrors
 from harness.errors import HarnessError
 from harness.history.application_events import Replayed, ReplayedReply, TrafficSeen
 from harness.history.record import RunRecord
 from harness.history.recorded import Recorded
+from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.search import SearchViolations
 from harness.redis.application.confirmation.comparison import ReplayComparison, without_traces
 from harness.redis.application.confirmation.replay_operations import (
@@ -68,13 +70,12 @@ def confirm(record: RunRecord, recorded: Recorded, found: SearchViolations) -> R
     if (why := reason_to_skip_confirmation(spec)) is not None:
         return Replayed(skipped=why)
     results: list[Replayed] = []
+    replay_on = _prepare_replay(record, recorded, found)
 
     async def replay(run: RunContext) -> None:
         # Run in a thread so that the event loop can still handle Ctrl-C. Stopping the server then
         # ends the replay.
-        results.append(
-            await asyncio.to_thread(_replay_counterexamples, run, record, recorded, found)
-        )
+        results.append(await asyncio.to_thread(replay_on, run))
 
     try:
         fresh = Spec(target=_SINGLE_SERVER_TARGETS[spec.target], binary=spec.binary, nodes=1)
@@ -87,22 +88,34 @@ def confirm(record: RunRecord, recorded: Recorded, found: SearchViolations) -> R
     return results[0] if results else Replayed(skipped="the server for the replay crashed")
 
 
-def _replay_counterexamples(
-    run: RunContext, record: RunRecord, recorded: Recorded, found: SearchViolations
-) -> Replayed:
+def _prepare_replay(
+    record: RunRecord, recorded: Recorded, found: SearchViolations
+) -> Callable[[RunContext], Replayed]:
+    """Order the operations to replay. This is slow, and Ctrl-C cannot interrupt another thread."""
     model = model_of_commands(record.target.answers_as or record.target.version)
     model.slack_ms = math.ceil(ClockErrors(recorded).since(0) / 1e6)
     rejected = counterexamples(found)
-    address = run.env.control_address(run.env.nodes[0])
-    connect = partial(open_authenticated_socket, address, credentials_of(run.target))
     traffic = next((event.what for event in recorded.events.of(TrafficSeen)), TrafficSeen())
     model.learn(without_traces(traffic.scripts))
+    databases = list(operations_to_replay(recorded, model, rejected))
+    return partial(_replay_counterexamples, model, traffic, databases, rejected)
+
+
+def _replay_counterexamples(
+    model: Any,
+    traffic: TrafficSeen,
+    databases: list[list[AppOperation]],
+    rejected: dict[int, AppOperation],
+    run: RunContext,
+) -> Replayed:
+    address = run.env.control_address(run.env.nodes[0])
+    connect = partial(open_authenticated_socket, address, credentials_of(run.target))
     replies: list[ReplayedReply] = []
     skipped = None
     server = FreshServer(connect, model, traffic, time.monotonic() + TIME_BUDGET_S)
     try:
         with contextlib.closing(server):
-            for operations in operations_to_replay(recorded, model, rejected):
+            for operations in databases:
                 # `extend` appends the replies one by one, so those before an error are retained.
                 replies.extend(ReplayComparison(model, server, operations).replies(rejected))
     except OSError as e:

@@ -63,6 +63,7 @@ SETTLE_S: Final = 1.2
 MIN_STREAMED_COMMANDS: Final = 20_000
 # The number of allocations between garbage collections while a recording is read.
 GC_THRESHOLD: Final = 100_000
+READING: Final = "reading the application's recorded commands"
 
 
 @contextlib.asynccontextmanager
@@ -121,7 +122,6 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
             )  # fmt: skip
             await ancestry.note_evictions(after_final_read=final_read is not no_final_read)
         finally:
-            run.begin("end-recording")
             # The raw recording contains the application's values, so it is retained only on
             # request.
             if not run.spec.keep_values:
@@ -172,7 +172,7 @@ async def write(
         epochs: The epochs of the primaries that the harness observed.
         bypass: Detects unrecorded writes; only for servers that the run started.
     """
-    run.begin("read-traffic", "reading the application's recorded commands")
+    run.begin("read-traffic", READING)
     lost: str | None = None
     commands = 0
     try:
@@ -192,7 +192,7 @@ async def write(
     # If every node serves every command, no read is excused as a possibly stale replica read.
     any_node = run.target.leaderless or run.target.features.any_node
     primaries = () if any_node else run.primaries.changes
-    with _reduce_gc_frequency():
+    with _abortable(run), _reduce_gc_frequency():
         recording = operations(
             file, since=lambda at: at + offset, ahead_ms=ahead_ms, server=model,
             primaries=primaries, said=run.primaries.roles, whole=run.spec.keep_values,
@@ -229,6 +229,21 @@ def _note_blind_spots(run: RunContext, recording: Recording, lost: str | None) -
         run.note(BlindSpot(observation=OPERATIONS, what=what))
     for spot in recording.blind_spots:
         run.note(spot)
+
+
+@contextlib.contextmanager
+def _abortable(run: RunContext) -> Iterator[None]:
+    """Let Ctrl-C abort a synchronous block; see `cli.interrupts`.
+
+    Writing the history is not abortable, because a part of it could show false violations.
+    """
+    try:
+        run.begin("parse-traffic", READING)
+        yield
+        run.begin("write-traffic", READING)
+    except KeyboardInterrupt:
+        # It would stop the event loop, with the tasks that the cleanup needs.
+        raise asyncio.CancelledError from None
 
 
 @contextlib.contextmanager
