@@ -79,11 +79,6 @@ class WriteAccount:
                 if old is None or FATES.index(old[0]) < FATES.index(fate):
                     self._fates[command] = fate, op
 
-    def unsettled(self) -> list[AppOperation]:
-        """Return the acknowledged writes that have no fate."""
-        calls = (call for call, command in self._commands.items() if command not in self._fates)
-        return [self._answered[call] for call in calls]
-
     # --- queries
 
     def command_of(self, op: AppOperation) -> Hashable | None:
