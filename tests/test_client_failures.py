@@ -58,6 +58,7 @@ def test_a_restart_reveals_a_careless_client(tmp_path, variant, expected):
     spec = Spec(
         application=shlex.join([sys.executable, "-c", PROGRAM, variant]),
         options={"appendonly": "yes", "appendfsync": "always"},
+        may_lose=("jobs",),  # the kill can fall between a pop and its reply
         time_limit_s=90,
     )
     kill = PlannedFault(at_s=1.5, until_s=2, fault="kill", arguments={"victim": "primary"})

@@ -252,7 +252,7 @@ class QueueBalance(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class HiddenScript(msgspec.Struct, frozen=True, kw_only=True):
-    """A call whose reply reached no client, of a script whose commands were never observed.
+    """A call whose reply reached no client, of a script whose commands were not observed.
 
     Attributes:
         script: The script's SHA-1, or the function's name.
@@ -272,6 +272,7 @@ class ItemSummary(msgspec.Struct, frozen=True, kw_only=True):
         received: The number of deliveries to clients.
         untraced: When the last script ran whose commands are unknown.
         incidents: The duplicates. Releases without `balances` also list the losses here.
+        never_traced: The SHA-1 or name of each script whose commands were never observed.
     """
 
     queues: int = 0
@@ -279,6 +280,7 @@ class ItemSummary(msgspec.Struct, frozen=True, kw_only=True):
     untraced: int = 0
     incidents: list[ItemIncident] = []
     balances: list[QueueBalance] | None = None
+    never_traced: list[str] = []
     hidden: list[HiddenScript] = []
 
 

@@ -33,6 +33,7 @@ from harness.redis.application.checking.symptoms.recovery import (
 from harness.verdicts import Basis
 
 EXIT_NS: Final = 250_000_000  # a later reply may have been cut off by the application's exit
+HOW_TO_TRACE: Final = "tracing needs --env local, MONITOR and a run without clock faults"
 _EXPLANATIONS: Final = {
     "dropped": "taken by a reply that never arrived, and no longer stored",
     "stranded": "taken by a reply that never arrived, and still pending but never read again",
@@ -150,7 +151,7 @@ class LostItems(_ItemCheck):
         why = "no item was lost between a queue and its consumers in a fault"
         if tolerated := len(_losses(account, recovery, tolerated=True)):
             why = f"{format_count(tolerated, 'item')} reached no client, as --may-lose allows"
-        totals = Counter(account.evidence().get("items"))
+        totals = Counter[str](account.evidence().get("items"))
         others = {
             "lost by the database": totals["lost_by_database"],
             "lost in delivery without a fault": totals["lost_in_delivery"] - tolerated,
@@ -210,9 +211,8 @@ def _losses(
 def _in_faults(
     items: Iterable[ItemIncident], recovery: Recovery
 ) -> list[tuple[ItemIncident, Fault]]:
-    return [
-        (item, fault) for item in items if (fault := recovery.fault_between(item.since, item.until))
-    ]
+    faults = ((item, recovery.fault_between(item.since, item.until, last=True)) for item in items)
+    return [(item, fault) for item, fault in faults if fault]
 
 
 def _is_proven(item: ItemIncident, recovery: Recovery) -> bool:
@@ -222,20 +222,23 @@ def _is_proven(item: ItemIncident, recovery: Recovery) -> bool:
     return not item.may_recover and item.until <= recovery.until - EXIT_NS
 
 
+def may_take_items(script: str, recorded: Recorded) -> bool:
+    """Return whether a script may consume from a queue, as any script of unknown source may."""
+    texts = (event.what.scripts.get(script) for event in recorded.events.of(TrafficSeen))
+    return (text := next(filter(None, texts), None)) is None or bool(_MAY_TAKE.search(text))
+
+
 def _hidden_scripts(
     summary: ItemSummary, account: ItemAccount, recovery: Recovery
 ) -> Iterator[Doubt]:
-    traffic = (event.what for event in recovery.recorded.events.of(TrafficSeen))
-    texts = {sha: text for each in traffic for sha, text in each.scripts.items()}
     for call in summary.hidden:
         fault = recovery.fault_between(call.since, call.until)
         if fault is None or (call.keys and all(map(account.may_lose, call.keys))):
             continue
-        if call.script not in texts or _MAY_TAKE.search(texts[call.script]):
+        if may_take_items(call.script, recovery.recorded):
             yield Doubt(
                 f"the script {call.script} may have taken items, but its commands were not "
                 f"observed and its reply never arrived (at {secs(call.until)}, around the "
-                f"{fault.name} fault); let the harness start the servers with --env local, or "
-                "pass --may-lose for the script's keys",
+                f"{fault.name} fault); {HOW_TO_TRACE}; --may-lose exempts the script's keys",
                 Reason.BLIND_SPOT,
             )

@@ -105,9 +105,9 @@ class Recovery:
         """
         return _overlap_ns(self._calm, since, until)
 
-    def fault_between(self, since: float, until: float) -> Fault | None:
-        """Return the first fault that can have broken a connection between two times."""
-        for fault in self.faults:
+    def fault_between(self, since: float, until: float, *, last: bool = False) -> Fault | None:
+        """Return the first or last fault that can have broken a connection between two times."""
+        for fault in reversed(self.faults) if last else self.faults:
             if fault.since <= until and since <= fault.healed + AFTERMATH_NS:
                 return fault
         return None

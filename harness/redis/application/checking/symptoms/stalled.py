@@ -10,10 +10,16 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from harness.history.client_activity import ClientActivity, QueueActivity
+from harness.history.reasons import Reason
 from harness.history.sentences import format_count, join_with_and
 from harness.redis.application.checking.symptoms.base import Symptom, secs, symptom, with_deadline
 from harness.redis.application.checking.symptoms.item_account import ItemAccount
-from harness.redis.application.checking.symptoms.items import AccountCheck, Doubt
+from harness.redis.application.checking.symptoms.items import (
+    HOW_TO_TRACE,
+    AccountCheck,
+    Doubt,
+    may_take_items,
+)
 from harness.redis.application.checking.symptoms.recovery import (
     CATCH_UP_NS,
     MAX_GRACE_NS,
@@ -51,6 +57,15 @@ class StalledConsumer(AccountCheck):
             if dues and (found := _stall(queue, recovery, dues)):
                 why = f"unless the database lost the items, which is undetermined, {found.sentence}"
                 yield Doubt(why, is_minor=not found.proven)
+        for last, command, fault in _stopped(activity, recovery):
+            prefix = command.partition(" ")[2]
+            names = activity.items.never_traced if activity.items and prefix else ()
+            if any(n.startswith(prefix) and may_take_items(n, recovery.recorded) for n in names):
+                yield Doubt(
+                    f"{command} may consume items and stopped at {secs(last)}, around the "
+                    f"{fault.name} fault, but its commands were not observed; {HOW_TO_TRACE}",
+                    Reason.BLIND_SPOT,
+                )
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         if not activity.queues:
@@ -127,7 +142,9 @@ def _waiting_since(
     longest = max(
         (min(end, until) - max(start, first) for start, end in recovery.working), default=0
     )
-    dues.append(first if longest >= max(MAX_GRACE_NS, 2 * queue.pause) else max(first, safe_since))
+    dues.append(
+        first if longest >= max(MAX_GRACE_NS, 2 * queue.pause) else int(max(first, safe_since))
+    )
     if queue.oldest is not None:
         dues.append(queue.oldest)
     return max(min(dues), queue.last, queue.untraced)
@@ -159,10 +176,10 @@ def _stopped_group(queue: QueueActivity, recovery: Recovery) -> Symptom | None:
     return symptom(sentence, queue.last, silence, proven=False)
 
 
-def _stopped_commands(activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
-    """Yield a warning for the commands that stopped at a fault, if scripts hid their items."""
+def _stopped(activity: ClientActivity, recovery: Recovery) -> list[tuple[int, str, Fault]]:
+    """Return the last use and the name of each regular command that stopped at a fault."""
     untraced = activity.items.untraced if activity.items else 0
-    stopped = [
+    return [
         (each.last, each.command, fault)
         for each in activity.commands
         if each.last - each.first >= max(3 * each.pause, SECOND_NS // 2)
@@ -170,7 +187,11 @@ def _stopped_commands(activity: ClientActivity, recovery: Recovery) -> Iterator[
         and (fault := recovery.fault_between(each.last, each.last + 2 * each.pause))
         and recovery.working_ns(each.last, recovery.until) >= max(MIN_GRACE_NS, 2 * each.pause)
     ]
-    if stopped:
+
+
+def _stopped_commands(activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
+    """Yield a warning for the commands that stopped at a fault, if scripts hid their items."""
+    if stopped := _stopped(activity, recovery):
         last, _, fault = max(stopped)
         names = [command for _, command, other in stopped if other == fault]
         silence = recovery.working_ns(last, recovery.until)

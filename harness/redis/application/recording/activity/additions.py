@@ -65,8 +65,10 @@ class Additions:
 
 def _acknowledge(account: Account, item: Item, payload: bytes, answered: int) -> None:
     account.totals["added"] += 1
-    first, last = item.answered or (answered, answered)
-    item.answered, item.crc32 = (min(first, answered), max(last, answered)), zlib.crc32(payload)
+    if item.answered is None:
+        item.answered, item.crc32 = (answered, answered), zlib.crc32(payload)
+    else:
+        item.answered = min(item.answered[0], answered), max(item.answered[1], answered)
     item.acknowledged += 1
     item.unacknowledged -= 1
     if item.received >= item.acknowledged:  # the pop came first

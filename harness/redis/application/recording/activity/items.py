@@ -97,7 +97,7 @@ class Item(msgspec.Struct):
 
     @property
     def duplicates(self) -> int:
-        return max(0, self.received - self.acknowledged) if self.acknowledged else 0
+        return self.received - self.acknowledged if self.received > self.acknowledged > 0 else 0
 
 
 class Account:
@@ -146,7 +146,7 @@ class Account:
         self.is_exact, self.is_popped, self.is_emptied = True, False, False
         self.is_batched = self.is_reclaimed = False
         self.reread = self.presumed = 0
-        self.totals: Counter[str] = Counter()
+        self.totals = {"added": 0, "received": 0, "waiting": 0, "removed": 0}
         self.destinations: set[Account] = set()
         self.scripts: set[str] = set()
         self.unidentified: list[tuple[Step, list[bytes]]] = []

@@ -167,6 +167,7 @@ class Ledger:
             untraced=self._clock(self._untraced) if self._untraced else 0,
             incidents=duplicates[:MAX_INCIDENTS],
             balances=list(self._within_limits([balance_of(*each) for each in queues.items()])),
+            never_traced=self.scripts.never_traced(),
             hidden=hidden[:MAX_INCIDENTS],
         )
 
@@ -184,15 +185,12 @@ class Ledger:
                 ):
                     self.omitted["items"] += 1
             omitted = whole.omitted + len(whole.unreceived) - len(listed)
-            totals = Counter(
-                received=whole.received,
-                waiting=whole.waiting,
-                removed=whole.removed,
-                omitted=omitted,
-            )
-            if rank < MAX_QUEUES or listed or totals.total() != whole.added:
+            settled = whole.received + whole.waiting + whole.removed
+            if rank < MAX_QUEUES or listed or settled + omitted != whole.added:
                 yield replace(whole, unreceived=listed, omitted=omitted)
             else:
-                others.update(totals, added=whole.added)
+                others["omitted"] += omitted
+                for name in "added", "received", "waiting", "removed":
+                    others[name] += getattr(whole, name)
         if others:
             yield replace(QueueBalance(key="(other queues)"), **others)

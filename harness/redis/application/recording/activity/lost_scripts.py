@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from functools import partial
+from typing import Final
 
 from harness.history.client_activity import (
     HiddenScript,
@@ -20,21 +21,31 @@ from harness.redis.application.recording.activity.spans import Clock
 from harness.redis.command_table import COMMANDS
 from harness.redis.resp import Command
 
+MAX_UNTRACED_NAMES: Final = 500  # the summary has no more kinds of commands
+
 
 class LostScripts:
     """Collects those calls, each of which may have taken items that reached no client."""
 
     def __init__(self) -> None:
         self._stores: dict[str, bool] = {}  # by traced script, whether it may keep what it takes
+        self._untraced: set[str] = set()  # the scripts with an answered call that has no trace
         self._calls: dict[object, tuple[str, Command, Call]] = {}
 
     def traced(self, script: Script) -> None:
         if not self._stores.get(script.name):
             self._stores[script.name] = any(map(may_store, script.commands))
 
-    def untraced(self, name: str, step: Step) -> None:
-        """Remember a call until its reply is delivered."""
-        if not step.name.endswith(b"_RO"):
+    def never_traced(self) -> list[str]:
+        return sorted(self._untraced - self._stores.keys())
+
+    def untraced(self, name: str, step: Step, *, is_empty: bool = False) -> None:
+        """Remember a call until its reply is delivered, unless that reply is empty."""
+        if step.name.endswith(b"_RO"):
+            return
+        if (is_empty or step.reply is not None) and len(self._untraced) < MAX_UNTRACED_NAMES:
+            self._untraced.add(name)
+        if not is_empty:
             self._calls[token := object()] = name, step.words, step.call
             step.receipts.append(partial(self._calls.__delitem__, token))
 
@@ -50,9 +61,12 @@ class LostScripts:
                 account.unanswered.append(pop)
 
     def hidden(self, clock: Clock) -> Iterator[HiddenScript]:
-        """Yield the calls of scripts that were never traced, whose queues may have no account."""
+        """Yield the calls whose items the accounts may lack, because other traces are missing too.
+
+        A script that is known to store data is exempt, because its losses are only warnings.
+        """
         for name, words, call in self._calls.values():
-            if name not in self._stores:
+            if name not in self._stores or (name in self._untraced and not self._stores[name]):
                 keys = [
                     words[at].decode("latin-1") for at in COMMANDS.find(words).key_positions(words)
                 ]

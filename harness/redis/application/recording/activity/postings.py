@@ -97,8 +97,7 @@ class Postings:
             return
         elif sent.name in SCRIPT_CALLS:
             self._ledger.untraced(sent.words, call)
-            if reply not in (None, []):
-                self._ledger.scripts.untraced(_name_of(sent), step)
+            self._ledger.scripts.untraced(_name_of(sent), step, is_empty=reply in (None, []))
         elif sent.name in LEDGER_COMMANDS:
             self._ledger.executed(step)
         if self._sightings.wanted and type(reply) in (bytes, list):

@@ -47,7 +47,7 @@ def balance_of(account: Account, database: int) -> QueueBalance:
             command=pop.name.decode(), connection=pop.call.connection, node=pop.call.node,
             since=clock(pop.call.called), until=clock(pop.call.returned), limit=pop.limit,
             after=clock(pop.after) if pop.after else 0, is_move=pop.name in MOVES,
-            may_recover=pop.has_backup or account.untraced > pop.call.returned,
+            may_recover=pop.has_backup,
         )
         for pop in account.unanswered
     ]  # fmt: skip
@@ -76,8 +76,11 @@ def duplicates_of(account: Account) -> Iterator[ItemIncident]:
 
 def _settle(account: Account, item: Item) -> list[ItemIncident]:
     """Add a payload's copies to the totals, except for the copies whose incidents are returned."""
-    totals, rest = account.totals, max(0, item.acknowledged - item.received)
-    totals["received"] += item.acknowledged - rest
+    if item.received and item.received >= item.acknowledged:  # true of almost every item
+        account.totals["received"] += item.acknowledged
+        return []
+    totals, rest = account.totals, item.acknowledged - item.received
+    totals["received"] += item.received
     if item.in_transit and not (item.acknowledged or item.received):
         totals["added"] += 1  # the reply shows an item whose addition was not acknowledged
         rest = 1

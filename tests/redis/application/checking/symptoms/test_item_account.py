@@ -249,6 +249,15 @@ def test_an_unanswered_script_explains_a_missing_item(tmp_path, is_traced, expec
     assert outcome(run.verdicts(9, last=EMPTY)["lost-items"]) == expected
 
 
+@pytest.mark.parametrize("reply", [JOB, None])
+def test_a_script_whose_traces_end_is_a_blind_spot(tmp_path, reply):
+    run = one_job(tmp_path)
+    scripts(run, [(0.7, ["LPOP q"], NULL, True)])
+    drop_reply(run, 2, "EVALSHA take 1 q", reply)
+    run.call(3, run.connect(3), "EVALSHA take 1 q", NULL)
+    assert outcome(run.verdicts(9, last=EMPTY)["lost-items"]) == "unknown"
+
+
 def test_a_script_may_return_an_item_before_its_addition_is_answered(tmp_path):
     run = Scenario(tmp_path)
     run.call(1, run.connect(1), "RPUSH q job", ONE, takes=0.2)

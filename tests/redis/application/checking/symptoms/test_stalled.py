@@ -209,7 +209,9 @@ def test_the_queues_of_scripts_are_found_through_monitor(tmp_path):
     run.monitor = lambda: Monitor({"n1": io.BytesIO(output.encode())}, 0)
     assert run.verdicts(8)["stalled"].why.startswith("the consumer of wait stalled")
     run.monitor = None
-    (warning,) = run.verdicts(8)["stalled"].evidence["possible"]
+    verdict = run.verdicts(8)["stalled"]
+    assert outcome(verdict) == "unknown"
+    (warning,) = verdict.evidence["possible"]
     assert warning.startswith("possible: EVALSHA take stopped at 1.9 s")
 
 
