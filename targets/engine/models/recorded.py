@@ -7,6 +7,7 @@ key may have expired, both states are possible.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from itertools import combinations
 from typing import Any, Final, NamedTuple
@@ -62,13 +63,15 @@ from targets.engine.models.unknown_keys import replaces_string
 from targets.engine.models.value_diff import Differences, differences
 from targets.engine.state import State
 from targets.engine.table import find, merged
-from targets.engine.values import Library
+from targets.engine.values import Hash, Library, Set
 from targets.engine.version import REFERENCE, model_coverage_warnings
 
 # Limits the possibly expired keys whose combinations an operation tries.
 MAX_EXPIRY_CANDIDATES: Final = 4
 WHOLE: Final = FLUSHES | SCRIPTS  # commands that may use keys that they do not name
 _SPLITTABLE_COMMANDS: Final = frozenset({"DEL", "EXISTS", "MGET", "MSET", "UNLINK"})
+# The memory for each element of a frozen copy, for the types that need less than a stream.
+_ELEMENT_BYTES: Final[Mapping[type, int]] = {bytes: 0, deque: 16, Set: 100, Hash: 150}
 KINDS: Final = ("read", "write", "script", "exec", OTHER)
 
 
@@ -279,6 +282,7 @@ class RecordedCommands(EngineModel):
         if f == OTHER or value.name == WATCH:
             keys = value.changed_keys if f == OTHER else value.args[2:]
             return [((argument_bytes(key),), key, None) for key in keys]
+        known = known and not (type(value) is MarkedCommand and value.marks.ignores_reply)
         results = value.results or [(command, None) for command in value.commands]
         return [
             (self.keys_of("write", part), part, reply)
@@ -365,12 +369,12 @@ class RecordedCommands(EngineModel):
         return len(state.states) if isinstance(state, AnyOf) else 1
 
     def size(self, state: Any, keys: Container[bytes]) -> int:
-        """Return the number of elements that a write to `keys` must copy in a model state."""
+        """Return the approximate bytes that a write to `keys` must copy in a model state."""
         size = 0
         for each in alternatives(state):
             values = [item.value.value for item in each.items if item.key in keys]
-            size += sum(len(value) for value in values if type(value) is not bytes)
-            size += len(each.items) // 8  # the other keys are shared, and cost only a reference
+            size += sum(len(value) * _ELEMENT_BYTES.get(type(value), 250) for value in values)
+            size += 8 * len(each.items)  # the other keys are shared
         return size
 
     # --- steps
@@ -383,6 +387,7 @@ class RecordedCommands(EngineModel):
             raise unknown_operation("application", f, ", ".join(KINDS))
         if type(value) is MarkedCommand:
             states, plain = _after_evictions(state, value.marks), marked(value, None)
+            known = known and not value.marks.ignores_reply
             return any_of(self.step(each, f, plain, known) for each in states)
         after = self._execute_in_state(state, f, value, known)
         if known or f != "write" or not (waiting := single_key_variants(value.args)):

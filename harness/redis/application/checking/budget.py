@@ -22,8 +22,8 @@ BYTES_PER_OPERATION: Final = 4 << 10
 # replay, and for one search, which leaves the rest for other keys.
 STEP_SHARE, SEARCH_SHARE = 0.25, 0.5
 SCRIPT_UNITS_PER_KEY: Final = 10
-ELEMENTS_PER_UNIT: Final = 64  # copied or hashed
-BYTES_PER_ELEMENT: Final = 100  # in a model state
+ELEMENTS_PER_UNIT: Final = 64  # copied for a savepoint
+BYTES_PER_UNIT: Final = 16 << 10  # of a new state in a search
 
 
 def budget_for(operations: Collection[AppOperation]) -> WorkBudget:

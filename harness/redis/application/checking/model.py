@@ -268,7 +268,7 @@ class ServerModel(Model, Protocol):
         ...
 
     def size(self, state: Any, keys: Container[bytes]) -> int:
-        """Return the number of elements that a write to `keys` must copy in a model state."""
+        """Return the approximate bytes that a write to `keys` must copy in a model state."""
         ...
 
     def clear_cache(self) -> None:

@@ -23,15 +23,12 @@ from harness.checkers.linearizability.entry import Entry
 from harness.checkers.linearizability.outcome import Budget, Outcome
 from harness.history.columns import OPEN
 from harness.models.base import INCONSISTENT
-from harness.redis.application.checking.budget import (
-    BYTES_PER_ELEMENT,
-    ELEMENTS_PER_UNIT,
-    SEARCH_SHARE,
-    cost,
-)
+from harness.redis.application.checking.budget import BYTES_PER_UNIT, SEARCH_SHARE, cost
 from harness.redis.application.checking.model import ServerModel
 from harness.redis.application.checking.operations import NO_CONNECTION, AppOperation
 
+# One search state may stand for several possible keyspaces. This many count as one configuration.
+ALTERNATIVES_PER_CONFIGURATION: Final = 5
 # Begins the `f` of an unanswered operation that took effect by its completion, or never.
 _OPTIONAL: Final = "optional "
 
@@ -127,25 +124,29 @@ class _SearchModel:
     recurs = True
     cost = 50
 
-    def __init__(self, model: ServerModel, state: Any, share: BudgetShare) -> None:
+    def __init__(self, model: ServerModel, state: Any, budget: Budget, share: BudgetShare) -> None:
         self._model = model
         self._initial = state
         self._share, self._budget = share, model.budget
+        self._alternatives_left = ALTERNATIVES_PER_CONFIGURATION * budget.configurations
         self._states: set[Any] = set()
 
     def init(self) -> Any:
         return self._initial
 
     def step(self, state: Any, f: str, value: Any, known: bool) -> Any:
-        if self._share.left <= 0 or self._budget.used_bytes > self._budget.bytes:
+        width = self._model.width(state)
+        self._alternatives_left -= width - 1
+        has_work = self._share.left > 0 and self._alternatives_left >= 0
+        if not has_work or self._budget.used_bytes > self._budget.bytes:
             raise _BudgetExceeded
         command, keys, units = value
-        elements = self._model.size(state, () if f == "read" else keys)
-        self._share.spend(units * self._model.width(state) + elements // ELEMENTS_PER_UNIT)
+        size = self._model.size(state, () if f == "read" else keys)
+        self._share.spend(units * width + size // BYTES_PER_UNIT)
         after = self._model.step(state, f.removeprefix(_OPTIONAL), command, known)
-        if elements and after not in self._states:
+        if after is not INCONSISTENT and after not in self._states:
             self._states.add(after)
-            self._budget.used_bytes += elements * BYTES_PER_ELEMENT
+            self._budget.used_bytes += size
         return self._model.either(state, after) if f.startswith(_OPTIONAL) else after
 
 
@@ -197,10 +198,10 @@ def search_linearization(
     budget = Budget(min(budget.configurations, share.left), min(budget.bytes, model.budget.bytes))
     by_call = sorted(operations, key=lambda op: op.call)
     entries = [_to_search_entry(op, until, executed) for op in by_call]
-    searched = _SearchModel(model, state, share)
+    searched = _SearchModel(model, state, budget, share)
     if positions := _pipeline_positions(by_call):
         count = 1 + max(position.pipeline for position in positions.values())
-        searched = _PipelinedModel(model, (state, (0,) * count), share)
+        searched = _PipelinedModel(model, (state, (0,) * count), budget, share)
         entries = [replace(e, value=(positions.get(i), e.value)) for i, e in enumerate(entries)]
     try:
         outcome = decide_entries(entries, searched, budget)
@@ -233,7 +234,7 @@ def _pipeline_positions(operations: Sequence[AppOperation]) -> dict[int, _Pipeli
 
 def _to_search_entry(op: AppOperation, until: int, executed: Container[int] | None) -> Entry:
     """Convert an operation to an entry for the search, as if the history ended at index `until`."""
-    value = op.value, op.keys, cost([op])
+    value = op.value, frozenset(op.keys), cost([op])
     if op.closed <= until and (executed is None or op.call in executed):
         return Entry(_OPTIONAL * (executed is None) + op.f, value, False, op.call, op.closed)
     return Entry(op.f, value, op.known, op.call, op.ret if op.ret <= until else OPEN)

@@ -46,7 +46,7 @@ def test_a_small_budget_reports_only_real_losses(tmp_path, limit, units, lost, r
 
 
 @pytest.mark.parametrize(
-    ("limits", "valid"), [((0,), UNKNOWN), ((10**6, 10_000), UNKNOWN), ((10**6,), False)]
+    ("limits", "valid"), [((0,), UNKNOWN), ((10**6, 2_000), UNKNOWN), ((10**6,), False)]
 )
 def test_a_search_needs_work_and_memory(tmp_path, limit, limits, valid):
     limit(*limits)
