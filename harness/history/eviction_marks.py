@@ -18,12 +18,14 @@ class EvictionMarks(NamedTuple):
         returned: The evicted keys that may exist again, because a fork lost their eviction.
         evictable: The keys that may have been evicted.
         volatile: The keys that may have been evicted if they had a TTL.
+        ignores_reply: Whether a search accepts any reply.
     """
 
     evicted: frozenset[bytes] = frozenset()
     returned: frozenset[bytes] = frozenset()
     evictable: frozenset[bytes] = frozenset()
     volatile: frozenset[bytes] = frozenset()
+    ignores_reply: bool = False
 
 
 class MarkedCommand(RecordedCommand):

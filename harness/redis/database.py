@@ -213,6 +213,9 @@ class RedisDatabase(Database):
         """Return the replicas and monitors that the run could not observe."""
         return ()
 
+    async def count_evictions(self) -> None:
+        """Read the counters for `evicted` before a fault can reset them."""
+
     async def evicted(self) -> Sequence[Evicted]:
         """Return the evictions due to `maxmemory` since `start`."""
         return ()
@@ -247,6 +250,7 @@ class RedisProbes(Probes):
         super().__init__(run)
         self._database = database
         self.compatibility = Compatibility(run, database)
+        self.has_noted_evictions = False  # set by a sampler that measured their periods
         self._clocks: ClockProbe | None = None
         self._stale_primary_probe: StalePrimaryProbe | None = None
         self._departed_primaries: list[str] = []
@@ -366,6 +370,7 @@ class RedisProbes(Probes):
     async def before_fault(self) -> None:
         if self._monitor is not None:
             await self._monitor.before_fault()
+        await self._database.count_evictions()
 
     async def unused_commands(self) -> list[str] | None:
         """Return the commands that no node has executed so far; None if that is unknown."""
@@ -479,7 +484,7 @@ class RedisProbes(Probes):
 
     async def record_doubts(self) -> None:
         """Record evictions, blind spots, and each other reason for an unknown verdict."""
-        for evicted in () if self.run.has_noted_evictions else await self._database.evicted():
+        for evicted in () if self.has_noted_evictions else await self._database.evicted():
             self.run.note(evicted)
         for reason in await self._database.doubts():
             self.run.note(Doubt(what=reason))

@@ -70,7 +70,6 @@ class RunContext:
         self.nemesis = Nemesis(self.faults, parts.system, min(ELECTION_WAIT_S, storm_s))
         self.keys = parts.system.keys
         self.owns_keys = True
-        self.has_noted_evictions = False
         self.is_healed = self.recovery_failed = self.began_with_several_leaders = False
         self.recovery_deadline: int | None = None
         self.first_addresses: dict[str, Address] = {}

@@ -54,11 +54,16 @@ class EvictionCounter:
         self._control = control
         self._nodes = nodes
         self._baseline: dict[str, int] = {}
+        self._before_faults: list[Evicted] = []
 
     async def record_baseline(self) -> None:
         self._baseline = {
             node: count for node in self._nodes if (count := await self._query_evicted_keys(node))
         }
+
+    async def count_before_fault(self) -> None:
+        """Remember that keys were evicted, because a restart resets the counter."""
+        self._before_faults = self._before_faults or await self.evictions_since_baseline()
 
     async def evictions_since_baseline(self) -> list[Evicted]:
         """Return an eviction event for each node that has evicted keys since `record_baseline`."""
@@ -71,7 +76,7 @@ class EvictionCounter:
                 events.append(
                     Evicted(node=node, keys=keys, policy=await self._query_eviction_policy(node))
                 )
-        return events
+        return events or self._before_faults
 
     async def _query_evicted_keys(self, node: str) -> int:
         text = (await self._query_info_section(node, "stats")).get("evicted_keys", "")
@@ -383,6 +388,10 @@ class Vanilla(ObservedDatabase):
         with self.config.locating_refusals():
             await super().start()
         await self._record_initial_state()
+
+    async def count_evictions(self) -> None:
+        if any(each.name == "maxmemory" and each.value != "0" for each in self.settings_in_force()):
+            await self._evictions.count_before_fault()
 
     async def evicted(self) -> list[Evicted]:
         return await self._evictions.evictions_since_baseline()

@@ -46,6 +46,15 @@ def test_evictions_before_the_run_are_ignored() -> None:
     ]
 
 
+def test_evictions_before_a_restart_are_remembered() -> None:
+    servers = FakeServers()
+    evictions = EvictionCounter(cast(ControlPath, servers), ["full"])
+    asyncio.run(evictions.count_before_fault())
+    servers.evicted["full"] = 0
+    found = asyncio.run(evictions.evictions_since_baseline())
+    assert found == [Evicted(node="full", keys=10, policy="p")]
+
+
 @pytest.mark.system
 @pytest.mark.parametrize(("target", "valid"), [("FullCache", "unknown"), ("Forgetful", False)])
 def test_possibly_evicted_key_is_not_a_violation(

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from harness.history.columns import OPEN
 from harness.redis.application.checking.evictions.finder import EvictionFinder, NewFinder
-from harness.redis.application.checking.execution import execute_or_forget
+from harness.redis.application.checking.execution import execute_or_forget, try_execute
 from harness.redis.application.checking.lineage import Branch, Lineage
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation, as_unanswered
@@ -241,6 +241,8 @@ class BranchReplay(TrackingReplay):
     def _on_reply(self, op: AppOperation) -> None:
         if op.may_change_data or not self._is_after_replacement(op):
             super()._on_reply(op)
+        elif self.evictions is not None and op.keys <= self.keyspace.unknown:
+            pass  # a key that this node has evicted must not count as absent on its successor
         elif not (
             self._lookahead.explains(op)
             or self._overlaps_writes(op)
@@ -262,10 +264,15 @@ class BranchReplay(TrackingReplay):
             for each in span.done:
                 execute_or_forget(self.keyspace, each)
         span.save(op.keys)
-        if is_explained := self.evictions.explains(op):
-            self._state.add_unnamed_keys(op)
-            span.done.append(op)
-        return is_explained
+        return self.evictions.explains(op, self._execute_marked)
+
+    def _execute_marked(self, op: AppOperation) -> bool:
+        state = self._state
+        if not state.is_contended(op.keys) and try_execute(self.keyspace, op):
+            state.add_unnamed_keys(op)
+            state.spans[-1].done.append(op)
+            return True
+        return self._lookahead.explains(op) or self._reordering.move_earlier(op)
 
     def _evictable_keys(self, op: AppOperation) -> set[bytes]:
         return set(self.evictions.evictable(op, self.keyspace.keys) if self.evictions else ())

@@ -109,7 +109,9 @@ class Diagnosis:
         disputed = self._add_losses(operations, assignment, measured, replay, unknown)
         if replay.evictions is not None:
             histories = self._key_histories(branches[surviving], replay)
-            self.evictions.settle(replay.evictions.vanished, histories, unknown)
+            self.evictions.settle(
+                replay.evictions.vanished, histories, set(replay.unexplained), unknown
+            )
         self._add_stale_reads(branches[surviving], assignment, replay, unknown)
         if not guessed:
             self.found.wrong += replay.miscounts
@@ -142,6 +144,7 @@ class Diagnosis:
             if replay.evictions is not None and (replay.unexplained or replay.bound):
                 operations = self._with_inherited_writes(branch, branches)
                 histories = self._key_histories(operations, replay)
+                self.evictions.separate_keys(histories, set(replay.unexplained))
                 if branch is lineage.surviving:
                     self.evictions.find_concealed(
                         replay.evictions, histories, replay.unexplained, unknown
@@ -311,12 +314,14 @@ class Diagnosis:
         has_failed = any(map(self._is_violation, self._account.writes("lost")))
         limit = MAX_OPS_AFTER_LOSS if has_failed else OPEN
         count, lost, wrong = found.count, len(found.lost), len(found.wrong)
-        self._search.check(searched, replay.unexplained, unknown, limit)
+        self._search.check(
+            searched, self.evictions.by_single_keys(replay.unexplained), unknown, limit
+        )
         if found.count == count:
             # The replay accepted these operations without proof, so a search must confirm them.
             bound = replay.bound
             bound += bound_by_flushes(searched, [*replay.unexplained, *bound], self._model)
-            self._search.check(searched, bound, unknown, limit)
+            self._search.check(searched, self.evictions.by_single_keys(bound), unknown, limit)
         unsure = {
             key
             for group in key_groups([*searched, *guessed])

@@ -16,6 +16,7 @@ from harness.redis.application.recording.evictions import EvictionLog
 from harness.redis.application.recording.positions import EpochLog, Probe
 from harness.redis.application.running.existing_servers import control_connection
 from harness.redis.client import ConnectFailed, WrongReply
+from harness.redis.database import RedisProbes
 from harness.running.context import RunContext
 
 TIMEOUT_S: Final = 2.0
@@ -79,7 +80,8 @@ class AncestrySampler:
         primaries = {epoch.process for epoch in self.log.in_history_time(int)}
         for event in self._evictions.events(end, primaries, lambda at: at + offset):
             run.recorder.note_large(event, run.now())
-        run.has_noted_evictions = True
+        if isinstance(run.probes, RedisProbes):
+            run.probes.has_noted_evictions = True
 
     async def _follow(self, node: str) -> None:
         primaries = self._run.primaries

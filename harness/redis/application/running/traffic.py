@@ -213,9 +213,8 @@ async def write(
     now = run.now()
     summaries = seen, activity, recording.continuity
     summary_ops = [op for each in summaries for op in events.operations(each, None, 0, now)]
-    run.recorder.release(
-        chain(_register_keys(run, widen_by_clock_jump(recording.operations, moved_ms)), summary_ops)
-    )
+    widened = widen_by_clock_jump(recording.operations, moved_ms)
+    run.recorder.release(chain(_register_keys(run, widened), summary_ops))
     whole = not (lost or seen.lost or recording.cut)
     if found is not None:
         run.note(await found.others(recording, whole=whole))

@@ -69,6 +69,7 @@ def cache(folder, script, policy="allkeys-lru"):
         ("SET a 1; SET b 1; SET c 1; evict a b; DEL a b c", ["SET a 1", "SET b 1"]),
         ("SET a 1; evict a; DBSIZE; KEYS *", ["SET a 1"]),
         ("SADD a 1; evict a; sample; SADD a 2", ["SADD a 1", "SADD a 2"]),
+        ("SADD a 1; evict a; SADD a 2; sample; SMEMBERS a; failover 0", ["SADD a 1", "SADD a 2"]),
         ("SET a 1; evict a; sample; restart 0", ["SET a 1"]),
         ("SET a 1; failover 0; GET other; evict a; sample; failover 0", ["SET a 1"]),
         ("SET a 1; evict a; GET a; sample; DEL x; failover 1; GET a", ["SET a 1"]),

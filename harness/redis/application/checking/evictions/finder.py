@@ -14,7 +14,7 @@ import msgspec
 from harness.history.eviction_marks import EvictionMarks, marked
 from harness.history.script_events import LIBRARIES_KEY
 from harness.redis.application.checking.evictions.periods import Periods
-from harness.redis.application.checking.execution import Savepoint, try_execute
+from harness.redis.application.checking.execution import Savepoint, overwritten_keys, try_execute
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.search import connected_key_components
@@ -57,7 +57,7 @@ class EvictionFinder:
         self._model, self._periods, self._keyspace = model, periods, keyspace
         self._guessed = guessed
         self._absent_after: dict[bytes, AppOperation] = {}
-        self._written_in: dict[bytes, int] = {}  # the epoch of each key's last write
+        self._last_write: dict[bytes, AppOperation] = {}
         # For each key, the operation that last showed its eviction, and its contents before that.
         self._evicted: dict[bytes, tuple[AppOperation, Any]] = {}
         self._kept_until: dict[int, int] = {}  # by epoch, the invocation of its last kept write
@@ -69,7 +69,7 @@ class EvictionFinder:
     def after_reply(self, op: AppOperation) -> None:
         for key in op.keys:
             if op.may_change_data:
-                self._written_in[key] = op.epoch
+                self._last_write[key] = op
                 if op not in self._guessed:
                     self._evicted.pop(key, None)  # the eviction survived with this write
             if not self._keyspace.lifetime(key):
@@ -91,35 +91,44 @@ class EvictionFinder:
         epoch = evicted_at.epoch
         return op.epoch != epoch and self._kept_until.get(epoch, -1) < evicted_at.ret
 
-    def explains(self, op: AppOperation) -> bool:
-        """Mark and execute an operation if evictions explain its reply; return whether they do."""
-        if (found := self._explanation(op, is_stale=False)) is None:
-            return False
-        vanished, returned = found
+    def explains(self, op: AppOperation, execute: Callable[[AppOperation], bool]) -> bool:
+        """Mark and execute an operation if evictions explain its reply; return whether they do.
+
+        `execute` may reorder concurrent operations, and changes nothing if the reply does not fit.
+        """
+        vanished, returned, _ = self._explanation(op, is_stale=False)
         contents = {each.key: (op, self._keyspace.copy(each.key)) for each in vanished}
-        op.value = marked(op.value, EvictionMarks(frozenset(contents), frozenset(returned)))
-        if not try_execute(self._keyspace, op):
-            op.value = marked(op.value, None)
-            return False
-        self.vanished += vanished
-        self._evicted.update(contents)
-        return True
+        # A key may also be missing because the operation preceded the write that created it.
+        older = [each for each in vanished if not self._overlaps_last_write(op, each.key)]
+        for chosen in [vanished] if len(older) == len(vanished) else [older, vanished]:
+            keys = frozenset(each.key for each in chosen)
+            op.value = marked(op.value, EvictionMarks(keys, frozenset(returned)))
+            if (keys or returned) and execute(op):
+                self.vanished += chosen
+                self._evicted.update((key, contents[key]) for key in keys)
+                return True
+        op.value = marked(op.value, None)
+        return False
+
+    def _overlaps_last_write(self, op: AppOperation, key: bytes) -> bool:
+        return key not in self._last_write or self._last_write[key].ret > op.call
 
     def explains_stale(self, read: AppOperation) -> bool:
-        """Return whether a replaced primary's reply fits, given that it evicts on its own."""
-        found = self._explanation(read, is_stale=True)
+        """Return whether a replaced primary's reply may fit, given that it evicts on its own."""
+        vanished, _, is_complete = self._explanation(read, is_stale=True)
+        writes = {key: self._last_write.get(key, read) for key in self.evictable(read, read.keys)}
         # It cannot have evicted a write of its successor.
-        epochs = self._periods.lineage.epochs
-        return found is not None and all(
-            epochs[self._written_in.get(each.key, read.epoch)].since <= epochs[read.epoch].since
-            for each in found[0]
-        )
+        own = [key for key in writes if self._periods.lineage.descends_from(read, writes[key])]
+        if is_complete:
+            return all(each.key in own for each in vanished)
+        # A write may have concealed an eviction, and no search covers these reads.
+        return any(key not in overwritten_keys(self._model, writes[key]) for key in own)
 
     def _explanation(
         self, op: AppOperation, *, is_stale: bool
-    ) -> tuple[list[Vanished], list[bytes]] | None:
-        """Return the fewest keys that must have vanished, and those that must have returned."""
-        vanished, returned = list[Vanished](), list[bytes]()
+    ) -> tuple[list[Vanished], list[bytes], bool]:
+        """Return (vanished keys, returned keys, whether they explain the whole reply)."""
+        vanished, returned, is_complete = list[Vanished](), list[bytes](), True
         for part in self._independent_parts(op):
             present = self.evictable(op, part.keys)
             absent = [
@@ -131,14 +140,15 @@ class EvictionFinder:
             ]
             fitting = (s for s in self._subsets(part, present, absent) if self._fits(part, s))
             if (keys := next(fitting, None)) is None:
-                return None
+                is_complete = False
+                continue
             returned += (key for key in keys if key in absent)
             suspects = tuple(present) if len(keys) < len(present) else ()
             for key in (key for key in keys if key not in absent):
                 last = self._absent_after.get(key)
                 has_ttl = any(map(self._has_ttl, suspects or [key]))
                 vanished.append(Vanished(key, op, has_ttl, last.call if last else -1, suspects))
-        return (vanished, returned) if vanished or returned else None
+        return vanished, returned, is_complete and bool(vanished or returned)
 
     def _independent_parts(self, op: AppOperation) -> Iterator[AppOperation]:
         args, reply = op.value.args, op.value.reply

@@ -65,7 +65,12 @@ class KeyHistories:
         """Return whether the operations on a key have only one order, apart from reads."""
         returned = written = -1
         for op in self.by_key[key]:
-            if op.call < (returned if op.writes else written) or (op.writes and len(op.keys) > 1):
+            joins_keys = op.writes and len(op.keys) > 1 and not deletes_several_keys(op)
+            if joins_keys or op.call < (returned if op.writes else written):
                 return False
             returned, written = max(returned, op.ret), op.ret if op.writes else written
         return not self._has_flush
+
+
+def deletes_several_keys(op: AppOperation) -> bool:
+    return len(op.keys) > 1 and op.value.name.upper() in ("DEL", "UNLINK")

@@ -78,8 +78,9 @@ class Matching:
             while period is not None:
                 key, source = moves[period]
                 self._charged[period][key] += 1
-                if (period := source) is not None:
-                    self._charged[period][key] -= 1
+                if source is not None:
+                    self._charged[source][key] -= 1
+                period = source
             return True
         self._exhausted.update(moves)
         return False

@@ -7,8 +7,10 @@ remains is undetermined if its interval includes uncounted evictions, and otherw
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from copy import deepcopy
+from functools import cache
+from itertools import pairwise
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -16,7 +18,10 @@ from msgspec.structs import replace
 from harness.history.eviction_marks import marked, marks_of
 from harness.history.sentences import format_count
 from harness.redis.application.checking.evictions.finder import EvictionFinder, Vanished
-from harness.redis.application.checking.evictions.key_histories import KeyHistories
+from harness.redis.application.checking.evictions.key_histories import (
+    KeyHistories,
+    deletes_several_keys,
+)
 from harness.redis.application.checking.evictions.periods import Matching, Options, Periods
 from harness.redis.application.checking.loss_effects import KeyLoss, LostWrite
 from harness.redis.application.checking.loss_policy import LossPolicy
@@ -50,6 +55,7 @@ class Evictions:
         self._model, self._periods, self._policy = model, periods, policy
         self._search, self._account = search, account
         self._matching = Matching(periods.all)
+        self._searched: set[bytes] = set()  # the keys for which searches may assume evictions
         self._protected = Counter[str]()  # the evicted keys of --must-keep, by eviction policy
 
     def clauses(self) -> Iterator[str]:
@@ -82,6 +88,27 @@ class Evictions:
                     op.value = marked(op.value, marks._replace(evictable=marks.evictable | {key}))
                 elif self._periods.allow(op, history[last:at], has_ttl=True):
                     op.value = marked(op.value, marks._replace(volatile=marks.volatile | {key}))
+                else:
+                    continue
+                self._searched.add(key)
+
+    def separate_keys(self, histories: KeyHistories, unexplained: Container[AppOperation]) -> None:
+        """Keep the counts that multi-key deletions return from joining a cache into one search."""
+        for op in filter(deletes_several_keys, histories.all):
+            if op not in unexplained and self._periods.allow(op, (), has_ttl=True):
+                op.value = marked(op.value, marks_of(op.value)._replace(ignores_reply=True))
+
+    def by_single_keys(self, suspects: Iterable[AppOperation]) -> list[AppOperation]:
+        """Split suspects by key where a joint search would try every combination of evictions."""
+        return [
+            each
+            for op in suspects
+            for each in (
+                [op]
+                if self._searched.isdisjoint(op.keys)
+                else [replace(op, keys=frozenset([key])) for key in sorted(op.keys)]
+            )
+        ]
 
     def find_concealed(
         self, finder: EvictionFinder, histories: KeyHistories,
@@ -106,8 +133,10 @@ class Evictions:
             if self._search.refutes(subset, shown, unknown):
                 refuted[keys] = shown
             self.allow_in_search(histories, keys)
-            for each in (each for key in keys for each in by_key[key]):
-                _allow_return(finder, each, histories.by_key[each.key])
+            for key in keys & self._searched:
+                # Only after an unexplained reply can the replay miss an eviction in a read.
+                since = min(op.call for op in (*shown, *(each.shown for each in by_key[key])))
+                _allow_return(finder, key, [op for op in histories.by_key[key] if op.call >= since])
         for keys, subset in connected_key_components(histories.all, suspects, self._model):
             if keys in refuted and self._search.refutes(subset, refuted[keys], unknown) is False:
                 for each in (each for key in keys & suspects for each in by_key[key]):
@@ -118,20 +147,31 @@ class Evictions:
     # --- the account
 
     def settle(
-        self, vanished: Iterable[Vanished], histories: KeyHistories, unknown: Collection[bytes]
+        self,
+        vanished: Iterable[Vanished],
+        histories: KeyHistories,
+        unexplained: Container[AppOperation],
+        unknown: Collection[bytes],
     ) -> None:
         """Enter the writes of the vanished keys of one database, and report those that fail."""
         policy, entries = self._policy, list(self._entries(vanished, histories))
         # A key is blamed only if no assignment excuses it, so the dispensable keys come last.
         entries.sort(key=lambda each: policy.may_lose_key(each.vanished.key))
         trial = deepcopy(self._matching)
-        is_short = any(_charge(trial, each) == "lost" for each in entries if not each.is_uncounted)
+        is_short = any(
+            _charge(trial, each) != "evicted"
+            for each in entries
+            if not (each.is_uncounted and policy.may_lose_key(each.vanished.key))
+        )
+        is_sequential = cache(histories.is_sequential)
         doubtful = [
             each
             for each in entries
             if is_short or policy.must_keep_key(each.vanished.key)
-            if not histories.is_sequential(each.vanished.key)
+            if not all(map(is_sequential, each.vanished.suspects or [each.vanished.key]))
         ]
+        if doubtful:
+            self.separate_keys(histories, unexplained)
         unproven = set(self._unproven(doubtful, histories, unknown))
         entries = [each for each in entries if each.vanished not in unproven]
         for each in entries:
@@ -171,12 +211,13 @@ class Evictions:
         """Yield the disappearances that another order of concurrent commands may explain."""
         by_key = defaultdict(list)
         for each in entries:
-            by_key[each.vanished.key].append(each)
+            if each.vanished.suspects:  # a search of one key cannot prove it
+                each.vanished.is_charged = False
+            else:
+                by_key[each.vanished.key].append(each)
         for keys, subset in connected_key_components(histories.all, by_key, self._model):
             for each in (each for key in sorted(keys) for each in by_key.get(key, ())):
                 key, shown = each.vanished.key, each.vanished.shown
-                if key not in marks_of(shown.value).evicted:
-                    continue  # the search itself has found it
                 without = [
                     replace(op, value=marked(op.value, None)) if op.call == shown.call else op
                     for op in subset
@@ -211,10 +252,9 @@ def _writes_before(shown: AppOperation, operations: Iterable[AppOperation]) -> l
     return [op for op in operations if op.may_change_data and op.ret < shown.ret]
 
 
-def _allow_return(finder: EvictionFinder, vanished: Vanished, history: list[AppOperation]) -> None:
-    """Let the search assume that the next primary still has an evicted key."""
-    shown = vanished.shown
-    op = next((op for op in history if op.call > shown.call and op.epoch != shown.epoch), None)
-    if op is not None and op.writes and finder.may_return(shown, op):
-        marks = marks_of(op.value)
-        op.value = marked(op.value, marks._replace(returned=marks.returned | {vanished.key}))
+def _allow_return(finder: EvictionFinder, key: bytes, history: Sequence[AppOperation]) -> None:
+    """Let the search assume that the next primary still has a key whose eviction a reply showed."""
+    for last, op in pairwise(history):
+        if last.known and not last.may_change_data and finder.may_return(last, op):
+            marks = marks_of(op.value)
+            op.value = marked(op.value, marks._replace(returned=marks.returned | {key}))
