@@ -12,21 +12,23 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterator
+from pathlib import Path
 
 import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from redis.sentinel import Sentinel
 
+LEDGER = Path("ledger.jsonl")
 SENTINELS = [each for each in os.environ.get("REDIS_SENTINELS", "").split(",") if each]
 SOCKET_TIMEOUT_S = 3
 RETRY_DELAY_S = 0.2
 RESTART_DELAY_S = 0.5
-DRAIN_S = 2
+IDLE_S = 2
 
 
 def log(event: str, job: str, payload: str = "") -> None:
-    with open("ledger.jsonl", "a", encoding="utf-8") as ledger:
+    with LEDGER.open("a", encoding="utf-8") as ledger:
         ledger.write(json.dumps([event, job, payload]) + "\n")
 
 
@@ -34,7 +36,7 @@ def connect() -> redis.Redis:
     """Return a client of the current primary."""
     if not SENTINELS:
         return redis.Redis.from_url(os.environ["REDIS_URL"], socket_timeout=SOCKET_TIMEOUT_S)
-    addresses = [each.rsplit(":", 1) for each in SENTINELS]
+    addresses = [(host, int(port)) for host, port in (each.rsplit(":", 1) for each in SENTINELS)]
     sentinel = Sentinel(addresses, socket_timeout=SOCKET_TIMEOUT_S, retry=Retry(NoBackoff(), 0))
     client: redis.Redis = sentinel.master_for(os.environ["REDIS_SENTINEL_MASTER"])
     return client
@@ -58,15 +60,17 @@ def back_off(error: Exception, disconnect: Callable[[], object]) -> None:
 
 def supervise(produce: Callable[[], None], work: Callable[[], None]) -> None:
     """Run a producer, and a worker that is restarted when it exits, as by a service manager."""
+    LEDGER.touch()
     context = multiprocessing.get_context("fork")
     producer, worker = context.Process(target=produce), context.Process(target=work)
     worker.start()
     producer.start()
-    end = time.monotonic() + DRAIN_S
+    end, logged_bytes = time.monotonic() + IDLE_S, 0
     while time.monotonic() < end:
         time.sleep(RETRY_DELAY_S)
-        if producer.is_alive():
-            end = time.monotonic() + DRAIN_S
+        # Stop only an idle worker, because SIGTERM can make it discard a reply that has arrived.
+        if producer.is_alive() or LEDGER.stat().st_size > logged_bytes:
+            end, logged_bytes = time.monotonic() + IDLE_S, LEDGER.stat().st_size
         if not worker.is_alive():
             time.sleep(RESTART_DELAY_S)
             worker = context.Process(target=work)
