@@ -43,6 +43,7 @@ CONSTANTS = {
         enforcement.ACL_LOG_MERGE_WINDOW_ENTRIES information.PERCENTILES monitoring.MAX_BAR_WIDTH
         monitoring.SLOWLOG_MAX_ARGS monitoring.SLOWLOG_MAX_ARG_BYTES monitoring.MAX_LATENCY_SAMPLES
         monitoring.NEVER_NS statistics.RATE_SAMPLES statistics.ERROR_CODES_MAX
+        connection.MAX_POSITIONS
     """,
     "nodes share a Lua interpreter; `script-reply-elements` causes the same pause": """
         interpreter.LONG_CALL_UNITS libraries.LARGE_ELEMENTS libraries.LARGE_BYTES
