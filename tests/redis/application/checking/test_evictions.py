@@ -162,7 +162,7 @@ def random_cache(folder, seed, faults):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize("seed", [*seeds(3), 85])  # 85 has an MGET that races with a write
 @pytest.mark.parametrize(
     ("faults", "may_lose"),
     [

@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from harness.history.eviction_marks import marked, marks_of
+from harness.history.eviction_marks import EvictionMarks, marked, marks_of
 from harness.history.sentences import format_count
 from harness.redis.application.checking.evictions.finder import EvictionFinder, Vanished
 from harness.redis.application.checking.evictions.key_histories import (
@@ -218,8 +218,11 @@ class Evictions:
         for keys, subset in connected_key_components(histories.all, by_key, self._model):
             for each in (each for key in sorted(keys) for each in by_key.get(key, ())):
                 key, shown = each.vanished.key, each.vanished.shown
+                marks = marks_of(shown.value)
+                others = (marks.evicted | marks.evictable | marks.volatile) - {key}
+                marks = EvictionMarks(returned=marks.returned, evictable=others)
                 without = [
-                    replace(op, value=marked(op.value, None)) if op.call == shown.call else op
+                    replace(op, value=marked(op.value, marks)) if op.call == shown.call else op
                     for op in subset
                 ]
                 suspect = replace(shown, keys=frozenset([key]))
