@@ -315,6 +315,9 @@ class AcknowledgedWritesChecker:
         findings, promotions = Findings(recorded), Promotions.of(recorded)
         describe = self._analyzer.describe
         effects = describe_groups(key_groups(lost, describe), MAX_GROUPS_IN_HEADLINE)
+        account = self._analyzer.of(recorded).account
+        if all(account.fate_of(each.write) == "evicted" for each in lost):
+            effects += " because of eviction"
         for each in sorted(lost, key=key_lifetime_rank, reverse=True):
             write, revealing_read = each.write.pair, each.shown.pair
             rows = [(write, describe(write))]

@@ -135,6 +135,7 @@ def test_a_key_that_vanishes_after_the_last_sample_is_undetermined(tmp_path, opt
 def test_an_evicted_key_of_must_keep_fails_with_its_cause(tmp_path):
     found = cache(tmp_path, "SET a 1; SET b 1; evict a b").check(must_keep=("a",))
     assert (found["kept-writes"].valid, found["linearizable"].valid) == (False, True)
+    assert "missing because of eviction" in found["kept-writes"].why
     assert "allkeys-lru evicted 1 key that --must-keep protects" in found["kept-writes"].why
 
 
