@@ -129,10 +129,9 @@ def _execute_read(state: ReplayState, read: AppOperation) -> bool:
 def _execute(state: ReplayState, op: AppOperation) -> bool:
     """Execute an operation early if its reply fits; return whether it does."""
     keyspace, span = state.keyspace, state.spans[-1]
-    if keyspace.maybe_expired_keys(op.keys, *op.value.times):
-        return False
+    may_have_expired = keyspace.maybe_expired_keys(op.keys, *op.value.times)
     state.save(op)
-    is_tentative = op.may_block or state.budget.left <= 0
+    is_tentative = op.may_block or may_have_expired or state.budget.left <= 0
     is_correct = try_execute(keyspace, op) if is_tentative else execute_and_check(keyspace, op)
     state.add_unnamed_keys(op)
     if is_correct:

@@ -67,3 +67,18 @@ def test_later_pops_order_the_unanswered_pushes_that_have_no_position():
         if op.type == "ok" and op.value[1][1] is None:
             op.type, op.value[1][3] = "info", None
     assert application().claims()["linearizable"].check(recorded).valid is True
+
+
+def test_a_write_to_a_key_that_may_have_expired_keeps_its_position():
+    model = RecordedCommands(slack_ms=10_000)
+    recorded = pipelined_history(
+        (1, 0, 1, ["SET", "lock", "1", "PX", "1"], "OK"),
+        (1, 10, 30, ["MSET", "lock", "2", "x", "first"], "OK"),
+        (2, 11, 20, ["SET", "x", "second"], "OK"),
+    )
+    (operations,) = by_database(recorded.pairs, model).values()
+    for offset, op in enumerate(operations):
+        op.position = Position(0, offset, offset + 1)
+    replay = Replay(model, model.keyspace(), searches=False)
+    replay.run(operations)
+    assert replay.order() == operations
