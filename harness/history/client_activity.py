@@ -174,10 +174,12 @@ class QueueActivity(msgspec.Struct, frozen=True, kw_only=True):
 #   duplicated  clients received it more often than its addition was acknowledged
 #   missing     it is gone, and no reply contained it
 #   deleted     it is gone from a stream or a move's destination, from which no lost reply took it
+#   cleared     it was deleted with its key at `until`, unless an unanswered pop had taken it
 #   recovered   a client received it from the destination of a move whose reply never arrived
 Fate = Literal[
-    "dropped", "stranded", "vanished", "skipped", "duplicated", "missing", "deleted", "recovered"
-]
+    "dropped", "stranded", "vanished", "skipped", "duplicated", "missing", "deleted", "cleared",
+    "recovered",
+]  # fmt: skip
 
 
 class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):

@@ -125,7 +125,8 @@ class ItemAccount:
             for item in queue.unreceived
         ]
         # Only a pop can have taken a retained item, so those items are matched with pops first.
-        for survival, item in sorted(found, key=lambda each: (each[0] != "kept", each[1].since)):
+        found.sort(key=lambda each: (each[1].fate == "cleared", each[0] != "kept", each[1].since))
+        for survival, item in found:
             if item.fate == "recovered":
                 yield item, "received"
             elif item.fate in ("stranded", "skipped"):  # the database still has the item
@@ -134,7 +135,7 @@ class ItemAccount:
                 yield item, "lost_in_delivery"  # even if the database lost its traces later
             elif survival == "lost":
                 yield item, "lost_by_database"
-            elif item.fate == "missing":
+            elif item.fate in ("missing", "cleared"):
                 yield _missing(queue, item, _match(queue, item, taken), survival)
             else:
                 yield item, "removed" if survival == "kept" else "undetermined"
@@ -162,6 +163,8 @@ def _match(queue: QueueBalance, item: ItemIncident, taken: Counter[int]) -> Lost
     """Return the first pop that can have taken a missing item, or else another such command."""
     others = []
     for at, pop in enumerate(queue.pops):
+        if item.fate == "cleared" and item.until <= pop.since:
+            continue
         if item.since < pop.until and pop.after <= (item.answered or (0, item.until))[1]:
             if pop.limit is None:
                 others.append(pop)
@@ -175,13 +178,14 @@ def _missing(
     queue: QueueBalance, item: ItemIncident, pop: LostPop | None, survival: Survival
 ) -> tuple[ItemIncident, Outcome]:
     """Return the outcome of a missing item that the database is not known to have lost."""
+    is_exact = queue.is_exact and item.fate != "cleared"
     if pop is None or pop.is_move:
         # The item is not in the move's destination either, so the application removed it there.
-        is_removed = pop is not None or (queue.is_traced and not queue.is_exact)
+        is_removed = pop is not None or item.fate == "cleared" or (queue.is_traced and not is_exact)
         return item, "removed" if is_removed and survival == "kept" else "undetermined"
     item = replace(
         item, fate="vanished", since=pop.since, until=pop.until, command=pop.command,
         connection=pop.connection, node=pop.node, may_recover=item.may_recover or pop.may_recover,
     )  # fmt: skip
-    is_certain = survival == "kept" and queue.is_exact and pop.limit is not None
+    is_certain = survival == "kept" and is_exact and pop.limit is not None
     return item, "lost_in_delivery" if is_certain else "undetermined"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections import Counter, deque
 from functools import partial
-from itertools import islice
 from typing import Final
 
 from harness.history.client_activity import (
@@ -30,7 +29,6 @@ from harness.redis.resp import Command
 
 MAX_UNIDENTIFIED: Final = 32  # per queue, the latest replies of scripts without a known item
 MAX_PRESUMED: Final = 2_000  # per queue; further items that scripts did not return are removed
-MAX_SUSPECTS: Final = 100  # at each end of a queue, the items that an unanswered pop may have taken
 OVERDUE_NS: Final = 20_000_000  # most replies are delivered sooner, and need no search
 
 
@@ -91,16 +89,18 @@ class Deliveries:
     def unanswered(self, words: Command, call: Call, *, has_backup: bool = False) -> None:
         """Record a pop that the server may have executed, although no reply was recorded."""
         name = words[0].upper()
+        group = words[2] if name == b"XREADGROUP" else None
         for queue in self._accounts.queues_of(name, words, call):
             after = queue.drained if queue.drained <= call.called else 0
             is_move = name in MOVES
-            queue.unanswered.append(Pop(name, call, pop_count(words), after, has_backup or is_move))
+            queue.unanswered.append(
+                Pop(name, call, pop_count(words), after, has_backup or is_move, group)
+            )
             if is_move:
                 queue.destinations.add(self._accounts.open(call, words[2]))
             elif name in POPS:
-                for end in iter(queue.stored.values()), reversed(queue.stored.values()):
-                    for item in islice(end, MAX_SUSPECTS):
-                        self._search(queue, item)
+                for item in queue.suspects():
+                    self._search(queue, item)
 
     def _pop_in_script(self, step: Step, script: Script, account: Account) -> None:
         """Take the items that the script returned. Otherwise assume that it removed the oldest."""

@@ -25,6 +25,7 @@ from harness.redis.application.recording.activity.sightings import Sample, Searc
 from harness.redis.application.recording.activity.spans import Clock
 
 MAX_ARRIVALS: Final = 100
+MAX_SUSPECTS: Final = 100  # at each end of a queue, the items that an unanswered pop may have taken
 ANONYMOUS: Final = -1  # the digest of the stream entries that scripts add; no hash has this value
 # A score is a due time if it is near the present in seconds, ms, µs or ns since 1970.
 _NS_PER_UNIT: Final = (1e9, 1e6, 1e3, 1)
@@ -46,6 +47,7 @@ class Pop(NamedTuple):
     limit: int | None = None
     after: int = 0
     has_backup: bool = False
+    group: bytes | None = None
 
 
 class Item(msgspec.Struct):
@@ -57,6 +59,7 @@ class Item(msgspec.Struct):
         in_transit: The call that took each copy in transit.
         missing: The call that added each copy that is gone, although no reply contained it.
         removed: The copies that the application removed or replaced before a client received them.
+        cleared: The addition of a copy that seemed to wait when its key was deleted, and that time.
         answered: When the server answered the first and the last acknowledged addition.
         early: The copies that were taken before the reply to their addition was recorded.
         is_resent: The payload was added again while its only copy was, or may have been, taken.
@@ -77,6 +80,7 @@ class Item(msgspec.Struct):
     in_transit: list[Call] = []
     missing: tuple[Call, ...] = ()
     removed: int = 0
+    cleared: tuple[Call, int] | None = None
     answered: Span | None = None
     crc32: int | None = None
     unacknowledged: int = 0
@@ -114,14 +118,15 @@ class Account:
         is_exact: Every removal is known by its payload.
         is_retired: The application destroyed the stream's last group, and has not read since.
         is_batched: A client sent a read together with the removal of the same range.
-        is_reclaimed: A client claims pending entries, or lists them.
-        reread: When a consumer last requested its own pending entries.
+        reclaimed: The groups in which a client claims pending entries, or lists them.
+        reread: By group, when a consumer last requested its own pending entries.
+        undelivered: By group and digest, the read of each entry whose reply is in transit.
         totals: The items that were `added`, and the settled items by outcome.
         destinations: The keys to which items were moved.
         scripts: The scripts that took items.
         unidentified: The latest pops of scripts without a known item, and the returned strings.
         presumed: The missing copies that such pops are presumed to have taken.
-        pending: The digests that the final read found among the groups' pending entries.
+        pending: By group, the digests that the final read found among the pending entries.
         node: The node that last added an item.
         drained: Items that were added before this time no longer wait.
         untraced: When a script whose commands are unknown last named the key.
@@ -144,13 +149,15 @@ class Account:
         self.held: dict[int, Item] = {}
         self.is_queue = self.is_ranking = self.is_stream = self.is_retired = False
         self.is_exact, self.is_popped, self.is_emptied = True, False, False
-        self.is_batched = self.is_reclaimed = False
-        self.reread = self.presumed = 0
+        self.is_batched, self.presumed = False, 0
+        self.reclaimed: set[bytes] = set()
+        self.reread: dict[bytes, int] = {}
+        self.undelivered: dict[tuple[bytes, int], Pop] = {}
         self.totals = {"added": 0, "received": 0, "waiting": 0, "removed": 0}
         self.destinations: set[Account] = set()
         self.scripts: set[str] = set()
         self.unidentified: list[tuple[Step, list[bytes]]] = []
-        self.pending: set[int] = set()
+        self.pending: dict[bytes, set[int]] = {}
         self.node = ""
         self.drained = self.untraced = self.received = self.omitted = 0
         self.horizon = math.inf
@@ -238,6 +245,16 @@ class Account:
             self.discard(item)
             self.is_exact = False
 
+    def suspects(self) -> Iterator[Item]:
+        """Yield the items at both ends of the queue."""
+        yield from islice(self.stored.values(), MAX_SUSPECTS)
+        yield from islice(reversed(self.stored.values()), MAX_SUSPECTS)
+
+    def pending_in(self, item: Item) -> list[bytes]:
+        """Return the groups in which an entry is finally pending without having been received."""
+        groups = (group for group, digests in self.pending.items() if item.digest in digests)
+        return [group for group in groups if group not in item.groups]
+
     def recall(self, digest: int) -> bool:
         """Return whether a payload is stored, after restoring a copy that seemed to be missing."""
         if digest not in self.stored and (item := self.items.get(digest)) and item.missing:
@@ -286,11 +303,22 @@ class Account:
             wait = self._wait(call.called)
             if wait.waiting:
                 self._waits.append(replace(wait, deleted=self.clocks.history(call.called)))
+        for item in self.suspects():
+            if item.waiting and not (item.cleared and self.may_have_popped(item)):
+                item.cleared = item.waiting[0], call.returned
         for item in list(self.stored.values()):
             # The deletion cannot explain an item that an earlier pop has failed to find.
             if len(item.waiting) == 1 and item.waiting[0].returned < self.drained:
                 item.missing += (item.waiting.pop(),)
             self.discard(item)
+
+    def may_have_popped(self, item: Item) -> bool:
+        """Return whether an unanswered pop may have taken an item before its key was deleted."""
+        if item.cleared is None:
+            return False
+        added, deleted = item.cleared
+        calls = (pop.call for pop in self.unanswered)
+        return any(added.called < call.returned and call.called < deleted for call in calls)
 
     def _copies(self) -> Iterator[tuple[Item, Call]]:
         """Yield the waiting copies, except those that the final read did not find."""

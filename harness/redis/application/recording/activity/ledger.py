@@ -140,7 +140,7 @@ class Ledger:
             with suppress(*_MALFORMED):
                 found = Counter(map(hash, payloads_read(words[0], words, decode(reply))))
                 if words[0] == b"XPENDING":
-                    account.pending.update(found)
+                    account.pending.setdefault(words[2], set()).update(found)
                 else:
                     account.final = found
 

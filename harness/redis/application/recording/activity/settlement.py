@@ -29,7 +29,8 @@ def forget_settled(account: Account, before: int) -> None:
     remembered = {}
     for digest, item in account.items.items():
         is_open = digest in account.stored or item.in_transit or item.missing or item.unacknowledged
-        if is_open or item.last_taken >= before or item.duplicates:
+        is_doubtful = account.may_have_popped(item) or 0 < len(item.groups) < len(account.groups)
+        if is_open or is_doubtful or item.last_taken >= before or item.duplicates:
             remembered[digest] = item
         else:
             _settle(account, item)
@@ -63,7 +64,7 @@ def balance_of(account: Account, database: int) -> QueueBalance:
         is_exact=account.is_exact,
         is_traced=not account.untraced,
         unreceived=unreceived,
-        pops=pops if any(each.fate == "missing" for each in unreceived) else [],
+        pops=pops if any(each.fate in ("missing", "cleared") for each in unreceived) else [],
     )
 
 
@@ -77,8 +78,9 @@ def duplicates_of(account: Account) -> Iterator[ItemIncident]:
 def _settle(account: Account, item: Item) -> list[ItemIncident]:
     """Add a payload's copies to the totals, except for the copies whose incidents are returned."""
     if item.received and item.received >= item.acknowledged:  # true of almost every item
-        account.totals["received"] += item.acknowledged
-        return []
+        stranded = _stranded_in_other_group(account, item) if account.pending else []
+        account.totals["received"] += item.acknowledged - len(stranded)
+        return stranded
     totals, rest = account.totals, item.acknowledged - item.received
     totals["received"] += item.received
     if item.in_transit and not (item.acknowledged or item.received):
@@ -100,6 +102,9 @@ def _settle(account: Account, item: Item) -> list[ItemIncident]:
     removed = min(item.removed, rest - left - len(found))
     missing = [*item.missing, *item.waiting][: rest - left - len(found) - removed]
     found += [_missing(account, item, added) for added in missing]
+    if removed and account.may_have_popped(item):
+        found.append(_cleared(account, item))
+        removed -= 1
     totals["removed"] += removed + len(found) * is_spare
     return [] if is_spare else found
 
@@ -108,10 +113,26 @@ def _first_pop_after(account: Account, added: Call) -> Pop | None:
     return next((pop for pop in account.unanswered if added.called < pop.call.returned), None)
 
 
+def _stranded_in_other_group(account: Account, item: Item) -> list[ItemIncident]:
+    """Return the incident of an entry that one group received and another lost in delivery."""
+    for group in account.pending_in(item) if item.groups and item.acknowledged else ():
+        reads = (pop for pop in account.unanswered if pop.group == group)
+        unanswered = next((pop for pop in reads if item.first_seen < pop.call.returned), None)
+        if pop := account.undelivered.get((group, item.digest), unanswered):
+            return [_loss(account, item, "stranded", pop)]
+    return []
+
+
+def _cleared(account: Account, item: Item) -> ItemIncident:
+    assert item.cleared is not None
+    added, deleted = item.cleared
+    return _incident(account, item, "cleared", added.called, deleted)
+
+
 def _passed_entry(account: Account, item: Item) -> ItemIncident | None:
     """Return the incident of a stored stream entry that its readers have left behind."""
     added = item.waiting[0]
-    if item.digest in account.pending and (pop := _first_pop_after(account, added)):
+    if account.pending_in(item) and (pop := _first_pop_after(account, added)):
         return _loss(account, item, "stranded", pop)
     is_passed = account.consumers.first < added.called and added.returned < account.drained
     if is_passed and account.final is not None:
@@ -128,6 +149,10 @@ def _in_transit(account: Account, item: Item, call: Call) -> ItemIncident:
         fate = "stranded" if is_stored and is_unread else "deleted"
         if copy is not None and copy.received and holder is not account:
             fate = "recovered"
+        elif fate == "deleted" and copy is not None and copy.cleared:
+            # The application could have recovered the item until it deleted the whole key.
+            incident = _loss(account, item, "dropped", Pop(item.taken_by, call))
+            return replace(incident, may_recover=True)
     return _loss(account, item, fate, Pop(item.taken_by, call))
 
 
@@ -135,6 +160,8 @@ def _missing(account: Account, item: Item, added: Call) -> ItemIncident:
     is_moved = any(each.final and each.final[item.digest] for each in account.destinations)
     if is_moved and (pop := _first_pop_after(account, added)):
         return _loss(account, item, "stranded", pop)
+    if account.is_stream and account.may_have_popped(item):
+        return _cleared(account, item)
     fate: Fate = "deleted" if account.is_stream else "missing"  # reads remove no stream entry
     return _incident(account, item, fate, added.called, added.returned)
 
@@ -147,8 +174,9 @@ def _loss(account: Account, item: Item, fate: Fate, pop: Pop) -> ItemIncident:
 
 def _incident(account: Account, item: Item, fate: Fate, since: int, until: int) -> ItemIncident:
     clock = account.clocks.history
-    is_abandoned = (
-        item.digest in account.pending and not account.is_reclaimed and account.reread < until
+    is_abandoned = any(
+        group not in account.reclaimed and account.reread.get(group, 0) < until
+        for group in account.pending_in(item)
     )
     may_recover = (
         item.has_backup
@@ -157,7 +185,8 @@ def _incident(account: Account, item: Item, fate: Fate, since: int, until: int) 
         or (item.score is not None and (item.is_scripted or not account.is_emptied))
         or fate == "skipped"
         or (fate == "stranded" and not is_abandoned)
-        or (fate != "missing" and account.untraced > until)
+        or (fate == "cleared" and account.is_stream)
+        or (fate not in ("missing", "cleared") and account.untraced > until)
         or account.consumers.attempts <= 1  # a key for one reply, whose request can be repeated
     )
     return ItemIncident(

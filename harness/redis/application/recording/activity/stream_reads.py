@@ -9,7 +9,7 @@ from typing import Any
 
 from harness.redis.application.recording.activity.accounts import Accounts
 from harness.redis.application.recording.activity.deliveries import Deliveries
-from harness.redis.application.recording.activity.items import ANONYMOUS, Account, Item
+from harness.redis.application.recording.activity.items import ANONYMOUS, Account, Item, Pop
 from harness.redis.application.recording.activity.queue_commands import (
     Step,
 )
@@ -30,7 +30,8 @@ class StreamReads:
             if step.name == b"XREADGROUP":
                 account.groups[step.words[2]] = step.call.returned
             if reads_pending:
-                account.reread = max(account.reread, step.call.called)
+                group = step.words[2]
+                account.reread[group] = max(account.reread.get(group, 0), step.call.called)
             if step.script is not None:
                 self._deliveries.progress(step, account)
                 account.keep_newest(0)
@@ -41,11 +42,12 @@ class StreamReads:
 
     def list_pending(self, step: Step) -> None:
         """Apply XPENDING. Only the form with a range returns the ids that a claim needs."""
-        self._accounts.open(step.call, step.words[1]).is_reclaimed |= len(step.words) > 3
+        if len(step.words) > 3:
+            self._accounts.open(step.call, step.words[1]).reclaimed.add(step.words[2])
 
     def claim(self, step: Step) -> None:
         account = self._accounts.open(step.call, step.words[1])
-        account.is_reclaimed = True
+        account.reclaimed.add(step.words[2])
         if step.reply and step.words[-1].upper() != b"JUSTID":
             self._take_entries(
                 step, account, step.reply if step.name == b"XCLAIM" else step.reply[1]
@@ -57,6 +59,7 @@ class StreamReads:
             item = account.item(hash(entry[0]), step.call)
             if step.name != b"XREAD":  # which leaves the entry available to the same request
                 item.in_transit, item.taken_by = [step.call], step.name
+                account.undelivered[step.words[2], item.digest] = Pop(step.name, step.call)
                 item.holder = None if b"NOACK" in map(bytes.upper, step.words) else account
             step.receipts.append(partial(self._receive_entry, step, account, item))
 
@@ -69,8 +72,10 @@ class StreamReads:
             added = account.remove(item, step.call)
             item.received += 1
             account.received += 1
-        if group is not None and group not in item.groups:
-            item.groups += (group,)
+        if group is not None:
+            account.undelivered.pop((group, item.digest), None)
+            if group not in item.groups:
+                item.groups += (group,)
         item.in_transit = []
         self._deliveries.progress(step, account, account.due(item, added) if added else math.inf)
         if added is not None:  # entries are read in order

@@ -206,7 +206,7 @@ def test_the_loss_policy_applies_to_items(tmp_path, may_lose, must_keep, expecte
 
 @pytest.mark.parametrize(
     ("later", "expected"),
-    [(["LPOP q", "FLUSHDB"], "failed"), (["EXPIRE q 1"], "unknown"), (["FLUSHDB"], "passed")],
+    [(["LPOP q", "FLUSHDB"], "failed"), (["EXPIRE q 1"], "unknown"), (["FLUSHDB"], "unknown")],
 )
 def test_a_removal_hides_no_item_that_was_already_missing(tmp_path, later, expected):
     run = one_job(tmp_path)
@@ -304,3 +304,51 @@ def test_items_wait_across_a_restart_if_the_database_kept_them(tmp_path, surviva
     run.call(11.5, run.connect(11), "DEL q", ONE)
     run.discarded = 10, survival
     assert outcome(run.verdicts(12, last=EMPTY)["stalled"]) == expected
+
+
+@pytest.mark.parametrize(
+    ("deleted", "expected", "totals"),
+    [(1.5, "passed", {"removed": 3}), (3, "unknown", {"removed": 2, "undetermined": 1})],
+)
+def test_an_unanswered_pop_may_have_taken_one_deleted_item(
+    tmp_path, monkeypatch, deleted, expected, totals
+):
+    monkeypatch.setattr(accounts, "SWEEP_COMMANDS", 1)
+    run = one_job(tmp_path)
+    run.call(1.1, client := run.connect(1), "RPUSH q second third", encode(3))
+    drop_reply(run, 2, "LPOP q", None)
+    run.call(deleted, client, "DEL q", ONE)
+    run.calls(every(0.1, 4, 5), client, "LPOP q", NULL)
+    verdict = run.verdicts(9, last=EMPTY)["lost-items"]
+    assert outcome(verdict) == expected
+    assert +Counter(verdict.evidence["items"]) == {"added": 3, **totals}
+
+
+def test_a_teardown_hides_no_item_in_the_destination_of_a_move(tmp_path):
+    run = one_job(tmp_path)
+    drop_reply(run, 2, "RPOPLPUSH q busy", JOB)
+    run.call(8, run.connect(8), "FLUSHDB")
+    assert outcome(run.verdicts(9, last=EMPTY)["lost-items"]) == "possible"
+
+
+@pytest.mark.parametrize("is_answered", [True, False])
+@pytest.mark.parametrize("other_reads_at", [1.2, 2.5])
+@pytest.mark.parametrize(("rereads", "expected"), [(False, "failed"), (True, "passed")])
+def test_one_group_hides_no_entry_that_another_has_lost(
+    tmp_path, monkeypatch, is_answered, other_reads_at, rereads, expected
+):
+    monkeypatch.setattr(accounts, "SWEEP_COMMANDS", 1)
+    run, read = Scenario(tmp_path), "XREADGROUP GROUP {} c STREAMS q {}".format
+    entries = encode([[b"q", [ENTRY]]])
+    run.call(0.5, client := run.connect(0), read("g", ">"), NULL)
+    run.call(1, client, "XADD q * a b", encode(ENTRY[0]))
+    run.call(other_reads_at, client, read("other", ">"), entries)
+    run.call(other_reads_at + 0.1, client, "XACK q other 1-0", ONE)
+    run.fault("reset", 2)
+    drop_reply(run, 2, read("g", ">"), entries if is_answered else None)
+    run.calls(every(0.1, 3, 4), client, "XAUTOCLAIM q other c 9 0", encode([b"0-0", [], []]))
+    if rereads:
+        run.call(5, client, read("g", "0"), entries)
+    last = final_read({"XRANGE q - +": [ENTRY], "XPENDING q g - + 2": [[ENTRY[0], b"c", 1, 1]]})
+    verdict = run.verdicts(9, last=last)["lost-items"]
+    assert (outcome(verdict), verdict.evidence["items"]["received"]) == (expected, rereads)
