@@ -51,3 +51,16 @@ def test_one_direct_write_makes_the_run_unknown(tmp_path, target, without, comma
     else:
         assert results.valid == "unknown"
         assert [*results.claims["others"].evidence["written"].values()] == [{written: 1}]
+
+
+def test_a_run_that_cannot_detect_direct_writes_is_unknown(tmp_path):
+    require_server_binary("redis-7.0", "valkey-9.1")
+    program = tmp_path / "app.py"
+    program.write_text(APPLICATION.format(command="ACL SETUSER default -command"))
+    spec = Spec(
+        target="redis", nodes=1, without=("MONITOR",), application=f"{sys.executable} {program}",
+        time_limit_s=60,
+    )  # fmt: skip
+    results = pipeline.run(spec, plan_run(tmp_path / "results", "bypass"))
+    assert results.valid == "unknown"
+    assert "writes that bypass the recorder could not be detected" in results.why

@@ -7,7 +7,7 @@ import socket
 from collections import Counter
 
 from harness.history.application_events import UnrecordedTrafficSeen
-from harness.redis.probes.bypass import BypassProbe
+from harness.redis.probes.bypass import BypassProbe, _script_may_call
 
 
 class FakeServerConnection:
@@ -78,3 +78,12 @@ def test_commands_of_recorded_scripts_are_not_counted_as_foreign() -> None:
     }
     traffic = probe_foreign_traffic(executed=56, answered=0, scripts=(54, 54))
     assert (traffic.written, traffic.of_scripts) == ({"n1": {"set": 56}}, ["set"])
+
+
+def test_a_script_that_computes_a_name_may_call_any_command() -> None:
+    def may_increment(source: str) -> bool:
+        return _script_may_call({("n1", b"EVAL")}, [source])("incr")
+
+    assert may_increment("redis.call(ARGV[1], KEYS[1])")
+    assert may_increment("server.pcall('in' .. ARGV[1], KEYS[1])")
+    assert not may_increment("redis.call( 'SET', KEYS[1], redis.call('TIME')[1])")

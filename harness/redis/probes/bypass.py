@@ -39,6 +39,8 @@ _COMMAND_STATS_LINE: Final = re.compile(
 )
 _IDENTITY_FIELD: Final = re.compile(r"^(run_id|role|master_replid):(\S+)", re.MULTILINE)
 _WORD: Final = re.compile(r"[a-z_]+")
+# Matches a call in a script whose first argument is not a string literal.
+_COMPUTED_COMMAND: Final = re.compile(r"""\.p?call\s*\((?!\s*["'][\w.-]+["']\s*[,)])""")
 _REPLICATION_FLAGS: Final = frozenset("SM")  # CLIENT LIST flags of replica and primary links
 
 CallCounts = Counter[str]  # by command name
@@ -76,6 +78,9 @@ class BypassProbe:
     Args:
         open_to: Returns a connection to a node that no fault affects.
         origins: Returns the source addresses from which the run's own traffic reaches the nodes.
+
+    Attributes:
+        has_compared: Whether `seen` could compare some primary's counters with the recording.
     """
 
     def __init__(
@@ -84,6 +89,7 @@ class BypassProbe:
         open_to: Callable[[str], RedisConnection],
         origins: Callable[[], Awaitable[Collection[str]]],
     ) -> None:
+        self.has_compared = False
         self._open_to, self._origins = open_to, origins
         self._connections: dict[str, RedisConnection] = {}
         self._periods: dict[str, dict[tuple[str, ...], _PrimaryPeriod]] = {
@@ -194,6 +200,7 @@ class BypassProbe:
         write_commands = await self._write_commands(sorted(names))
         if write_commands is None:
             return UnrecordedTrafficSeen(untold="no server reports which commands are writes")
+        self.has_compared = any(self._periods.values())
         writers = [
             m for m in self._foreign_clients.values() if not write_commands.isdisjoint(m.sent)
         ]
@@ -285,10 +292,12 @@ def _script_may_call(
 ) -> Callable[[str], bool]:
     """Return a predicate: whether a recorded script may have called a given command."""
     names = {name.decode("latin-1").lower() for _, name in recorded} & SCRIPT_COMMANDS
-    words = {word for text in scripts for word in _WORD.findall(text.lower())}
+    source = "\n".join(scripts).lower()
+    words = set(_WORD.findall(source))
     # If the source of a script is unknown, as for any function, it may call every command.
     has_unknown_source = bool(names) and (not words or "fcall" in names)
-    return lambda name: has_unknown_source or name in words
+    computes_command = bool(names and _COMPUTED_COMMAND.search(source))
+    return lambda name: has_unknown_source or computes_command or name in words
 
 
 def _describe_foreign_client(foreign: _ForeignClient) -> str:

@@ -11,6 +11,7 @@ from collections import Counter
 
 from harness.environments.real import RealTimeEnvironment
 from harness.history.application_events import UnrecordedTrafficSeen
+from harness.history.observations import OPERATIONS, BlindSpot
 from harness.redis.application.recording.operations import Calls, Recording
 from harness.redis.application.running.existing_servers import new_bypass_probe
 from harness.redis.application.running.monitor_observer import MonitorObserver
@@ -48,6 +49,14 @@ class BypassDetector:
             seen = await self._counters.seen(
                 recording.executed + recording.unanswered + own, {}, recording.seen.scripts.values()
             )
+            # Other servers need not implement these commands, and could then never be valid.
+            is_administered = hasattr(self._run.target, "control")
+            if seen.untold and is_administered and not self._counters.has_compared:
+                what = (
+                    f"writes that bypass the recorder could not be detected, because {seen.untold}"
+                    "; allow INFO and COMMAND, or MONITOR with --env local"
+                )
+                self._run.note(BlindSpot(observation=OPERATIONS, what=what))
         if exceeds_background(seen, UnrecordedTrafficSeen(), scale=0, unanswered=0):
             self._run.note(seen)
             self._run.note(blind_spot_of(seen))
