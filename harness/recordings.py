@@ -10,6 +10,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from harness.checkers.guarantees import applicable_record
+from harness.environments.shielded import deferred_interrupts
 from harness.errors import HistoryError
 from harness.history import events
 from harness.history.files import encode
@@ -79,6 +80,7 @@ def _append_event(folder: Run, recorded: Recorded, event: events.RunEventPayload
     recorded.add_event(invoke, done)
 
 
+@deferred_interrupts()
 def redact_long_values(folder: Run) -> None:
     """Remove an application's long values, which may be private, from a checked history."""
     record = folder.read_record()

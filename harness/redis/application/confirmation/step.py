@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.checkers.datatypes.expiry import ClockErrors
+from harness.environments.shielded import cancelled_by_interrupt
 from harness.errors import HarnessError
 from harness.history.application_events import Replayed, ReplayedReply, TrafficSeen
 from harness.history.record import RunRecord
@@ -82,7 +83,7 @@ def confirm(record: RunRecord, recorded: Recorded, found: SearchViolations) -> R
         with tempfile.TemporaryDirectory(prefix="harness-replay-") as folder:
             parts = assemble(fresh, Path(folder) / "run")
             runner = Runner(parts, Run(Path(folder) / "run"), phases=(start, replay))
-            parts.env.run(runner.execute())
+            parts.env.run(cancelled_by_interrupt(runner.execute()))
     except (HarnessError, OSError) as e:
         results.append(Replayed(skipped=f"the server for the replay failed: {e}"[:300]))
     return results[0] if results else Replayed(skipped="the server for the replay crashed")

@@ -101,6 +101,14 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     run.recorder.hold()
     polling = asyncio.create_task(poll_primaries(run, env))
     final_read: FinalRead = no_final_read
+
+    async def finish() -> None:
+        await ancestry.stop()
+        await write(
+            run, env, final_read, ahead_ms, model, foreign_activity, observer, ancestry.log, bypass
+        )
+        await ancestry.note_evictions(after_final_read=final_read is not no_final_read)
+
     try:
         yield
         await heal(run)
@@ -113,14 +121,7 @@ async def recorded(run: RunContext, env: ServesApplications) -> AsyncIterator[No
     finally:
         polling.cancel()
         try:
-            await shielded(ancestry.stop())
-            await shielded(
-                write(
-                    run, env, final_read, ahead_ms, model, foreign_activity, observer,
-                    ancestry.log, bypass,
-                )
-            )  # fmt: skip
-            await ancestry.note_evictions(after_final_read=final_read is not no_final_read)
+            await shielded(finish())  # without its evictions, a history shows false losses
         finally:
             # The raw recording contains the application's values, so it is retained only on
             # request.
