@@ -274,8 +274,8 @@ class BranchReplay(TrackingReplay):
             return True
         return self._lookahead.explains(op) or self._reordering.move_earlier(op)
 
-    def _evictable_keys(self, op: AppOperation) -> set[bytes]:
-        return set(self.evictions.evictable(op, self.keyspace.keys) if self.evictions else ())
+    def _key_count_error(self, op: AppOperation) -> tuple[int, int]:
+        return self.evictions.key_count_error(op) if self.evictions else (0, 0)
 
     def _overlaps_writes(self, read: AppOperation) -> bool:
         """Return whether concurrent writes may explain a reply that the lookahead rejected."""

@@ -281,17 +281,23 @@ class Replay:
             self._state.in_flight, *(op.keys for op in concurrent if not op.is_read)
         )
         # Reads do not show whether these keys have a TTL, or have expired but still count.
-        unsure |= self._forgotten | self._contended_ttls | self._evictable_keys(listing)
-        count = listing.value.reply
-        return type(count) is int and self._state.keyspace.is_possible_key_count(count, unsure)
+        unsure |= self._forgotten | self._contended_ttls
+        count, keyspace = listing.value.reply, self._state.keyspace
+        if type(count) is not int:
+            return False
+        if keyspace.is_possible_key_count(count, unsure):
+            return True
+        evicted, returned = self._key_count_error(listing)
+        nearest = max(count - returned, min(count + evicted, len(keyspace.keys)))
+        return keyspace.is_possible_key_count(nearest, unsure)
 
     def _explain_by_evictions(self, op: AppOperation) -> bool:
         """A hook that executes an operation if evictions explain its reply, and returns whether."""
         return False
 
-    def _evictable_keys(self, op: AppOperation) -> set[bytes]:
-        """A hook that returns the keys that a server may have evicted before an operation."""
-        return set()
+    def _key_count_error(self, op: AppOperation) -> tuple[int, int]:
+        """A hook that returns how far evictions can lower, and raise, the reply to DBSIZE."""
+        return 0, 0
 
     def _on_invoke(self, op: AppOperation) -> None:
         """A hook that is called before each operation is put in flight."""

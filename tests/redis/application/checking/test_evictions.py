@@ -67,6 +67,9 @@ def cache(folder, script, policy="allkeys-lru"):
         ("RPUSH a 1; LPOP a; RPUSH a 2; evict a", ["RPUSH a 2"]),
         ("SET a 1; SET b 1; SET c 1; evict a c; MGET a b c", ["SET a 1", "SET c 1"]),
         ("SET a 1; SET b 1; SET c 1; evict a b; DEL a b c", ["SET a 1", "SET b 1"]),
+        ("SET a 1; SET b 1; evict b; EXISTS a b; GET a", ["SET b 1"]),
+        ("SADD a 1; SADD b 1; evict b; SINTER a b", ["SADD b 1"]),
+        ("SET a 1; evict a; GET a; sample; DEL x; failover 1; DBSIZE", ["SET a 1"]),
         ("SET a 1; evict a; DBSIZE; KEYS *", ["SET a 1"]),
         ("SADD a 1; evict a; sample; SADD a 2", ["SADD a 1", "SADD a 2"]),
         ("SADD a 1; evict a; SADD a 2; sample; SMEMBERS a; failover 0", ["SADD a 1", "SADD a 2"]),
@@ -93,6 +96,10 @@ def test_counted_evictions_explain_missing_keys(tmp_path, script, evicted):
         "SET a 1; SET b 1; evict a; SET a 2; sample; GET b; drop b",
         "SET a 1; SET b 1; drop b; GET b; sample; evict a; SET a 2",
         "failover 0; SET a 1; drop a",
+        "MSET a 1 b 1 c 1; evict a; drop b; DEL a b c",
+        "SET a 1; evict a; SET a 2; sample; SET a 3; SET b 1; drop a; DEL a b",
+        "SET a 1; SET b 1; evict a; drop b; DBSIZE; SET a 2; SET b 2",
+        "restart 0; GET other; SET a 1; drop a; DBSIZE; SET a 2",
         # Evictions explain no stale value, missing element or measured loss.
         "SET a 1; SET b 1; SET b 2; evict a; SET a 2; secretly SET b 1",
         "SET a 1; SADD b 1; SADD b 2; evict a; SET a 2; secretly SREM b 2",
@@ -142,6 +149,18 @@ def test_an_evicted_key_of_must_keep_fails_with_its_cause(tmp_path):
 def test_a_count_that_may_miss_a_key_of_must_keep_is_unknown(tmp_path):
     found = cache(tmp_path, "SET a 1; SET b 1; evict b; DEL a b").check(must_keep=("b",))
     assert found["kept-writes"].valid == "unknown"
+
+
+@pytest.mark.parametrize("later", ["SET a 2", "EXISTS a b; GET b; GET a"])
+def test_a_wrong_guess_of_the_evicted_key_is_no_violation(tmp_path, later):
+    shard = cache(tmp_path, f"SET a 1; SET b 1; evict b; EXISTS a b; {later}")
+    found = shard.check()
+    assert shard.verdict is True, found
+
+
+def test_a_server_that_counted_no_eviction_excuses_no_key(tmp_path):
+    shard = cache(tmp_path, "SADD b 1; RENAME b a; drop a; restart 0; SADD a 2")
+    assert shard.check()["kept-writes"].valid == "unknown"
 
 
 COMMANDS = (

@@ -5,7 +5,9 @@ Such an operation is marked with those keys, so that every later execution of it
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Container, Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import combinations, islice
 from typing import Any, Final, TypeAlias
 
@@ -13,14 +15,20 @@ import msgspec
 
 from harness.history.eviction_marks import EvictionMarks, marked
 from harness.history.script_events import LIBRARIES_KEY
+from harness.redis.application.checking.evictions.key_histories import (
+    KeyHistories,
+    deletes_several_keys,
+)
 from harness.redis.application.checking.evictions.periods import Periods
 from harness.redis.application.checking.execution import Savepoint, overwritten_keys, try_execute
+from harness.redis.application.checking.formatting import is_error
 from harness.redis.application.checking.model import Keyspace, ServerModel
 from harness.redis.application.checking.operations import AppOperation
 from harness.redis.application.checking.search import connected_key_components
 
 MAX_SUBSETS: Final = 64  # of the keys of one command; beyond that, the search takes over
 _COUNTING_COMMANDS: Final = frozenset({"DEL", "EXISTS", "TOUCH", "UNLINK"})
+_WHOLE_VALUE_COMMANDS: Final = frozenset({"GET", "MSET", "SET"})
 
 
 class Vanished(msgspec.Struct, eq=False):
@@ -50,12 +58,13 @@ class EvictionFinder:
 
     def __init__(
         self, model: ServerModel, periods: Periods, guessed: Container[AppOperation],
-        operations: Iterable[AppOperation], keyspace: Keyspace,
+        operations: Sequence[AppOperation], keyspace: Keyspace,
     ) -> None:  # fmt: skip
         """`guessed` are the writes among `operations` that a fork may have lost."""
         self.vanished: list[Vanished] = []
         self._model, self._periods, self._keyspace = model, periods, keyspace
-        self._guessed = guessed
+        self._guessed, self._operations = guessed, operations
+        self._intact_at: dict[bytes, int] = {}  # no earlier eviction explains the key's absence
         self._absent_after: dict[bytes, AppOperation] = {}
         self._last_write: dict[bytes, AppOperation] = {}
         # For each key, the operation that last showed its eviction, and its contents before that.
@@ -67,6 +76,8 @@ class EvictionFinder:
                 self._kept_until[op.epoch] = op.call
 
     def after_reply(self, op: AppOperation) -> None:
+        is_current = not (op in self._guessed or self._periods.lineage.is_after_replacement(op))
+        is_intact = is_current and op.value.name.upper() in _WHOLE_VALUE_COMMANDS
         for key in op.keys:
             if op.may_change_data:
                 self._last_write[key] = op
@@ -74,6 +85,18 @@ class EvictionFinder:
                     self._evicted.pop(key, None)  # the eviction survived with this write
             if not self._keyspace.lifetime(key):
                 self._absent_after[key] = op
+            elif is_intact and not is_error(op.value.reply):
+                self._intact_at[key] = op.pair.invoke.time
+
+    def key_count_error(self, op: AppOperation) -> tuple[int, int]:
+        """Return how many keys without a TTL the server may lack, and how many may be back."""
+        periods = [self._periods.all[n] for n in self._periods.before(op, (), has_ttl=False)]
+        end = max((each.until for each in periods), default=-1)
+        times = [t for key in self._keyspace.keys if (t := self._intact_at.get(key, 0)) <= end]
+        since = min(times, default=0)
+        evicted = sum(each.keys or len(times) for each in periods if each.until >= since)
+        returned = sum(self.may_return(shown, op) for shown, _ in self._evicted.values())
+        return min(evicted, len(times)), returned
 
     def evictable(self, op: AppOperation, keys: Iterable[bytes]) -> list[bytes]:
         """Return the existing keys that a server may have evicted before an operation."""
@@ -102,7 +125,8 @@ class EvictionFinder:
         older = [each for each in vanished if not self._overlaps_last_write(op, each.key)]
         for chosen in [vanished] if len(older) == len(vanished) else [older, vanished]:
             keys = frozenset(each.key for each in chosen)
-            op.value = marked(op.value, EvictionMarks(keys, frozenset(returned)))
+            others = frozenset(k for each in chosen if not each.is_charged for k in each.suspects)
+            op.value = marked(op.value, EvictionMarks(keys, frozenset(returned), others))
             if (keys or returned) and execute(op):
                 self.vanished += chosen
                 self._evicted.update((key, contents[key]) for key in keys)
@@ -131,6 +155,8 @@ class EvictionFinder:
         vanished, returned, is_complete = list[Vanished](), list[bytes](), True
         for part in self._independent_parts(op):
             present = self.evictable(op, part.keys)
+            if len(present) > 1 and op.is_read and not is_stale:
+                present = [key for key in present if not self._is_found_next(op, key)]
             absent = [
                 key
                 for key in sorted(part.keys)
@@ -144,11 +170,31 @@ class EvictionFinder:
                 continue
             returned += (key for key in keys if key in absent)
             suspects = tuple(present) if len(keys) < len(present) else ()
+            # If another key was evicted instead, a later reply shows that and is charged for it.
+            is_guess = bool(keys and suspects) and not deletes_several_keys(part)
+            if is_guess and part.value.name.upper() not in _COUNTING_COMMANDS:
+                is_guess = not all(map(set(keys).issubset, fitting))
             for key in (key for key in keys if key not in absent):
                 last = self._absent_after.get(key)
                 has_ttl = any(map(self._has_ttl, suspects or [key]))
-                vanished.append(Vanished(key, op, has_ttl, last.call if last else -1, suspects))
+                absent_at = last.call if last else -1
+                vanished.append(Vanished(key, op, has_ttl, absent_at, suspects, not is_guess))
         return vanished, returned, is_complete and bool(vanished or returned)
+
+    @cached_property
+    def _histories(self) -> KeyHistories:
+        return KeyHistories(self._model, self._operations)
+
+    def _is_found_next(self, read: AppOperation, key: bytes) -> bool:
+        """Return whether the next operation on a key shows that the key outlasted a read."""
+        history = self._histories.by_key[key]
+        at = bisect_right(history, read.call, key=lambda op: op.call)
+        return any(
+            not self._model.keyspace(op.keys - {key}).execute(op.f, marked(op.value, None), True)
+            for op in history[at : at + 1]
+            if op.known and op.epoch == read.epoch
+            if self._histories.is_sequential(key, read.call, op.ret)
+        )
 
     def _independent_parts(self, op: AppOperation) -> Iterator[AppOperation]:
         args, reply = op.value.args, op.value.reply

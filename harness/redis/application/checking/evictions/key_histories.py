@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
+from harness.history.columns import OPEN
 from harness.history.eviction_marks import marked, marks_of
 from harness.redis.application.checking.execution import overwritten_keys
 from harness.redis.application.checking.model import ServerModel
@@ -19,6 +20,7 @@ class KeyHistories:
         self.all = sorted(operations, key=lambda op: op.call)
         self.by_key: dict[bytes, list[AppOperation]] = defaultdict(list)
         self._model = model
+        self._conflicts: dict[bytes, list[int]] = {}
         self._has_flush = any(op.whole for op in self.all)
         for op in self.all:
             for key in op.keys:
@@ -61,15 +63,31 @@ class KeyHistories:
                 seen = at
         return lifetime[seen:]
 
-    def is_sequential(self, key: bytes) -> bool:
-        """Return whether the operations on a key have only one order, apart from reads."""
+    def is_sequential(self, key: bytes, since: int = -1, until: int = OPEN) -> bool:
+        """Return whether the operations on a key have only one order, apart from reads.
+
+        Only the operations invoked between the history indexes `since` and `until` count.
+        """
+        if key not in self._conflicts:
+            self._conflicts[key] = list(self._conflicting_calls(key))
+        calls = self._conflicts[key]
+        return not self._has_flush and bisect_left(calls, since) == bisect_left(calls, until)
+
+    def is_certain_before(self, key: bytes, op: AppOperation) -> bool:
+        """Return whether every order gives a key the same contents before an operation."""
+        first = self.lifetime(key, op)[:1]
+        is_replaced = first and key in overwritten_keys(self._model, first[0])
+        return self.is_sequential(key, first[0].call if is_replaced else -1, op.ret)
+
+    def _conflicting_calls(self, key: bytes) -> Iterator[int]:
         returned = written = -1
         for op in self.by_key[key]:
-            joins_keys = op.writes and len(op.keys) > 1 and not deletes_several_keys(op)
+            is_separable = op.value.name.upper() in ("DEL", "MSET", "UNLINK")
+            joins_keys = op.writes and len(op.keys) > 1 and not is_separable
             if joins_keys or op.call < (returned if op.writes else written):
-                return False
-            returned, written = max(returned, op.ret), op.ret if op.writes else written
-        return not self._has_flush
+                yield op.call
+            returned = max(returned, op.ret)
+            written = max(written, op.ret) if op.writes else written
 
 
 def deletes_several_keys(op: AppOperation) -> bool:

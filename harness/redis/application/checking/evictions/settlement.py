@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Collection, Container, Iterable, Iterator, Sequence
 from copy import deepcopy
-from functools import cache
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -32,12 +31,18 @@ from harness.redis.application.checking.write_account import Fate, WriteAccount
 
 
 class _Entry(NamedTuple):
-    """A vanished key with its writes. `is_uncounted` means that some of `options` have no count."""
+    """A vanished key with its writes.
+
+    Attributes:
+        is_uncounted: Whether some of `options` have no count.
+        is_counted: Whether some of `options` have a count.
+    """
 
     vanished: Vanished
     writes: list[AppOperation]
     options: Options
     is_uncounted: bool
+    is_counted: bool
 
 
 class Evictions:
@@ -163,12 +168,11 @@ class Evictions:
             for each in entries
             if not (each.is_uncounted and policy.may_lose_key(each.vanished.key))
         )
-        is_sequential = cache(histories.is_sequential)
         doubtful = [
             each
             for each in entries
             if is_short or policy.must_keep_key(each.vanished.key)
-            if not all(map(is_sequential, each.vanished.suspects or [each.vanished.key]))
+            if not _is_certain(each.vanished, histories)
         ]
         if doubtful:
             self.separate_keys(histories, unexplained)
@@ -191,12 +195,17 @@ class Evictions:
             lifetime = histories.lifetime(key, shown, each.absent_at)
             if each.suspects and shown not in firsts:
                 firsts[shown] = [histories.by_key[k][0] for k in {*shown.keys, *each.suspects}]
+                if _is_marked_deletion(shown):
+                    keys = shown.keys
+                    firsts[shown] = [op for k in keys for op in histories.lifetime(k, shown)[:1]]
                 self._doubt_protected(each, histories)
             earlier = firsts.get(shown) or histories.since_last_seen(key, lifetime, shown)
             options = tuple(self._periods.before(shown, earlier, has_ttl=each.has_ttl))
-            is_uncounted = any(self._periods.all[number].keys is None for number in options)
+            counts = [self._periods.all[number].keys for number in options]
             options = shared.setdefault(options, options)
-            yield _Entry(each, _writes_before(shown, lifetime), options, is_uncounted)
+            yield _Entry(
+                each, _writes_before(shown, lifetime), options, None in counts, any(counts)
+            )
 
     def _doubt_protected(self, vanished: Vanished, histories: KeyHistories) -> None:
         """Make the keys of --must-keep undetermined if they or other keys may have vanished."""
@@ -245,8 +254,21 @@ class Evictions:
             found.wrong += [] if entry.writes else [shown]
 
 
+def _is_marked_deletion(op: AppOperation) -> bool:
+    return deletes_several_keys(op) and bool(marks_of(op.value).evicted)
+
+
+def _is_certain(vanished: Vanished, histories: KeyHistories) -> bool:
+    """Return whether a disappearance needs no search, because no other order can explain it."""
+    if _is_marked_deletion(shown := vanished.shown):
+        return all(histories.is_certain_before(key, shown) for key in shown.keys)
+    return all(map(histories.is_sequential, vanished.suspects or [vanished.key]))
+
+
 def _charge(matching: Matching, entry: _Entry) -> Fate:
-    if not entry.vanished.is_charged or matching.add(entry.options):
+    if not entry.vanished.is_charged:
+        return "evicted" if entry.is_counted else "undetermined"
+    if matching.add(entry.options):
         return "evicted"
     return "undetermined" if entry.is_uncounted else "lost"
 
