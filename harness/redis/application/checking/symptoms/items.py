@@ -44,7 +44,7 @@ _EXPLANATIONS: Final = {
 
 # Matches a script that pops, claims or computes a command's name, or that reads and removes items.
 _MAY_TAKE: Final = re.compile(
-    r"""["'](b?[lrz]m?pop\w*|b?lmove|xreadgroup|x(auto)?claim)["']|\.p?call(?!\s*\(\s*["'])"""
+    r"""["'](b?[lrz]m?pop\w*|b?lmove|xreadgroup|x(auto)?claim)["']|\.p?call\b(?!\s*\(\s*["'])"""
     r"""|\A(?=.*["'](lindex|[lxz](rev)?range\w*)["'])(?=.*["'](lrem|ltrim|zrem\w*|x?del|unlink)["'])""",
     re.IGNORECASE | re.DOTALL,
 )

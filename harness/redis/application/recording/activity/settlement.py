@@ -132,7 +132,9 @@ def _cleared(account: Account, item: Item) -> ItemIncident:
 def _passed_entry(account: Account, item: Item) -> ItemIncident | None:
     """Return the incident of a stored stream entry that its readers have left behind."""
     added = item.waiting[0]
-    if account.pending_in(item) and (pop := _first_pop_after(account, added)):
+    groups = account.pending_in(item)
+    reads = (pop for pop in account.unanswered if pop.group in (None, *groups))
+    if groups and (pop := next((pop for pop in reads if added.called < pop.call.returned), None)):
         return _loss(account, item, "stranded", pop)
     is_passed = account.consumers.first < added.called and added.returned < account.drained
     if is_passed and account.final is not None:

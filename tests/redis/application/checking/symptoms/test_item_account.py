@@ -352,3 +352,16 @@ def test_one_group_hides_no_entry_that_another_has_lost(
     last = final_read({"XRANGE q - +": [ENTRY], "XPENDING q g - + 2": [[ENTRY[0], b"c", 1, 1]]})
     verdict = run.verdicts(9, last=last)["lost-items"]
     assert (outcome(verdict), verdict.evidence["items"]["received"]) == (expected, rereads)
+
+
+def test_a_pending_entry_is_attributed_to_a_read_of_its_own_group(tmp_path):
+    run, read = Scenario(tmp_path), "XREADGROUP GROUP {} c STREAMS q {}".format
+    run.call(0.5, client := run.connect(0), read("g", ">"), NULL)
+    run.call(1, client, "XADD q * a b", encode(ENTRY[0]))
+    run.fault("reset", 2)
+    drop_reply(run, 2, read("other", ">"), None)
+    run.call(3, client, read("g", "0"), encode([[b"q", []]]))
+    run.fault("reset", 4)
+    drop_reply(run, 4, read("g", ">"), None)
+    last = final_read({"XRANGE q - +": [ENTRY], "XPENDING q g - + 2": [[ENTRY[0], b"c", 1, 1]]})
+    assert outcome(run.verdicts(12, last=last)["lost-items"]) == "failed"
