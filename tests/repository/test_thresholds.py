@@ -34,7 +34,7 @@ CONSTANTS = {
         settings.BACKOFF_MARGIN_MS snapshotter.RETAINED_SNAPSHOTS
     """,
     "only real processes use it": """
-        object_store.ABANDONED_AFTER_S fast_path.COALESCING_DELAY_S
+        object_store.ABANDONED_AFTER_S object_store.FSYNC_BYTES fast_path.COALESCING_DELAY_S
         fast_path.MAX_NATIVE_REQUEST_BYTES fast_path.MAX_COALESCED_EVENTS
     """,
     "it affects only diagnostics": """

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import hashlib
 import os
-from collections.abc import Awaitable, Callable, Container
+from collections.abc import Awaitable, Callable, Container, Iterator
 from pathlib import Path
 from typing import Any, Protocol
 
@@ -19,6 +19,13 @@ from targets.memorydb_py.thresholds import DEFAULTS, Thresholds
 
 PARTIAL_SUFFIX = ".part"  # suffix of objects that are still being written
 ABANDONED_AFTER_S = 3600
+# A log replica on the same disk waits for a snapshot's fsync, and a long wait ends the primary's
+# lease. Objects are therefore synced in pieces, as with Redis's `rdb-save-incremental-fsync`.
+FSYNC_BYTES = 4 << 20
+
+
+def _pieces(data: bytes) -> Iterator[bytes]:
+    return (data[at : at + FSYNC_BYTES] for at in range(0, len(data) or 1, FSYNC_BYTES))
 
 
 class ObjectStore(Protocol):
@@ -68,9 +75,10 @@ class DirectoryObjectStore:
             with part.open("wb") as file:
                 # Take the time from the new file, so that both times come from the same clock.
                 self._delete_abandoned_partial_files(os.fstat(file.fileno()).st_mtime)
-                file.write(data)
-                file.flush()
-                os.fsync(file.fileno())
+                for piece in _pieces(data):
+                    file.write(piece)
+                    file.flush()
+                    os.fsync(file.fileno())
             part.rename(self._folder / name)
         except OSError:
             part.unlink(missing_ok=True)
@@ -159,8 +167,9 @@ class DiskObjectStore:
         if part in self._disk.names():  # a leftover that could not be deleted at startup
             self._disk.remove(part)
         try:
-            self._disk.append(part, data)
-            await self._disk.fsync(part)
+            for piece in _pieces(data):
+                self._disk.append(part, piece)
+                await self._disk.fsync(part)
             self._disk.rename(part, name)
         except OSError:
             self._remove_partial_file(part)

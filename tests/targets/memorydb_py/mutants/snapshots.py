@@ -78,8 +78,9 @@ MUTANTS = {
     ),
     "listed-while-written": Mutant(
         "DiskObjectStore.put",
-        """self._disk.append(part, data)
-await self._disk.fsync(part)
+        """for piece in _pieces(data):
+    self._disk.append(part, piece)
+    await self._disk.fsync(part)
 self._disk.rename(part, name)""",
         """self._disk.append(part, data)
 self._disk.rename(part, name)
