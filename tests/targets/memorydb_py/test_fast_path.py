@@ -200,8 +200,10 @@ def test_shutdown_with_clients_prints_no_native_core_output(resting, tmp_path):
     with running_node(tmp_path) as server:
         resting(server, 2)
         server.processes[-1].terminate()
-        assert server.processes[-1].wait(20) == 0
-        assert "nanobind" not in (server.folder / "n1.log").read_text()
+        exit_code = server.processes[-1].wait(20)
+        output = (server.folder / "n1.log").read_text()
+        assert exit_code == 0, output
+        assert "nanobind" not in output
 
 
 def test_maxmemory_rejects_writes_except_in_a_script_that_already_wrote(resting, server):
