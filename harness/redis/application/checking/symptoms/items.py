@@ -50,7 +50,7 @@ _MAY_TAKE: Final = re.compile(
 )
 
 
-class Doubt(NamedTuple):
+class EvidenceGap(NamedTuple):
     """Something undetermined that could hide a failure, or only a warning if `is_minor`."""
 
     why: str
@@ -79,17 +79,17 @@ class AccountCheck(LedgerCheck):
     def account(self, activity: ClientActivity, recovery: Recovery) -> ItemAccount:
         return ItemAccount(activity, recovery, self._analyzer)
 
-    def doubts(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Doubt]:
+    def gaps(self, activity: ClientActivity, recovery: Recovery) -> Iterator[EvidenceGap]:
         if why := self.account(activity, recovery).imbalance():
-            yield Doubt(why)
+            yield EvidenceGap(why)
 
     def check(self, recorded: Recorded, /) -> Verdict:
         verdict, activity = super().check(recorded), activity_of(recorded) or ClientActivity()
         recovery = Recovery(recorded, activity)
-        for doubt in self.doubts(activity, recovery) if verdict.valid is True else ():
-            if not doubt.is_minor:
-                return replace(verdict, valid=UNKNOWN, why=doubt.why, reasons=(doubt.reason,))
-            verdict.evidence.setdefault(UNTESTED, doubt.why)
+        for gap in self.gaps(activity, recovery) if verdict.valid is True else ():
+            if not gap.is_minor:
+                return replace(verdict, valid=UNKNOWN, why=gap.why, reasons=(gap.reason,))
+            verdict.evidence.setdefault(UNTESTED, gap.why)
         return verdict
 
 
@@ -131,15 +131,15 @@ class LostItems(_ItemCheck):
             else:
                 yield symptom(sentence, first.until, 0, proven=proven, allowed_ns=0, basis=basis)
 
-    def doubts(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Doubt]:
-        yield from super().doubts(activity, recovery)
+    def gaps(self, activity: ClientActivity, recovery: Recovery) -> Iterator[EvidenceGap]:
+        yield from super().gaps(activity, recovery)
         account = self.account(activity, recovery)
         yield from _hidden_scripts(activity.items or ItemSummary(), account, recovery)
         items = (
             e.item for e in account.entries if e.may_be_lost_in_delivery and not e.is_tolerated
         )
         for item, fault in _in_faults(items, recovery):
-            yield Doubt(
+            yield EvidenceGap(
                 f"an item of {item.key} is gone, and the recording does not show whether it was "
                 f"lost with the reply to {item.command} (at {secs(item.until)}, around the "
                 f"{fault.name} fault), lost by the database or removed",
@@ -230,13 +230,13 @@ def may_take_items(script: str, recorded: Recorded) -> bool:
 
 def _hidden_scripts(
     summary: ItemSummary, account: ItemAccount, recovery: Recovery
-) -> Iterator[Doubt]:
+) -> Iterator[EvidenceGap]:
     for call in summary.hidden:
         fault = recovery.fault_between(call.since, call.until)
         if fault is None or (call.keys and all(map(account.may_lose, call.keys))):
             continue
         if may_take_items(call.script, recovery.recorded):
-            yield Doubt(
+            yield EvidenceGap(
                 f"the script {call.script} may have taken items, but its commands were not "
                 f"observed and its reply never arrived (at {secs(call.until)}, around the "
                 f"{fault.name} fault); {HOW_TO_TRACE}; --may-lose exempts the script's keys",

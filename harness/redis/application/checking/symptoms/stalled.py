@@ -17,7 +17,7 @@ from harness.redis.application.checking.symptoms.item_account import ItemAccount
 from harness.redis.application.checking.symptoms.items import (
     HOW_TO_TRACE,
     AccountCheck,
-    Doubt,
+    EvidenceGap,
     may_take_items,
 )
 from harness.redis.application.checking.symptoms.recovery import (
@@ -49,19 +49,19 @@ class StalledConsumer(AccountCheck):
         stalls = (_stall(q, recovery, _dues(q, account, "kept")) for q in activity.queues)
         yield from list(filter(None, stalls)) or _stopped_commands(activity, recovery)
 
-    def doubts(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Doubt]:
-        yield from super().doubts(activity, recovery)
+    def gaps(self, activity: ClientActivity, recovery: Recovery) -> Iterator[EvidenceGap]:
+        yield from super().gaps(activity, recovery)
         account = self.account(activity, recovery)
         for queue in activity.queues:
             dues = _dues(queue, account, "undetermined")
             if dues and (found := _stall(queue, recovery, dues)):
                 why = f"unless the database lost the items, which is undetermined, {found.sentence}"
-                yield Doubt(why, is_minor=not found.proven)
+                yield EvidenceGap(why, is_minor=not found.proven)
         for last, command, fault in _stopped(activity, recovery):
             prefix = command.partition(" ")[2]
             names = activity.items.never_traced if activity.items and prefix else ()
             if any(n.startswith(prefix) and may_take_items(n, recovery.recorded) for n in names):
-                yield Doubt(
+                yield EvidenceGap(
                     f"{command} may consume items and stopped at {secs(last)}, around the "
                     f"{fault.name} fault, but its commands were not observed; {HOW_TO_TRACE}",
                     Reason.BLIND_SPOT,
