@@ -13,8 +13,10 @@ run: $(VENV)/installed
 	$(BIN)/harness run --target memorydb --nemesis partition
 
 # Tests of one group (conftest.py) run in one process. A process that dies ends the tests.
-PARALLEL := --dist=loadgroup --max-worker-restart=0
-PYTEST := $(BIN)/python -m pytest $(PARALLEL)
+# Each target keeps its durations, and the folders of its failed tests, in a folder of REPORTS.
+REPORTS := build/reports
+PYTEST_OPTIONS = --dist=loadgroup --max-worker-restart=0 --junit-xml=$(REPORTS)/$@/junit.xml
+PYTEST = $(BIN)/python -m pytest $(PYTEST_OPTIONS)
 CPUS := $(shell getconf _NPROCESSORS_ONLN)
 # Without bytecode files, each of the processes would compile all that it imports.
 unexport PYTHONDONTWRITEBYTECODE
@@ -22,10 +24,15 @@ unexport PYTHONDONTWRITEBYTECODE
 test: $(VENV)/installed-test
 	$(PYTEST) --dist=worksteal --numprocesses=$(CPUS) -m 'not (slow or system or real or build or soak)'
 
+test-all:
+	@$(MAKE) --keep-going --jobs=1 test test-simulated test-real
+
+test-simulated: $(VENV)/installed-test
+	$(PYTEST) --numprocesses=$(CPUS) -m '(build or (slow or system) and not real) and not soak'
+
 # Tests of real systems mostly wait, so there are more processes than CPUs. They do not overlap the
 # builds, whose use of the CPUs and the disk delays a server's replies past the clients' timeouts.
-test-all: test
-	$(PYTEST) --numprocesses=$(CPUS) -m '(build or (slow or system) and not real) and not soak'
+test-real: $(VENV)/installed-test
 	$(PYTEST) --numprocesses=$$((2 * $(CPUS) + 1)) -m 'real and not (build or soak)'
 
 # `make nightly SEED=N` repeats a night. A part that fails does not stop the others.
@@ -34,7 +41,8 @@ HUNT_FOR := 5m
 NIGHTLY_PARTS := nightly-soak nightly-properties nightly-bugs nightly-hunts nightly-coverage \
   nightly-versions
 NIGHT := results/nightly-$(SEED)
-EXPLORE := HARNESS_SEED=$(SEED) $(PYTEST) --hypothesis-seed=$(SEED)
+nightly-%: REPORTS := $(NIGHT)/reports
+EXPLORE = HARNESS_SEED=$(SEED) $(PYTEST) --hypothesis-seed=$(SEED)
 nightly: $(VENV)/installed-test
 	@echo "seed $(SEED): make nightly SEED=$(SEED) repeats this run; its results are in $(NIGHT)"
 	@$(MAKE) --keep-going SEED=$(SEED) $(NIGHTLY_PARTS)
@@ -53,11 +61,12 @@ nightly-properties: $(VENV)/installed-test
 # With the sizes of `make test`: tracing the larger ones of the night would take too long.
 nightly-coverage: export COVERAGE_FILE := $(abspath $(NIGHT))/coverage/data
 nightly-coverage: $(VENV)/installed-test
-	$(BIN)/python -m coverage run -m pytest $(PARALLEL) --numprocesses=$(CPUS) --timeout=1800 \
-	  -m 'not (real or build or soak)'
-	$(BIN)/coverage combine --quiet
-	$(BIN)/coverage html --quiet --directory=$(NIGHT)/coverage/html
-	@echo "branch coverage: $$($(BIN)/coverage report --format=total) %, see $(NIGHT)/coverage/html"
+	$(BIN)/python -m coverage run -m pytest $(PYTEST_OPTIONS) --numprocesses=$(CPUS) --timeout=1800 \
+	  -m 'not (real or build or soak)'; tested=$$?; \
+	$(BIN)/coverage combine --quiet && $(BIN)/coverage html --directory=$(NIGHT)/coverage/html && \
+	for part in harness harness/checkers harness/judging targets targets/memorydb_py; do \
+	  echo "covered lines and branches of $$part: $$($(BIN)/coverage report --format=total --include="$$part/*")%"; \
+	done && exit $$tested
 
 nightly-soak: $(VENV)/installed-test
 	$(EXPLORE) --numprocesses=$$(($(CPUS) + 1)) -m 'soak or (real and seeded)'
@@ -65,7 +74,7 @@ nightly-soak: $(VENV)/installed-test
 nightly-versions: nightly-versions-lowest nightly-versions-newest
 nightly-versions-%:
 	rm -rf .venv-$*
-	$(MAKE) test VENV=.venv-$* VERSIONS=$*
+	$(MAKE) test VENV=.venv-$* VERSIONS=$* REPORTS=$(REPORTS)/$*
 
 check: $(VENV)/installed-test node_modules/installed
 	$(BIN)/ruff check .
@@ -105,4 +114,4 @@ lock:
 	  --python-version 3.11 --custom-compile-command 'make lock' --output-file constraints.txt
 	npm update --package-lock-only --no-audit --no-fund
 
-.PHONY: run test test-all check lock nightly $(NIGHTLY_PARTS)
+.PHONY: run test test-all test-simulated test-real check lock nightly $(NIGHTLY_PARTS)

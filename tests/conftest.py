@@ -37,7 +37,14 @@ gc.set_threshold(50_000, 20, 100)
 # Failed assertions in the shared helpers show their operands, as they do in tests.
 for package in Path(__file__).parent.glob("support/*/__init__.py"):
     pytest.register_assert_rewrite(f"tests.support.{package.parent.name}")
-pytest_plugins = ("tests.support.deadline", "tests.support.skip_summary", "tests.support.tiers")
+pytest_plugins = (
+    "tests.support.deadline",
+    "tests.support.failed_runs",
+    "tests.support.skip_summary",
+    "tests.support.tiers",
+)
+# The sample application's own tests need the server that `harness run --application` provides.
+collect_ignore = [] if "REDIS_URL" in os.environ else ["shop"]
 # Hypothesis uses the same examples in every run, except in exploratory (nightly) runs. Time limits
 # are off, so that a busy machine does not fail a test.
 settings.register_profile(
@@ -151,12 +158,9 @@ def pytest_report_header() -> list[str]:
 
 
 def skip_unless_available(present: object, reason: str) -> None:
-    """Skip the test if a prerequisite is missing; in CI, which must have it, fail instead."""
-    if present:
-        return
-    if os.environ.get("CI"):
-        pytest.fail(f"CI must have this: {reason}")
-    pytest.skip(reason)
+    """Skip the test if a prerequisite is missing. In CI, `skip_summary.py` fails the test."""
+    if not present:
+        pytest.skip(reason)
 
 
 INSTALL_HINTS = {

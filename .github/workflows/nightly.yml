@@ -14,7 +14,6 @@ jobs:
     env: {CI: "1", SEED: "${{ inputs.seed }}"}
     steps:
       - uses: actions/checkout@v4
-      - run: pip install uv==0.13.15 && uv python install 3.14  # simulated runs must be identical there
       - uses: mamba-org/setup-micromamba@v2  # for servers that Debian lacks
         with: {micromamba-version: 2.9.0-0, init-shell: none}
       - run: .ci/run nightly

@@ -7,14 +7,17 @@ permissions: {contents: read}
 jobs:
   tests:
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 90
     container: {image: "python:3.11-bookworm", options: --privileged}
     env: {CI: "1"}
     steps:
       - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2  # for Kubernetes
+      - uses: mamba-org/setup-micromamba@v2  # for servers that Debian lacks
         with: {micromamba-version: 2.9.0-0, init-shell: none}
       - run: .ci/run
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with: {name: reports, path: build/reports}
   # The README's two commands on the newest supported Python, in an image without servers.
   newest-python:
     runs-on: ubuntu-latest

@@ -1,14 +1,53 @@
-"""A pytest plugin that summarizes the skipped tests and the packages that they need.
+"""A pytest plugin that summarizes the skipped tests and, in CI, fails those without an excuse.
 
 Each skip reason names the missing tool and the remedy, for example "no redis-7.0 on PATH or in a
-wheel: apt install …".
+wheel: apt install …". An expected failure counts as a skip, because it verifies no feature either.
 """
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 
 import pytest
+
+# Parts of the reasons that CI accepts. `.ci/run` can install nothing that removes one of them.
+ALLOWED_IN_CI = (
+    # A deadline's verdict is unknown on an overloaded machine.
+    "overloaded",
+    "the machine was too busy",
+    # Kernels differ.
+    "a private Kubernetes needs cgroup v1",
+    "this kernel refuses io_uring",
+    "the kernel does not report dirty pages",
+    "the file system records no creation times",
+    # These files are not in the repository.
+    "no public histories",
+    "no larger samples",
+)
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)  # sees the report after pytest has applied xfail
+def pytest_runtest_makereport():
+    return _fail_unless_allowed((yield))
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report():
+    return _fail_unless_allowed((yield))
+
+
+def _fail_unless_allowed(report):
+    if report.skipped and os.environ.get("CI"):
+        reason = _skip_reason(report)
+        if not any(allowed in reason for allowed in ALLOWED_IN_CI):
+            vars(report).pop("wasxfail", None)  # pytest would not count the failure
+            report.outcome = "failed"
+            report.longrepr = (
+                f"CI must not skip this test: {reason}\nInstall what it needs in .ci/run, or add "
+                "the reason to ALLOWED_IN_CI in tests/support/skip_summary.py."
+            )
+    return report
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
@@ -22,5 +61,7 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
 
 def _skip_reason(report: pytest.TestReport) -> str:
     """Return the message of `pytest.skip`, which the report stores after the file and line."""
+    if hasattr(report, "wasxfail"):
+        return f"expected to fail: {report.wasxfail}"
     text = report.longrepr[2] if isinstance(report.longrepr, tuple) else str(report.longrepr)
     return text.removeprefix("Skipped: ")
