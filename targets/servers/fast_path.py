@@ -12,9 +12,6 @@ While only writes arrive that must wait for the next append to the log anyway, i
 millisecond, like interrupt coalescing in a network card: waking up for a few writes costs more than
 executing them. Writes that arrive in bursts are read at once, because the delay would add to the
 time of every commit.
-
-Valkey was also measured as the engine behind such a fast path (benchmarks/README.md). Most of the
-time goes to the kernel and the log, which Valkey would not save.
 """
 
 from __future__ import annotations
