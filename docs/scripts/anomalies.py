@@ -155,16 +155,16 @@ TRANSACTIONS = (
         [txn(0, 0, 2, ("w", "x", 1), ("r", "y", 1)), txn(1, 1, 3, ("w", "y", 1), ("r", "x", 1))],
     ),
     AnomalyExample(
-        "G-single", "Read skew",
+        "G-single", "Observed transaction vanishes",
         "A transaction reads one write of another transaction, and then misses a second write of "
-        "that transaction.",
+        "that transaction. Reports call it read skew, of which it is a special case.",
         "snapshot-isolation",
         [txn(0, 0, 2, ("w", "x", 1), ("w", "y", 1)), txn(1, 1, 3, ("r", "x", 1), ("r", "y", None))],
     ),
     AnomalyExample(
-        "G-single", "Fractured read",
+        "G-single", "Read skew",
         "A transaction misses one write of another transaction, and then reads a second write of "
-        "that transaction.",
+        "that transaction. This is also called a fractured read. Monotonic atomic view allows it.",
         "snapshot-isolation",
         [txn(0, 0, 2, ("w", "x", 1), ("w", "y", 1)), txn(1, 1, 3, ("r", "y", None), ("r", "x", 1))],
         "fractured-read",
