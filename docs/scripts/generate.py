@@ -11,9 +11,12 @@ from __future__ import annotations
 import inspect
 import re
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from pathlib import Path
+from typing import get_args
 
 import anomalies
+import msgspec
 
 from harness.cli.list_ import (
     deployments_supporting,
@@ -21,6 +24,9 @@ from harness.cli.list_ import (
     find_deployments,
     first_sentence,
 )
+from harness.history import Op, events
+from harness.history.record import Setting
+from harness.history.results import Results, Verdict, ViolationRecord
 from harness.nemesis import catalogue
 from harness.registry import load, names
 from harness.running.resolution.resolving import workload_class
@@ -166,6 +172,32 @@ def _merged_option_rows(options: Mapping[str, Mapping[str, str]]) -> list[list[s
     return [[", ".join(owners), f"`{option}`", text] for (option, text), owners in rows.items()]
 
 
+def fields_table(struct: type[msgspec.Struct]) -> str:
+    """Return a row for each JSON field of a struct, from the attributes in its docstring.
+
+    Raises `ValueError` if the docstring omits a field.
+    """
+    attributes = inspect.cleandoc(struct.__doc__ or "").partition("\nAttributes:\n")[2]
+    meanings = dict(re.findall(r"^ {4}(\w+): (.*(?:\n {8}.*)*)", attributes, re.MULTILINE))
+    rows = []
+    for field in msgspec.structs.fields(struct):
+        if field.name not in meanings:
+            raise ValueError(f"describe `{field.name}` in the docstring of {struct.__name__}")
+        meaning = re.sub(r"\bNone\b", "`null`", meanings[field.name])
+        rows.append([f"`{field.encode_name}`", re.sub(r"(?<= )--[a-z-]+", r"`\g<0>`", meaning)])
+    return markdown_table(("field", "meaning"), rows)
+
+
+def events_table() -> str:
+    kinds = {f"{events.START}FAULT": events.FaultBegan, f"{events.STOP}FAULT": events.FaultEnded}
+    kinds |= {kind.NAME: kind for kind in get_args(events.RunEventPayload)}
+    rows = (
+        [f"`{name}`", f"`{kind.__name__}`", (kind.__doc__ or "").partition("Attributes:")[0]]
+        for name, kind in kinds.items()
+    )
+    return markdown_table(("`f`", "class", "event"), rows)
+
+
 def example_code(name: str) -> str:
     """Return a file of tests/extensions as a code block. `tests/test_extensions.py` runs it."""
     return f"```python\n{(ROOT / 'tests' / 'extensions' / name).read_text()}```\n"
@@ -184,6 +216,12 @@ TABLES: Mapping[str, Callable[[], str]] = {
     "target options": target_options_table,
     "thresholds": thresholds_table,
     "environment options": environment_options_table,
+    "history fields": partial(fields_table, Op),
+    "result fields": partial(fields_table, Results),
+    "check fields": partial(fields_table, Verdict),
+    "violation fields": partial(fields_table, ViolationRecord),
+    "setting fields": partial(fields_table, Setting),
+    "events": events_table,
     "anomalies of transactions": anomalies.section(anomalies.TRANSACTIONS),
     "anomalies of objects": anomalies.section(anomalies.OBJECTS),
 }

@@ -39,23 +39,26 @@ class Op(msgspec.Struct, omit_defaults=True, gc=False):
 
     Attributes:
         index: The position in the history.
-        time: Nanoseconds since the start of the run.
+        time: Nanoseconds since the clients started.
         type: `invoke`, `ok` (it happened), `fail` (it did not), or `info` (indeterminate, and
             concurrent with everything after it).
         process: A client's number, or `"nemesis"`.
+        f: The kind of operation or event.
         value: The argument or result; `[key, value]` if the workload has independent keys.
+        error: The error that occurred instead of a result.
         node: In an invocation, the intended node, if any. In a completion, the node that replied.
         role: `primary` or `replica`, if the node's role was queried with the operation.
         everywhere: WAIT confirmed that every replica has the write.
-        redirected: The redirection that the client followed.
+        redirected: The redirection that the client followed: `ASK` or `MOVED`.
         how: The variant of the operation that the workload chose, such as the command.
         created_state: What the client found missing and created for this operation, such as a
             function library.
-        position: In the completion of an application's write, its measured position.
+        position: In the completion of an application's write, its epoch and the replication
+            offsets before and after it.
         framing: `bare` if ROLE was omitted, `confirmed` if the role was confirmed in another round
             trip instead, or `split` if the requests were sent in parts, with or without ROLE.
         server: For a read through a name that may lead to several servers, the run id that its
-            connection reported. Without a run id, `CONNECTION_PREFIX` and an id of the connection.
+            connection reported. Without a run id, `connection` and an id of the connection.
     """
 
     index: int

@@ -28,14 +28,14 @@ class Verdict(msgspec.Struct, kw_only=True):
     """The result of one check.
 
     Attributes:
-        valid: True, False or unknown.
+        valid: `true`, `false` or `"unknown"`.
         why: The reason, in one sentence.
         evidence: Supporting data, as JSON.
         judged: False for a check that only measures, and never makes a run invalid.
         headline: A short summary if the check did not pass; None in earlier releases.
         of_application: The check belongs to the application's result instead of the database's
             verdict. Such a check has `judged=False`.
-        reasons: Stable codes for what `why` states, for use by programs; see `Reason`.
+        reasons: Stable codes for what `why` states, for use by programs.
         basis: What a failure rests on; None if the check has no finding or does not state it.
         strict: The result that counts if the user names the check, where that is worse. For
             example, an application's replies may be linearizable only apart from its lost writes.
@@ -148,12 +148,16 @@ class ViolationRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         claim: The check that found it.
-        id: Its type, which is stable; see `harness.violations`.
+        id: Its type, which is stable.
         kind: The text by which earlier releases named that type.
         cause: Distinguishes violations of one type that have different causes, such as crashes.
+        keys: The affected keys.
+        nodes: The affected nodes.
         operations: The counterexample, by the indices of the invocations in the history.
         start_ns: When the counterexample starts; None if the check records no time.
-        basis: What the violation rests on; None if its check does not state that.
+        end_ns: When the counterexample ends, or None.
+        sentence: A readable description.
+        basis: `proof`, `deadline` or `heuristic`; None if its check does not state that.
     """
 
     claim: str
@@ -232,7 +236,10 @@ class Results(msgspec.Struct, kw_only=True):
 
     Attributes:
         valid: The worst verdict of all checks, excluding those that only measure.
+        why: The reason for the verdict.
         expect: The verdict that the run's configuration expects.
+        claims: The result of each check, by its id.
+        warnings: Remarks that do not affect the verdict.
         bug_hits: A lower bound on how often the bug enabled by --bug was triggered; None if there
             is no such bug or the count is unknown.
         by_settings: The target's persistence settings may explain the most severe violation.
@@ -240,7 +247,8 @@ class Results(msgspec.Struct, kw_only=True):
         headline: The verdict in a short sentence, followed by the application's result if there is
             one; None in earlier releases.
         violations: The violations, most severe first. A check may list only a sample.
-        application: None for a built-in workload without a driver, and in earlier releases.
+        application: The application's result; None for a built-in workload without a driver, and
+            in earlier releases.
         principal: The results that the workload exists for; empty in earlier releases.
         measurements: The other figures by which targets are compared, such as latency.
         guarantees: What the target guarantees under the faults that relate to a failure.

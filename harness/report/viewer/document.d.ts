@@ -444,6 +444,8 @@ declare namespace data {
    * A server setting at the start of a run.
    *
    * Attributes:
+   *     name: The setting. A name repeats if the nodes' values differ.
+   *     value: Its value.
    *     origin: Who set it: `FILE:LINE`, `--option`, `harness` or `server default`. Empty if the
    *         harness did not configure the servers.
    *     nodes: The processes that reported this value; empty if it applies to all.
