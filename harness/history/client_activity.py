@@ -29,7 +29,8 @@ HANGING_ELSEWHERE: Final = "/hanging"
 def unobserved_attempts(where: str, since: int, until: int | None) -> BlindSpot:
     """Return the blind spot for a node's refused connections, or its half-open connections."""
     what = (
-        f"refused connections to {where} could not all be observed (see docs/reference/faults.md)"
+        f"refused connections to {where} could not all be observed "
+        "(see docs/reference/application-reference.md)"
     )
     if where.endswith(HALF_OPEN):
         node = where.removesuffix(HALF_OPEN)
