@@ -66,7 +66,7 @@ class Mismatch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class MismatchFound(msgspec.Struct, frozen=True, kw_only=True):
-    """A mismatch, and the commands that led to it.
+    """A mismatch in a run of `differential`, and the commands that led to it.
 
     Attributes:
         at: When the mismatch was observed, in nanoseconds since the clients began.
@@ -123,7 +123,7 @@ class SweepCoverage(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RoundsCompared(msgspec.Struct, frozen=True, kw_only=True):
-    """The totals of a run.
+    """The totals of a run of `differential`.
 
     Attributes:
         compared: The number of conclusive comparisons of each kind.
@@ -141,6 +141,7 @@ class RoundsCompared(msgspec.Struct, frozen=True, kw_only=True):
         varying: What was ignored because it varies between instances of one binary, by command.
         shared: The commands that share a difference between two binaries, by its aspect.
         sweep: None if the run had no sweep.
+        requires_sweep: Whether two binaries were compared without a time limit for the sweep.
     """
 
     NAME: ClassVar[str] = "rounds-compared"
@@ -161,3 +162,4 @@ class RoundsCompared(msgspec.Struct, frozen=True, kw_only=True):
     varying: dict[str, list[str]] = {}
     shared: dict[str, list[str]] = {}
     sweep: SweepCoverage | None = None
+    requires_sweep: bool = False

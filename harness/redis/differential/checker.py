@@ -101,6 +101,9 @@ class NoMismatches:
                 why="the run predates this check",
                 reasons=(Reason.NOT_RECORDED,),
             )
+        if REPLIES in self._comparisons and (why := _why_sweep_is_insufficient(totals)):
+            reasons = (Reason.INSUFFICIENT_EVIDENCE,)
+            return Verdict(valid=UNKNOWN, why=why, evidence=evidence, reasons=reasons)
         compared, omitted = evidence["comparisons"], self._own(totals.omitted)
         problems = list(self._own(totals.problems).values()) or [
             f"no comparison of the {SUBJECTS[each]} was conclusive"
@@ -185,6 +188,14 @@ class NoMismatches:
         }
         evidence = {"commands": totals.commands, "comparisons": self._own(totals.compared)}
         return evidence | {name: value for name, value in optional.items() if value}
+
+
+def _why_sweep_is_insufficient(totals: RoundsCompared) -> str:
+    """Two binaries may differ in any case that was not tried."""
+    if not totals.requires_sweep or totals.sweep is None or totals.sweep.is_complete:
+        return ""
+    advice = "repeat the run, and if a command interrupts it again, exclude that with --without"
+    return "; ".join(filter(None, [str(totals.sweep), totals.problems.get(REPLIES), advice]))
 
 
 def _report(findings: Findings, found: MismatchFound, server: str, totals: RoundsCompared) -> None:

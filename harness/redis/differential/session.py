@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from pathlib import Path
 from typing import Final
@@ -230,6 +231,7 @@ class Session:
         if not any(each.replicas for each in self.run.target.topology().shards):
             self._omitted |= {"replica": self._omitted["reads"]} if "reads" in self._omitted else {}
         source, findings = self._source, self._triage.findings()
+        is_unlimited = self._sweep is not None and self._sweep.part.time_s == math.inf
         totals = RoundsCompared(
             commands=source.commands,
             compared=dict(+source.compared),
@@ -245,6 +247,7 @@ class Session:
             omitted=self._omitted,
             problems=source.unverified | self._problems,
             sweep=self._sweep.coverage() if self._sweep else None,
+            requires_sweep=source.has_peer and is_unlimited,
         )
         if self._binaries is not None:
             totals = self._binaries.added_to(totals)

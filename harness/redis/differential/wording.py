@@ -66,6 +66,6 @@ def difference_of(
     )  # fmt: skip
     # A script shows where the mismatch is. Without a script, the summary must.
     key = mismatch.key and f"key {mismatch.key} in database {mismatch.db}"
-    where = "" if found.reproduced else " on ".join(filter(None, [key, *found.nodes[:1]]))
-    notes = [each for each in (where, *notes) if each]
+    where = f"{key or 'observed'} on node {found.nodes[0]}" if found.nodes else key
+    notes = [where, *notes] if where and not found.reproduced else [*notes]
     return Difference(harm=harm, title=title, expected=expected, actual=actual, notes=notes)

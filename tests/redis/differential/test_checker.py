@@ -4,9 +4,16 @@ from functools import partial
 
 import pytest
 
+from harness.cli.output.verdict import print_checks
 from harness.history import events
-from harness.history.differential_events import Mismatch, MismatchFound, RoundsCompared
+from harness.history.differential_events import (
+    Mismatch,
+    MismatchFound,
+    RoundsCompared,
+    SweepCoverage,
+)
 from harness.history.operations import History
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.redis.differential.checker import CHECKS, SUBJECTS, NoMismatches
 
@@ -83,3 +90,24 @@ def test_the_verdict_names_discarded_comparisons_and_missing_commands() -> None:
     why = verdict("replication", totals).why
     assert "discarded 2 comparisons" in why
     assert "not generated: MIGRATE" in why
+
+
+@pytest.mark.parametrize(
+    ("tried", "is_required", "valid"), [(8, True, "unknown"), (9, True, True), (8, False, True)]
+)
+def test_two_binaries_are_equal_only_after_the_whole_sweep(tried, is_required, valid) -> None:
+    sweep = SweepCoverage(part="1/1", total=10, planned=10, tried=tried, skipped=1)
+    totals = totals_of(compared=ALL, sweep=sweep, requires_sweep=is_required)
+    found = verdict("semantics", totals)
+    assert (found.valid, verdict("replication", totals).valid) == (valid, True)
+    if valid is not True:
+        assert found.reasons == (Reason.INSUFFICIENT_EVIDENCE,)
+        assert "repeat the run" in found.why
+
+
+@pytest.mark.parametrize(("key", "place"), [("", "observed"), ("k", "key k in database 0")])
+def test_a_finding_without_a_script_names_its_node(capsys, key, place) -> None:
+    mismatch = Mismatch(comparison="replica", aspect="value", key=key)
+    found = MismatchFound(mismatch=mismatch, at=0, nodes=["n2", "n1"])
+    print_checks({"replication": verdict("replication", found)})
+    assert f"{place} on node n2" in capsys.readouterr().out

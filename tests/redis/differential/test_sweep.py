@@ -14,6 +14,7 @@ import pytest
 from harness import pipeline
 from harness.errors import UsageError
 from harness.history.differential_events import Mismatch, SweepCoverage
+from harness.history.reasons import Reason
 from harness.redis.command_table import timeout_position
 from harness.redis.differential import scratch_rounds, session, sweep, triage
 from harness.redis.differential.connection import Interrupted, NoReply
@@ -192,3 +193,21 @@ def test_each_defective_case_is_found_among_correct_cases(tmp_path, redis_server
     assert "the sweep is complete" in checks["semantics"].why
     coverage = checks["replication"].evidence["sweep"]
     assert coverage["tried"] == coverage["total"] > 300
+
+
+@pytest.mark.real
+def test_a_comparison_that_drops_cases_is_unknown(tmp_path, redis_server, monkeypatch) -> None:
+    few = Grammar()
+    few.keyed, few.privileged = [c for c in few.keyed if c.words[0] == "STRLEN"], []
+    monkeypatch.setattr(sweep, "sweep_cases", lambda _, *rest: sweep_cases(few, *rest))
+    monkeypatch.setattr(sweep.Sweep, "_advance", lambda *_: None)
+    monkeypatch.setattr(session, "SCHEDULE", ())
+    monkeypatch.setattr(scratch_rounds.ScratchRounds, "run_next", lambda _: asyncio.sleep(0.05, []))
+    spec = Spec(
+        workload="differential", binary=str(redis_server), seed=1, nodes=1, time_limit_s=0.5,
+        workload_options={"sweep": "all", "compare-with": str(redis_server)},
+    )  # fmt: skip
+    pipeline.execute(spec, run := plan_run(tmp_path, spec.directory_name))
+    check = pipeline.judge(run).results.claims["semantics"]
+    assert (check.valid, *check.reasons) == ("unknown", Reason.INSUFFICIENT_EVIDENCE)
+    assert "the sweep is incomplete" in check.why
