@@ -76,6 +76,9 @@ async def reload(node: Node, comparison: str, state: ServerState) -> None:
             if (await await_children(node)).get("aof_last_bgrewrite_status") != "ok":
                 raise Interrupted("the AOF rewrite failed")
         elif isinstance(reply := await node.admin.call(*line.split()), Exception):
+            is_bare = line == "DEBUG LOADAOF" and not str(reply)
+            if is_bare and (await node.info("persistence")).get("aof_current_size") == "0":
+                return  # Redis 6 loads an empty AOF correctly, but returns ERR
             # An error in saving, as on a full disk, is not the server's fault.
             is_load = line.startswith("DEBUG") and " to load " in str(reply)
             raise (LoadFailed if is_load else Rejected)(f"{line} returned: {reply}")

@@ -33,7 +33,11 @@ POLL_S: Final = 0.01
 EXIT_WAIT_S: Final = 0.3
 FATAL_SIGNAL: Final = r"got signal: ((Segm|Abort|Bus|Illegal|Float)[\w ]*\w)"  # as Kvrocks logs it
 _REJECTED_DATA: Final = re.compile(r"Internal error in RDB.*|Bad file format.*")
-_OUT_OF_RESOURCES: Final = re.compile(r"No space left|quota exceeded|already in use|Too many open")
+_FAILED_ALLOCATION: Final = re.compile(r"Out Of Memory allocating \d+ bytes")
+# No generated value needs a gigabyte, so only a smaller allocation fails because of the machine.
+_OUT_OF_RESOURCES: Final = re.compile(
+    r"No space left|quota exceeded|already in use|Too many open|Memory allocating \d{1,9} bytes"
+)
 # Applied with CONFIG SET, as far as the server knows them. They make trials fast, and rule out
 # legitimate evictions, disconnections and refused writes.
 SETTINGS: Final = {
@@ -252,7 +256,8 @@ class ScratchServers:
                 # A server exits without a crash report if it rejects its own file.
                 rejected = _REJECTED_DATA.search(log)
                 cause = "data rejected" if rejected else f"exit code {code}"
-                return Crash(cause, (rejected[0] if rejected else tail(log, 2))[:300] or cause)
+                reason = rejected or _FAILED_ALLOCATION.search(log)
+                return Crash(cause, (reason[0] if reason else tail(log, 2))[:300] or cause)
             self._harmless_logs[name] = log
         return None
 

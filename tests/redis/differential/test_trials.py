@@ -17,9 +17,11 @@ from harness.redis.differential.connection import (
     Interrupted,
     NoReply,
     Pipeline,
+    Rejected,
 )
+from harness.redis.differential.reloading import reload
 from harness.redis.differential.rounds import Source
-from harness.redis.differential.scratch_servers import Crash
+from harness.redis.differential.scratch_servers import Crash, ScratchServers
 from harness.redis.differential.triage import SUSPECTED_CRASH, Observation, Triage
 from harness.redis.differential.trials import Trials
 from harness.redis.probes.state import ServerState
@@ -132,3 +134,24 @@ def test_a_replay_cannot_use_the_scripts_of_earlier_replays() -> None:
     trials = trials_with()
     asyncio.run(trials.reset())
     assert (b"SCRIPT", b"FLUSH") in trials.primary.writer.calls.await_args.args
+
+
+def test_only_an_empty_aof_excuses_the_bare_error_of_redis_6() -> None:
+    def load(error: str, size: str) -> None:
+        node = Mock(info=AsyncMock(return_value={"aof_current_size": size}))
+        node.admin.call = AsyncMock(return_value=ResponseError(error))
+        asyncio.run(reload(node, "aof", Mock()))
+
+    load("", "0")
+    for error, size in ("", "9"), ("unknown command", "0"):
+        with pytest.raises(Rejected):
+            load(error, size)
+
+
+@pytest.mark.parametrize(("size", "is_bug"), [(2**63, True), (4096, False)])
+def test_only_an_absurd_allocation_is_a_crash(size: int, is_bug: bool) -> None:
+    line = f"Out Of Memory allocating {size} bytes"
+    servers = Mock(_log_starts={"a": 0}, _exits=[Mock(process="a", code=-6)], _harmless_logs={})
+    servers._log.return_value = f"{line}!\n\nSuspect RAM error?\n"
+    servers._run.target.features = Mock(damage=(), crash_patterns=())
+    assert ScratchServers.logged_crash(servers) == (Crash("exit code -6", line) if is_bug else None)
