@@ -189,6 +189,9 @@ class Binaries:
         place = f" in {deviation.field}" if deviation.field and deviation.actual != ABSENT else ""
         if found.part == STATE:
             place = f" as the key's {deviation.field or 'value'}"
+        context = " in a transaction" * (len(found.step.commands) > 1)
+        if found.step.call not in found.step.commands:
+            context = " in a script"
         return Mismatch(
             comparison=REPLIES,
             reference=self._reference,
@@ -196,7 +199,7 @@ class Binaries:
             aspect=found.title,
             key=next(iter(found.step.keys), b"").decode("latin-1"),
             expected=describe(deviation.expected),
-            actual=f"{describe(deviation.actual)}{place} for {call:.120}",
+            actual=f"{describe(deviation.actual)}{place} for {call:.120}{context}",
         )
 
 
@@ -209,7 +212,8 @@ def _name(found: Difference) -> str:
 
 
 def _options(found: Difference) -> set[str]:
-    options = {each.decode() for each in found.step.call[1:] if each.isalpha() and each.isupper()}
+    arguments = found.step.call[len(_name(found).split()) :]
+    options = {each.decode() for each in arguments if each.isalpha() and each.isupper()}
     options = {"an expiry" if each in ("EX", "PX", "EXAT", "PXAT") else each for each in options}
     return options.union(["expired data"] * found.step.meets_expired)
 

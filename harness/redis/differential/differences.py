@@ -2,8 +2,8 @@
 
 The title of a difference is its identity. A difference of form, such as a new error text, has the
 same title for all commands, and hides no other difference. The same holds for the signals of a
-key's expiry, which any command triggers. A difference in tracking names the connection's mode, and
-any other title names its command.
+key's expiry or lookup, which any command triggers. A difference in tracking names the connection's
+mode, and any other title names its command.
 """
 
 from __future__ import annotations
@@ -50,6 +50,8 @@ _ECHOED: Final = re.compile(r"(?s)(?<!\w)['`\"].*['`\"]|(?<=: ).*|-?\b\d[\d.e+-]
 _CONTENTS: Final = ("", "type", "value", "length", "entries")
 TTL_FIELDS: Final = ("ttl", "field-ttls")
 _EVENT: Final = re.compile(r'"([^"]*)" on ')
+# The code that looks up and stores keys sends these events for all commands.
+_GENERIC_EVENTS: Final = frozenset({"keymiss", "new", "overwritten", "type_changed"})
 _CACHED_TRANSCRIPTS: Final = 1024
 
 
@@ -153,8 +155,8 @@ def _signal_title(step: Step, part: str, deviation: Deviation) -> str:
     title = f"notification {', '.join(sorted(one ^ other))}" if one != other else part
     if step.has_expired_key and title in (WATCH, INVALIDATIONS, "notification expired"):
         return f"{describe(deviation.actual) if part == WATCH else title} {_OF_EXPIRY}"
-    family = command_family(name_of(step.call))
-    return title if one & other and one != other else f"{title} after {family}"
+    is_shared = one != other and (one & other or one ^ other <= _GENERIC_EVENTS)
+    return title if is_shared else f"{title} after {command_family(name_of(step.call))}"
 
 
 def _form_title(deviation: Deviation, name: str) -> str:
@@ -176,7 +178,8 @@ def _form_title(deviation: Deviation, name: str) -> str:
 def _type_of(reply: Tree) -> str:
     kind, content = reply
     if is_error(reply) and isinstance(content, bytes):
-        return content.partition(b" ")[0].decode("latin-1")
+        code = content.partition(b" ")[0].decode("latin-1")
+        return code if code.isupper() else "an error"  # scripts of Redis 6 omit the code
     if content is None or kind in (NOTE, ord("_")):
         return describe(reply)
     return _TYPES.get(chr(kind), f"the type {kind:c}")

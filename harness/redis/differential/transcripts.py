@@ -70,6 +70,12 @@ _LOAD: Final = b"SCRIPT", b"LOAD", _READ_STATE
 _MAKE_IDLE: Final = b"""local value = redis.call('DUMP', KEYS[1])
 if value then redis.call('RESTORE', KEYS[1], 0, value, 'REPLACE', 'IDLETIME', 9000) end"""
 _IS_IDLE: Final = b"return (redis.call('OBJECT', 'IDLETIME', KEYS[1]) or 0) > 4500 and 'idle'"
+# These fail without scripts, RESTORE or OBJECT, and under an LFU policy.
+_TRY_IDLE_PROBES: Final = (
+    (b"SET", SEPARATOR, b"1"),
+    *((b"EVAL", script, b"1", SEPARATOR) for script in (_MAKE_IDLE, _IS_IDLE)),
+    (b"DEL", SEPARATOR),
+)
 # Stands for the commands that restore a connection's tracking, which differ for each server.
 _RESUME: Final = _pack_command((b"ECHO", b"harness:resume-tracking"))
 _EVENT_CLASSES: Final = (b"KA", b"m", b"n", b"oc")  # `A` does not include the later classes
@@ -148,10 +154,10 @@ def steps_of(commands: Iterable[Command], *, observes_all: bool) -> list[Step]:
     steps, expired = list[Step](), set[bytes]()
     for at, group in enumerate(groups):
         if group[0][0] == b"CLIENT" and group[0][:3] in UNDO:  # probes would disturb the mode
+            if groups[-1][0][0] == b"CLIENT":  # shrinking has removed the call
+                return steps
             opening = tuple(command for each in groups[at:-1] for command in each)
-            return steps + [Step(groups[-1], True, opening=opening)] * (
-                groups[-1][0][0] != b"CLIENT"
-            )
+            return [*steps, Step(groups[-1], True, opening=opening)]
         # Reading a key back before a pause would race with the key's expiry.
         is_data = observes_all and not pauses[at + 1] and Step(group).call[0] not in CONTROL
         met = expired.intersection(Step(group).keys) if expired else ()
@@ -205,6 +211,9 @@ class Transcriber:
         events = b"".join([each for each in _EVENT_CLASSES if await accept((*_SET_EVENTS, each))])
         lacking = [name for name, commands in _FEATURES.items() if not await accept(*commands)]
         modes = [mode for mode, undo in UNDO.items() if not await accept(_SUBSCRIBE[0], undo)]
+        if NO_TOUCH not in modes and not await accept(*_TRY_IDLE_PROBES):
+            lacking.append("idle times")
+            modes.append(NO_TOUCH)
         return cls(lacking, modes, events, nodes[0].writer)
 
     def pack(self, preamble: Sequence[Command], cases: Iterable[Sequence[Step]]) -> list[bytes]:

@@ -15,6 +15,8 @@ _BODY: Final = (
     b"r=redis.%s(unpack(ARGV,i+1,j)) i=j+1 end return r"
 )
 _CALL, PCALL = _BODY % b"call", _BODY % b"pcall"
+# Passes numeric arguments as Lua numbers, which the server must convert back to strings.
+PCALL_WITH_NUMBERS: Final = b"for i,a in ipairs(ARGV) do ARGV[i]=tonumber(a) or a end " + PCALL
 SCRIPTS: Final = (
     _CALL, PCALL, _CALL, PCALL,
     b"redis.setresp(3) " + PCALL,

@@ -12,7 +12,7 @@ from harness.redis.differential.binaries import SCREENINGS, Binaries
 from harness.redis.differential.connection import Interrupted
 from harness.redis.differential.differences import differences
 from harness.redis.differential.generation.contexts import NO_TOUCH, contexts
-from harness.redis.differential.transcripts import PAUSE, Transcript, steps_of
+from harness.redis.differential.transcripts import PAUSE, Transcriber, Transcript, steps_of
 from harness.redis.resp import NIL_ARRAY, Encoded, Error, Push, encode
 
 
@@ -57,6 +57,7 @@ def compare(expected, actual, *cases, seed=0):
         (None, NIL_ARRAY, "result of GET: a nil array instead of nil"),
         ([1, 2], [2, 1], "result of GET: another order"),
         (Error("ERR a"), Error("WRONGTYPE b"), "result of GET: WRONGTYPE instead of ERR"),
+        (1, Error("@user_script: 1"), "result of GET: an error instead of an integer"),
         (Error("ERR a"), Error("ERR bad 'x'"), "text of the error ERR bad …"),
         (b"0.1", b"0.10000000000000001", "notation of numbers"),
         (b"%d" % 2**60, b"%d" % (2**60 + 1), "result of GET: another value"),
@@ -184,7 +185,7 @@ def test_a_signal_of_an_expired_key_is_one_finding_and_hides_no_other() -> None:
     cases = [f"PEXPIRE k 1; {call}" for call in ("TYPE k", "GET k", "LTRIM k 0 1", "LTRIM j 0 1")]
     found, totals = compare(lambda *_: transcript(), changed, *cases)
     shared = "a WATCH abort for a key that has already expired"
-    assert found == ["WATCH after LTRIM", shared, "notification keymiss after GET"]
+    assert found == ["WATCH after LTRIM", shared, "notification keymiss"]
     assert totals.shared == {shared: ["GET", "LTRIM", "TYPE"]}
 
 
@@ -227,9 +228,46 @@ def test_the_effect_of_a_read_in_a_mode_counts(mode, probe, title) -> None:
 
 
 def test_no_probe_separates_a_call_from_its_context() -> None:
-    assert (len(contexts(())), len(contexts([NO_TOUCH]))) == (21, 18)
+    assert (len(contexts(())), len(contexts([NO_TOUCH]))) == (22, 19)
     for context in contexts(()):
         commands = [c for each in context.around((b"INCR", b"k"), [b"k"]) for c in each]
         (step,) = (each for each in steps_of(commands, observes_all=True) if each.is_observed)
         assert (step.call, step.keys) == ((b"INCR", b"k"), [b"k"])
         assert step.opening[: len(context.mode)] == context.mode
+
+
+def test_a_notification_of_all_lookups_is_one_finding() -> None:
+    one, other = (lambda *_: transcript()), (lambda *_: transcript(events=[b"keymiss"]))
+    found, totals = compare(one, other, "GET k", "TTL k")
+    assert found == ["notification keymiss"]
+    assert totals.shared == {found[0]: ["GET", "TTL"]}
+
+
+def test_a_subcommand_is_no_option() -> None:
+    cases = "XGROUP CREATE k g 0 ENTRIESREAD 1", "XGROUP CREATE k g 0 MKSTREAM"
+    found, _ = compare(lambda *_: transcript(1), lambda *_: transcript(2), *cases)
+    assert found[1] == "result of XGROUP CREATE: another value (with MKSTREAM)"
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_idle_times_are_compared_only_if_their_probes_work(fails) -> None:
+    async def calls(*commands):
+        return [ValueError() if fails and b"OBJECT" in b"".join(each) else 1 for each in commands]
+
+    node = Mock(writer=Mock(another=lambda: Mock(calls=calls)))
+    found = asyncio.run(Transcriber.of([node]))
+    assert (found.lacking, found.lacking_modes) == (["idle times"] * fails, [NO_TOUCH] * fails)
+
+
+@pytest.mark.parametrize(
+    ("lines", "context"),
+    [
+        ("GET k", ""),
+        ("MULTI;GET k;EXEC", " in a transaction"),
+        ("EVAL s 1 k 2 GET k", " in a script"),
+    ],
+)
+def test_a_difference_says_how_its_call_was_sent(lines, context) -> None:
+    steps = steps_of(action(*lines.split(";")).commands, observes_all=True)
+    ((_, found),) = differences(steps, [[transcript()]], [[transcript(ttl=5)]])
+    assert Binaries(Mock())._mismatch(found).actual.endswith(f" for GET k{context}")

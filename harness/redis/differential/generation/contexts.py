@@ -10,7 +10,7 @@ from typing import Final, Literal, NamedTuple, get_args
 
 from harness.redis.command_table import COMMANDS
 from harness.redis.differential.generation.scope import Command, Step
-from harness.redis.generation.scripts import PCALL, script_arguments
+from harness.redis.generation.scripts import PCALL, PCALL_WITH_NUMBERS, script_arguments
 
 Wrapper = Literal["direct", "transaction", "script"]
 TRACKING, REPLY_OFF = (b"CLIENT", b"TRACKING", b"ON"), (b"CLIENT", b"REPLY", b"OFF")
@@ -37,6 +37,7 @@ class Context(NamedTuple):
 
     wrapper: Wrapper
     mode: Step
+    script: bytes = PCALL
 
     def around(self, call: Command, keys: Sequence[bytes]) -> list[Step]:
         """Return the steps that send a call. `keys` are the keys of its case."""
@@ -44,7 +45,7 @@ class Context(NamedTuple):
         if self.mode and NO_TOUCH not in self.mode and COMMANDS.find(call).may_write:
             before.append((b"EXISTS", *keys))  # makes the server track the keys
         if self.wrapper == "script":
-            call = b"EVAL", PCALL, *script_arguments([call], keys)
+            call = b"EVAL", self.script, *script_arguments([call], keys)
         last = ((b"MULTI",), call, (b"EXEC",)) if self.wrapper == "transaction" else (call,)
         return [*((each,) for each in before), last]
 
@@ -52,4 +53,5 @@ class Context(NamedTuple):
 def contexts(unsupported: Container[Command]) -> list[Context]:
     """Return all contexts, except those that need an unsupported key of `UNDO`."""
     modes = [mode for mode in _MODES if not any(each[:3] in unsupported for each in mode)]
-    return [Context(wrapper, mode) for mode in modes for wrapper in get_args(Wrapper)]
+    in_modes = [Context(wrapper, mode) for mode in modes for wrapper in get_args(Wrapper)]
+    return [*in_modes, Context("script", (), PCALL_WITH_NUMBERS)]
