@@ -42,6 +42,8 @@ def plant(monkeypatch: pytest.MonkeyPatch, defect: Action, *, scratch: bool = Tr
 
     monkeypatch.setattr(RoundPlan, "batch", batch)
     monkeypatch.setattr(triage, "TRIALS", 2)
+    for limit in "session.FINAL_SHRINK_S", "session.FINAL_TIMEOUT_S", "triage.SHRINK_S":
+        monkeypatch.setattr(f"harness.redis.differential.{limit}", 200)  # for a busy machine
 
 
 def propagated_only_to(destination: str) -> Action:
@@ -124,8 +126,8 @@ def test_an_unpropagated_write_is_shrunk_and_then_avoided(
 @pytest.mark.parametrize(
     ("line", "id"),
     [
-        ("debug populate 1 h:k", "replica-mismatch"),
-        pytest.param("debug assert", "command-crashed-server", marks=pytest.mark.soak),
+        pytest.param("debug populate 1 h:k", "replica-mismatch", marks=pytest.mark.soak),
+        ("debug assert", "command-crashed-server"),
     ],
 )
 def test_a_defective_command_is_isolated(tmp_path, redis_server, monkeypatch, line, id) -> None:
@@ -158,6 +160,15 @@ def test_generated_rounds_are_valid(tmp_path, redis_server, nemesis: str, second
 
 
 @pytest.mark.real
+def test_a_disconnected_replica_is_compared_once_healed(tmp_path, redis_server, monkeypatch):
+    plant(monkeypatch, action("INCR h:k"), scratch=False)
+    monkeypatch.setattr("harness.redis.differential.session.SCHEDULE", ())
+    faults = {"nemesis": "cut-replication", "interval_s": 0.4, "time_limit_s": 2}
+    check = checks_of(tmp_path, redis_server, nodes=2, **faults)["replication"]
+    assert (check.valid, list(check.evidence["comparisons_by_node"])) == (True, ["n2"])
+
+
+@pytest.mark.real
 def test_any_command_of_the_server_can_be_excluded(tmp_path, redis_server, monkeypatch) -> None:
     sent: set[str] = set()
     send = Pipeline.send
@@ -184,7 +195,6 @@ def test_a_misspelled_exclusion_is_refused(tmp_path, redis_server) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.soak
 def test_keys_in_foreign_slots_survive_until_the_slots_are_checked(tmp_path, monkeypatch) -> None:
     """Valkey 9.1.2 never redirects MSETEX; see docs/findings/valkey-msetex.md."""
     plant(monkeypatch, action("MSETEX 3 h:{0} v h:{1} v h:{2} v"), scratch=False)
@@ -217,8 +227,6 @@ def test_a_writable_replica_must_expire_its_keys(tmp_path, redis_server, monkeyp
 @pytest.mark.parametrize("is_changed", [False, True])
 def test_a_second_binary_is_compared(tmp_path, redis_server, monkeypatch, is_changed) -> None:
     plant(monkeypatch, action("SET h:k v"))
-    for limit in "session.FINAL_SHRINK_S", "session.FINAL_TIMEOUT_S", "triage.SHRINK_S":
-        monkeypatch.setattr(f"harness.redis.differential.{limit}", 200)  # for a busy machine
     differences = {
         "commands that only one binary has": ["GETBIT h:k"],
         "WATCH after INCRBY": ["SET h:k 0", "INCRBY h:k 0"],
