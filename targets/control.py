@@ -14,6 +14,7 @@ from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed, LoginRefused, NotExecuted
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection, WrongReply, replies
 from harness.redis.client.parsers import rejection_text
+from harness.redis.info import parse_info_fields
 
 POLL_S = 0.02
 # Real servers can take many seconds to converge, and each poll costs CPU time on both sides.
@@ -303,9 +304,3 @@ def suppress_unless_refused() -> Iterator[None]:
         raise
     except EnvironmentFailed:
         pass
-
-
-def parse_info_fields(info: Any) -> dict[str, str]:
-    """Return the fields of a reply to INFO."""
-    lines = (line.partition(":") for line in str(info).splitlines())
-    return {name: value.strip() for name, colon, value in lines if colon}

@@ -47,6 +47,7 @@ RENAMED_PARAMETERS: Final = {
     "harness.redis.checkers.commands:format_reply": {"seen": "reply_value"},
     "harness.redis.checkers.scenario_actions:actions_of": {"heard": "exchanges"},
     "harness.redis.client.tls:diagnose_tls": {"used": "credentials"},
+    "harness.redis.cluster_nodes:parse_cluster_nodes": {"said": "reply"},
     "harness.redis.drivers.python:handle_request": {"answers": "output", "asked": "request"},
     "harness.redis.probes.clocks:offset_bounds": {"answers": "samples"},
     "harness.redis.probes.streams:read_in_parts": {"ask": "query"},
@@ -114,5 +115,4 @@ RENAMED_PARAMETERS: Final = {
     "targets.memorydb_py.log.serving.requests:may_follow": {"ask": "proposal"},
     "targets.memorydb_py.snapshots.snapshot:parse_snapshot": {"data": "file"},
     "targets.replicated.discovery:listed_replica_addresses": {"said": "info"},
-    "targets.replicated.discovery:parse_cluster_nodes": {"said": "reply"},
 }  # fmt: skip

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import dataclasses
-import re
 from abc import abstractmethod
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
@@ -36,6 +35,7 @@ from harness.redis.client.connection import configured_for
 from harness.redis.client.discovery import supports_discovery
 from harness.redis.client.support import PING_ECHO, is_missing, missing_on
 from harness.redis.compatibility import Compatibility, validate_options
+from harness.redis.info import parse_info_fields
 from harness.redis.probes.clocks import ClockProbe
 from harness.redis.probes.cluster_topology import check_reported_topology
 from harness.redis.probes.command_usage import CommandUsage
@@ -182,8 +182,7 @@ class RedisDatabase(Database):
         if not isinstance(self, TakesCommands) or "INFO" in self.missing_commands:
             return ""
         info = await self.ask(node, "INFO", "server", timeout_s=INFO_TIMEOUT_S)
-        found = re.search(r"^monotonic_clock:(.*)", str(info), re.MULTILINE)
-        return found[1].strip() if found else ""
+        return parse_info_fields(info).get("monotonic_clock", "")
 
     # --- optional hooks that supply data to the probes
 

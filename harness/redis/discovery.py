@@ -40,6 +40,7 @@ from harness.inputs.credentials import (
 from harness.printing import echo
 from harness.redis.client.connection import NO_DRIVER_INFO
 from harness.redis.client.tls import tls_arguments
+from harness.redis.cluster_nodes import own_member, parse_cluster_nodes
 
 PROTOCOL = "redis"
 SENTINEL_PORT = 26379
@@ -291,12 +292,8 @@ def _query_announced_addresses(address: Address, login: Credentials) -> list[Any
 
 
 def _parse_own_hosts(nodes: str) -> list[str]:
-    """Return the address and host name from a node's own line of CLUSTER NODES.
-
-    The line begins with `id ip:port@bus,hostname flags`.
-    """
-    for fields in map(str.split, nodes.splitlines()):
-        if len(fields) > 2 and "myself" in fields[2].split(","):
-            address, _, bus = fields[1].partition("@")
-            return [address.rpartition(":")[0], *bus.split(",")[1:2]]
+    """Return the address and host name from a node's own line of CLUSTER NODES."""
+    with contextlib.suppress(ValueError):
+        own = (own_member(parse_cluster_nodes(nodes, by_name=each)) for each in (False, True))
+        return list(dict.fromkeys(member.address[0] for member in own))
     return []

@@ -45,14 +45,12 @@ def _numbers(release: str) -> tuple[int, ...]:
     return tuple(map(int, re.findall(r"\d+", release)))
 
 
-def version_in_info(info: str | Mapping[str, str], *, imitated: bool = False) -> str:
-    """Return a text such as `valkey 9.1.0` from INFO or its fields; empty if there is no version.
+def version_in_info(info: Mapping[str, str], *, imitated: bool = False) -> str:
+    """Return a text such as `valkey 9.1.0` from the fields of INFO; empty if there is no version.
 
     Args:
         imitated: For another product, return the version of Redis that it claims to match.
     """
-    if isinstance(info, str):
-        info = dict(re.findall(r"^(\w+): *(\S+)", info, re.MULTILINE))
     # Redis is last, because the other products also report a `redis_version`.
     for product in ("valkey", "redis") if imitated else ("valkey", "kvrocks", "dragonfly", "redis"):
         if release := info.get(f"{product}_version"):

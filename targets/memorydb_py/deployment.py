@@ -21,7 +21,9 @@ from harness.environments.protocol import (
 from harness.errors import EnvironmentFailed, UsageError
 from harness.host import Address, Host
 from harness.inputs.search_path import python_command
-from targets.control import ControlPath, parse_info_fields
+from harness.redis.cluster_nodes import parse_cluster_nodes
+from harness.redis.info import parse_info_fields
+from targets.control import ControlPath
 from targets.memorydb_py.configuration import Configuration
 from targets.memorydb_py.node.context import NodeContext
 from targets.memorydb_py.node.node import Node
@@ -407,11 +409,9 @@ class AttachedDeployment:
     async def known_as(self, node: str, other: str) -> Address:
         """Return the address of `node` in the CLUSTER NODES reply of the node `other`."""
         node_id = str(await self._control.ask(node, "CLUSTER", "MYID"))
-        for line in str(await self._control.ask(other, "CLUSTER", "NODES")).splitlines():
-            name, address, *_ = line.split()
-            if name == node_id:
-                host, _, port = address.partition("@")[0].rpartition(":")
-                return host, int(port)
+        for member in parse_cluster_nodes(str(await self._control.ask(other, "CLUSTER", "NODES"))):
+            if member.id == node_id:
+                return member.address
         raise EnvironmentFailed(f"{other} does not list {node} in CLUSTER NODES")
 
     async def entries(self, node: str) -> int | None:

@@ -12,6 +12,7 @@ from typing import Any
 
 from harness.environments.protocol import CanKill
 from harness.errors import EnvironmentFailed
+from harness.redis.client.replies import pairs_to_dict
 from harness.redis.client.replies import role as role_name
 from harness.redis.database import RedisDatabase
 from targets.control import ControlPath
@@ -120,9 +121,7 @@ class OperatorCommands(RedisDatabase):
                 )
                 continue
             for job in jobs:
-                job_fields = (
-                    dict(zip(job[::2], job[1::2], strict=True)) if isinstance(job, list) else job
-                )
+                job_fields = pairs_to_dict(job) if isinstance(job, list) else job
                 if job_fields["state"] not in FINAL_STATES:
                     unfinished.append(f"{job_fields['slot_ranges']} of {shard}")
         return unfinished

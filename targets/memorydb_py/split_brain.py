@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
 
 from harness.db import ViolationAtStart
 from harness.errors import EnvironmentFailed
 from harness.history.events import PrimariesAtStart, PrimaryRead
+from harness.redis.info import parse_info_fields
 from harness.topology import Shard
 from targets.control import ControlPath
 
@@ -40,5 +40,4 @@ async def require_one_primary(shard: Shard, control: ControlPath, now: Callable[
 
 def _term(info: object) -> str | None:
     """Return the shard and epoch in a reply to INFO, which only a serving primary reports."""
-    found = re.search(r"\blog_history:(\S+)", str(info))
-    return found[1] if found else None
+    return parse_info_fields(info).get("log_history") or None

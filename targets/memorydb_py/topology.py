@@ -15,6 +15,7 @@ from typing import Any
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.redis.client.replies import role as role_name
+from harness.redis.cluster_nodes import own_member, parse_cluster_nodes
 from harness.topology import Shard, Topology
 from targets.control import ControlPath, PolledValue
 from targets.memorydb_py.slots.ownership import SlotMap
@@ -229,9 +230,7 @@ class TopologyMonitor:
             )
         except EnvironmentFailed:
             return []
-        own_line = next(line for line in cluster_nodes.splitlines() if "myself" in line)
-        ranges = (text.partition("-") for text in own_line.split()[8:])
-        return [(int(first), int(last or first)) for first, _, last in ranges]
+        return list(own_member(parse_cluster_nodes(cluster_nodes)).slots)
 
     async def close(self) -> None:
         await self._poller.close()

@@ -9,7 +9,8 @@ from typing import NamedTuple
 from harness.environments.protocol import Environment, HasMonitors, node_at, peer_address
 from harness.errors import EnvironmentFailed
 from harness.host import Address
-from targets.control import ControlPath, parse_info_fields
+from harness.redis.info import parse_info_fields
+from targets.control import ControlPath
 
 QUERY_TIMEOUT_S = 0.5
 

@@ -20,8 +20,9 @@ from harness.history.observations import REPLICAS, UNREACHABLE_REPLICAS, BlindSp
 from harness.inputs.addresses import format_server_address
 from harness.inputs.credentials import Credentials
 from harness.redis.client import diagnose_tls
+from harness.redis.info import parse_info_fields
 from harness.topology import Shard, Topology
-from targets.control import ControlPath, PolledValue, parse_info_fields
+from targets.control import ControlPath, PolledValue
 from targets.replicated.address_book import AddressBook
 from targets.replicated.discovery import (
     InfoFields,

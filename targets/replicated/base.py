@@ -21,9 +21,10 @@ from harness.history.sentences import format_count
 from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.redis.client import RedisConnection
 from harness.redis.database import RedisDatabase
+from harness.redis.info import parse_info_fields
 from harness.redis.version import version_in_info
 from harness.topology import Shard, Topology
-from targets.control import MAX_POLL_S, POLL_BACKOFF, POLL_S, ControlPath, parse_info_fields
+from targets.control import MAX_POLL_S, POLL_BACKOFF, POLL_S, ControlPath
 from targets.replicated.attached import AttachedServers
 from targets.replicated.failover_logs import FailoverLogs
 from targets.replicated.recovery import RecoveryCheck, take_census

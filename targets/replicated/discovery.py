@@ -28,54 +28,13 @@ from harness.redis.client import (
     log_in_blocking,
     tls_arguments,
 )
-from targets.control import parse_info_fields
+from harness.redis.client.replies import pairs_to_dict
+from harness.redis.cluster_nodes import parse_cluster_nodes
+from harness.redis.info import parse_info_fields, parse_subfields
 
 DISCOVERY_TIMEOUT_S = 2.0
 UNREACHABLE_FLAGS = frozenset({"noaddr", "handshake", "fail"})  # flags of unreachable members
 QueryFunction = Callable[..., Any]
-
-
-class ClusterMember(NamedTuple):
-    """A line of CLUSTER NODES.
-
-    Attributes:
-        primary: The id of a replica's primary, or a primary's own id.
-        slots: (first, last) ranges.
-        linked: Whether the cluster bus link to the node is connected.
-    """
-
-    id: str
-    address: Address
-    flags: Sequence[str]
-    primary: str
-    epoch: int
-    slots: Sequence[tuple[int, int]]
-    linked: bool = True
-
-    @property
-    def is_primary(self) -> bool:
-        """A replica that knows no primary lists none either, so the flags matter too."""
-        return self.id == self.primary and "slave" not in self.flags
-
-    @property
-    def is_reachable_primary(self) -> bool:
-        """Whether the queried node sees this member as a reachable primary."""
-        return self.id == self.primary and self.linked and not {"fail", "fail?"} & set(self.flags)
-
-
-def parse_cluster_nodes(reply: str, *, by_name: bool = False) -> Iterator[ClusterMember]:
-    """Parse CLUSTER NODES. With `by_name`, prefer announced host names, which TLS verifies."""
-    for line in reply.splitlines():
-        id, at, flags, primary, _, _, epoch, link, *slots = line.split()
-        address, _, bus = at.partition("@")
-        host, _, port = address.rpartition(":")
-        host = (bus.split(",")[1] if by_name and "," in bus else "") or host
-        # Entries in brackets describe slots that are being imported or migrated.
-        ranges = (text.partition("-") for text in slots if not text.startswith("["))
-        yield ClusterMember(
-            id, (host, int(port)), flags.split(","), id if primary == "-" else primary, int(epoch),
-            [(int(first), int(last or first)) for first, _, last in ranges], link == "connected",
-        )  # fmt: skip
 
 
 class MonitoredPrimary(NamedTuple):
@@ -257,11 +216,6 @@ def server_mode(info: Mapping[str, str]) -> str:
     return info.get("server_mode") or info.get("redis_mode", "standalone")
 
 
-def pairs_to_dict(reply: Sequence[str]) -> dict[str, str]:
-    """Convert a flat reply of alternating names and values to a dict."""
-    return dict(zip(reply[::2], reply[1::2], strict=True))
-
-
 def _first_responsive_seed(
     seeds: Sequence[Address], logins: Sequence[Credentials]
 ) -> tuple[Address, Credentials, QueryFunction]:
@@ -368,7 +322,7 @@ def listed_replica_addresses(info: InfoFields) -> Iterator[Address]:
     """Yield the addresses of a server's replicas, skipping stream consumers without a port."""
     for name, text in info.items():
         if _REPLICA_FIELD.fullmatch(name):
-            replica = dict(part.partition("=")[::2] for part in text.split(","))
+            replica = parse_subfields(text)
             if replica.get("state") == "online" and replica.get("port", "0") != "0":
                 yield replica["ip"], int(replica["port"])
 

@@ -45,9 +45,11 @@ from harness.inputs.credentials import SENTINEL_LOGIN_ADVICE
 from harness.inputs.quantities import parse_duration_s
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
+from harness.redis.client.replies import pairs_to_dict
+from harness.redis.info import parse_info_fields
 from harness.redis.version import Version
 from harness.topology import Shard, Topology
-from targets.control import PolledValue, parse_info_fields, suppress_unless_refused
+from targets.control import PolledValue, suppress_unless_refused
 from targets.replicated import search_space
 from targets.replicated.attached import AttachedServers
 from targets.replicated.balancer import PROCESS, HAProxyBalancer, LoadBalancerDiscovery
@@ -58,7 +60,6 @@ from targets.replicated.discovery import (
     discover_sentinel_nodes,
     discover_sentinels,
     find_monitored_primary,
-    pairs_to_dict,
 )
 from targets.replicated.observed_settings import SENTINEL_SETTINGS
 from targets.replicated.recovery import RecoveryCheck

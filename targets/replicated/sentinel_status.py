@@ -10,8 +10,8 @@ import redis.exceptions as rx
 
 from harness.errors import EnvironmentFailed
 from harness.history.elections import FailoverStatus
-from targets.control import parse_info_fields
-from targets.replicated.discovery import pairs_to_dict
+from harness.redis.client.replies import pairs_to_dict
+from harness.redis.info import parse_info_fields
 
 TILT_MS: Final = 30_000  # a Sentinel whose timer was late takes no action for this long
 MAX_QUOTED_CHARS: Final = 300

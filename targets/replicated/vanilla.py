@@ -32,9 +32,10 @@ from harness.history.record import SET_BY_OPTION, Setting, TargetInfo
 from harness.host import Address
 from harness.inputs.credentials import Credentials
 from harness.redis.binaries import find_server, stand_in_notice, version_of
+from harness.redis.info import parse_info_fields
 from harness.redis.requirements import missing_among
 from harness.redis.version import Version
-from targets.control import POLL_S, ControlPath, parse_info_fields, suppress_unless_refused
+from targets.control import POLL_S, ControlPath, suppress_unless_refused
 from targets.replicated import guarantees, search_space
 from targets.replicated.attached import RECONNECT_S
 from targets.replicated.binaries import NodeBinaries, needs_enable_debug_command

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from harness.redis.info import parse_info_fields
 from harness.redis.known_bugs import KNOWN_BUGS, WAKEUP_RESTARTS_TIMEOUT
 from harness.redis.version import Version, version_in_info
 
@@ -17,7 +18,7 @@ from harness.redis.version import Version, version_in_info
     ],
 )
 def test_info_names_the_product_and_the_version_that_it_imitates(field, own, imitated):
-    info = f"# Server\r\nredis_version:7.2.4\r\n{field}\r\n"
+    info = parse_info_fields(f"# Server\r\nredis_version:7.2.4\r\n{field}\r\n")
     assert (version_in_info(info), version_in_info(info, imitated=True)) == (own, imitated)
 
 

@@ -42,6 +42,7 @@ from harness.redis.bindings.transaction_commands import (
 from harness.redis.checkers.watch_aborts import JustifiedAborts
 from harness.redis.client import Form, RedisConnection, replies, unwatched_transaction, with_role
 from harness.redis.client.connection import state_created_by
+from harness.redis.info import parse_info_fields
 from harness.redis.requirements import TRANSACTION, UsesCommands
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.list_append import ListAppend
@@ -353,6 +354,7 @@ class RedisListAppend(ListAppend, RedisTransactions):
 async def _is_read_only(connection: RedisConnection) -> bool:
     """Return whether a replica refuses writes, as it does unless `replica-read-only no` is set."""
     try:
-        return "slave_read_only:0" not in str(await connection.call("INFO", "replication"))
+        info = parse_info_fields(await connection.call("INFO", "replication"))
+        return info.get("slave_read_only") != "0"
     except rx.ResponseError:
         return False  # INFO is not permitted

@@ -9,15 +9,8 @@ from __future__ import annotations
 from typing import Final
 
 from harness.redis.blocking.records import Acknowledgement, AcknowledgementResult, WaitResult
-from harness.redis.blocking.session import (
-    INFO,
-    PAUSE,
-    Disturbed,
-    Session,
-    info_fields,
-    lead_over,
-    time_ms,
-)
+from harness.redis.blocking.session import INFO, PAUSE, Disturbed, Session, lead_over, time_ms
+from harness.redis.info import parse_info_fields
 
 # The fields of INFO that change when a replica connects or disconnects.
 STABLE_FIELDS: Final = ("master_replid", "connected_slaves", "sync_full", "sync_partial_ok")
@@ -34,7 +27,7 @@ async def execute_acknowledgement(
     for at, (client, write) in enumerate(zip(clients, scenario.writes, strict=True)):
         for replica in paused if at == scenario.pause_before else ():
             await session.run(replica, PAUSE)
-        before.append(info_fields((await session.run(client, INFO, *write))[0]))
+        before.append(parse_info_fields((await session.run(client, INFO, *write))[0]))
     began = {}
     for at in scenario.order:
         wait = scenario.waits[at]
@@ -44,8 +37,8 @@ async def execute_acknowledgement(
     for replica in paused if scenario.resumes else ():
         await session.run(replica, "CLIENT UNPAUSE")
     replies = [[await session.receive(client) for _ in range(3)] for client in clients]
-    infos = [info_fields((await session.run(r, INFO, "CLIENT UNPAUSE"))[0]) for r in replicas]
-    after = info_fields(*await session.run(control, INFO))
+    infos = [parse_info_fields((await session.run(r, INFO, "CLIENT UNPAUSE"))[0]) for r in replicas]
+    after = parse_info_fields(*await session.run(control, INFO))
     if after["role"] != "master" or any(before[0][f] != after[f] for f in STABLE_FIELDS):
         raise Disturbed("the node's role or its replicas changed")
     results = []

@@ -24,14 +24,9 @@ from harness.redis.blocking.records import (
     NodeState,
     must_leave,
 )
-from harness.redis.blocking.session import (
-    Disturbed,
-    Session,
-    info_fields,
-    list_clients,
-    waiting_clients,
-)
+from harness.redis.blocking.session import Disturbed, Session, list_clients, waiting_clients
 from harness.redis.client import ConnectFailed, RedisConnection
+from harness.redis.info import parse_info_fields
 
 IDLE_POLLS: Final = 12  # the scenario ends after these polls if the node's state does not change
 # With READONLY and ASKING, only a node that neither replicates nor imports the slot redirects.
@@ -97,7 +92,7 @@ class LingerExecutor:
 
     def _record_state(self, replies: list[Any]) -> NodeState:
         _, exists, text = replies
-        info = info_fields(text)
+        info = parse_info_fields(text)
         self._result.is_writable |= info.get("slave_read_only") == "0"
         if exists in ("-MOVED", "-CLUSTERDOWN"):
             state: NodeState = "moved" if exists == "-MOVED" else "down"

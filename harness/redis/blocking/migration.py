@@ -16,25 +16,22 @@ from typing import Any, Final, NamedTuple
 import redis.exceptions as rx
 
 from harness.redis.blocking.records import KEYS, Migration, MigrationResult, Probe
-from harness.redis.blocking.session import (
-    Disturbed,
-    Session,
-    info_fields,
-    require_accepted,
-    time_ms,
-)
+from harness.redis.blocking.session import Disturbed, Session, require_accepted, time_ms
 from harness.redis.client import ConnectFailed
+from harness.redis.cluster_nodes import own_member, parse_cluster_nodes
+from harness.redis.info import parse_info_fields
 from harness.topology import slot_of
 
 TIMEOUT_MS: Final = 1000  # of MIGRATE, and of the cleanup on each node
 
 
 class _Member(NamedTuple):
-    """A node's description of itself. `address` is the announced `host:port`."""
+    """A node's description of itself, with the address that it announces."""
 
     id: str
-    address: str
-    epoch: str
+    host: str
+    port: int
+    epoch: int
     evicted: str
 
 
@@ -102,14 +99,14 @@ class SlotMigration:
         members, views = {}, set()
         for role, connection in self._connections.items():
             nodes, info = await self._session.run(connection, "CLUSTER NODES", "INFO stats")
-            rows = [line.split() for line in nodes.splitlines()]
-            epochs = {row[0]: row[6] for row in rows if "master" in row[2] and row[8:]}
+            listed = list(parse_cluster_nodes(nodes))
+            epochs = {each.id: each.epoch for each in listed if each.is_primary and each.slots}
             views.add(frozenset(epochs.items()))
-            id, address, flags, _, _, _, epoch, *_ = next(r for r in rows if "myself" in r[2])
-            if "master" not in flags or len(views) > 1 or len({*epochs.values()}) < len(epochs):
+            own = own_member(listed)
+            if not own.is_primary or len(views) > 1 or len({*epochs.values()}) < len(epochs):
                 raise Disturbed("the nodes have not agreed on primaries and epochs")
-            evicted = info_fields(info)["evicted_keys"]
-            members[role] = _Member(id, address.partition("@")[0], epoch, evicted)
+            evicted = parse_info_fields(info)["evicted_keys"]
+            members[role] = _Member(own.id, *own.address, own.epoch, evicted)
         return members
 
     async def _open(self) -> None:
@@ -128,7 +125,7 @@ class SlotMigration:
 
     async def _migrate(self, keys: list[str]) -> None:
         source = self._connections["source"]
-        host, _, port = self._members["target"].address.rpartition(":")
+        host, port = self._members["target"].host, self._members["target"].port
         user, password = source.credentials.encoded()
         login = ("AUTH2", user or "default", password) if password else ()
         await source.call("MIGRATE", host, port, "", 0, TIMEOUT_MS, *login, "KEYS", *keys)
@@ -145,7 +142,9 @@ class SlotMigration:
         for reply in replies:
             code = self._session.decode(reply)
             if isinstance(reply, rx.AskError):
-                roles = {f"{self._slot} {m.address}": role for role, m in self._members.items()}
+                roles = {
+                    f"{self._slot} {m.host}:{m.port}": role for role, m in self._members.items()
+                }
                 return f"{code} {roles.get(str(reply), reply)}"
             if code in ("-TRYAGAIN", "-CROSSSLOT"):
                 return str(code)

@@ -133,11 +133,6 @@ def waiting_clients(listing: str) -> dict[int, str]:
     }
 
 
-def info_fields(info: str) -> dict[str, str]:
-    """Parse the reply to INFO."""
-    return dict(line.partition(":")[::2] for line in info.splitlines())
-
-
 def lead_over(primary: dict[str, str], replica: dict[str, str]) -> int | None:
     """Return a replica's offset minus the primary's, or None if it does not follow that primary."""
     follows = replica.get("master_replid") == primary["master_replid"]

@@ -41,7 +41,6 @@ from harness.redis.blocking.session import (
     SHADOW_KEYS,
     Disturbed,
     Session,
-    info_fields,
     lead_over,
     list_clients,
     require_accepted,
@@ -49,6 +48,7 @@ from harness.redis.blocking.session import (
     waiting_clients,
 )
 from harness.redis.client import ConnectFailed, RedisConnection
+from harness.redis.info import parse_info_fields
 
 REPLICA_POLLS: Final = 3
 SNAPSHOT_SCRIPT: Final = """
@@ -142,7 +142,7 @@ class WakeupExecutor:
             [(c.waiter.name, c.connection) for c in self._clients if c.waiter.blocks]
         )
         # Leave a key even after a flush, or the final comparison of replicas is inconclusive.
-        final = info_fields((await self._run("SELECT 0", "SETNX @a 0", INFO))[-1])
+        final = parse_info_fields((await self._run("SELECT 0", "SETNX @a 0", INFO))[-1])
         if final["role"] != "master" or any(initial[f] != final[f] for f in STABLE_FIELDS):
             raise Disturbed("the node changed its role or evicted keys")
         result.waiters = [client.result for client in self._clients]
@@ -161,7 +161,7 @@ class WakeupExecutor:
         return replies
 
     async def _info(self) -> dict[str, str]:
-        return info_fields(*await self._run(INFO))
+        return parse_info_fields(*await self._run(INFO))
 
     async def _sleep_until(self, ms: int) -> None:
         while self._now < ms:
@@ -198,7 +198,7 @@ class WakeupExecutor:
         if commands:
             await self._run(*commands)
             await self._sleep_until(self._now + 2)
-        return info_fields(info)
+        return parse_info_fields(info)
 
     async def _arrive(self) -> None:
         """Let the clients watch or track their keys, and block one after the other."""
@@ -267,7 +267,7 @@ class WakeupExecutor:
             "SCAN 0 COUNT 100", self._snapshot_command(), INFO, "CLIENT UNPAUSE"
         )
         if self._now < began + PAUSE_MS:
-            first, last = (int(info_fields(each)["expired_keys"]) for each in (before, after))
+            first, last = (int(parse_info_fields(each)["expired_keys"]) for each in (before, after))
             self._result.paused, self._result.expired_in_pause = _parse_snapshot(keys), last - first
 
     @contextlib.asynccontextmanager
@@ -284,7 +284,7 @@ class WakeupExecutor:
         yield
         self._result.max_acks = max(len(replicas), int(primary["connected_slaves"]))
         for replica in replicas:
-            info = info_fields((await session.run(replica, INFO, "CLIENT UNPAUSE"))[0])
+            info = parse_info_fields((await session.run(replica, INFO, "CLIENT UNPAUSE"))[0])
             lead = lead_over(primary, info)
             self._result.max_acks -= lead is not None and lead <= 0
 
@@ -368,7 +368,7 @@ class WakeupExecutor:
                 replica = await session.connect(session.shard.replicas[0], readonly=True)
                 for _ in range(REPLICA_POLLS):
                     info, keys = await session.attempt(replica, INFO, self._snapshot_command())
-                    lead = lead_over(primary, info_fields(info))
+                    lead = lead_over(primary, parse_info_fields(info))
                     if lead is not None and lead >= 0 and isinstance(keys, list):
                         self._result.replica = _parse_snapshot(keys)
                         return

@@ -43,6 +43,7 @@ from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.client.parsers import rejection_text
 from harness.redis.client.version import query_version
 from harness.redis.generation.values import chance
+from harness.redis.info import is_cluster_enabled
 from harness.redis.known_bugs import FLUSH_MISSES_WATCHERS
 from harness.redis.requirements import WATCHING, UsesCommands
 from harness.redis.version import Version
@@ -138,7 +139,7 @@ class Blocking(UsesCommands):
                 "or later; use --workload dialogues"
             )
         has_waitaof = isinstance(waitaof, list) and any(waitaof) and self.has("WAITAOF")
-        is_cluster, version = "cluster_enabled:1" in str(cluster), await query_version(connection)
+        is_cluster, version = is_cluster_enabled(cluster), await query_version(connection)
         self._features = Features(
             is_cluster,
             has_waitaof,

@@ -7,11 +7,11 @@ read were pipelined with ROLE, a run would never test the path that serves ordin
 from __future__ import annotations
 
 import random
-import re
 from collections.abc import Sequence
 from typing import Any, Final
 
 from harness.history.operations import Framing
+from harness.redis.info import parse_info_fields
 
 BARE_SHARE: Final = 1 / 2
 CONFIRMED_SHARE: Final = 1 / 8  # replaces BARE_SHARE where the role costs another round trip
@@ -20,7 +20,6 @@ SPLIT_SHARE: Final = 1 / 32
 SPLIT_PAUSE_S: Final = 0.001
 
 REPLICATION_INFO: Final = ("INFO", "replication")
-_REPLICATION_ID: Final = re.compile(r"^master_replid:(\w+)", re.MULTILINE)
 
 
 class Framer:
@@ -76,7 +75,7 @@ def primary_term(info: object) -> str | None:
     Each promotion creates a new id, so two equal results on one connection prove that the node was
     the primary in between. A server without `master_replid2` may keep one id for its lifetime.
     """
-    if not isinstance(info, str) or "\nrole:master" not in info or "\nmaster_replid2:" not in info:
+    fields = parse_info_fields(info)
+    if fields.get("role") != "master" or "master_replid2" not in fields:
         return None
-    found = _REPLICATION_ID.search(info)
-    return found[1] if found else None
+    return fields.get("master_replid") or None

@@ -87,3 +87,8 @@ def replicas(reply: Any) -> int:
         return 0
     distinct = {tuple(each[:2]) for each in reply[2]}
     return len(distinct) if len(distinct) == len(reply[2]) else 0
+
+
+def pairs_to_dict(reply: Any) -> dict[str, Any]:
+    """Convert a RESP2 reply of alternating names and values; empty unless it is an array."""
+    return dict(zip(reply[::2], reply[1::2], strict=True)) if isinstance(reply, list) else {}

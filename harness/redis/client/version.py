@@ -5,13 +5,14 @@ from __future__ import annotations
 import redis.exceptions as rx
 
 from harness.redis.client.connection import RedisConnection
+from harness.redis.info import parse_info_fields
 from harness.redis.version import version_in_info
 
 
 async def query_version(connection: RedisConnection) -> str:
     """Return a server's name and version, or an empty string if it does not report them."""
     try:
-        info = str(await connection.call("INFO", "server"))
+        info = parse_info_fields(await connection.call("INFO", "server"))
     except rx.ResponseError:
         return ""
     return version_in_info(info, imitated=True)

@@ -31,11 +31,11 @@ from harness.redis.client.write_concern import (
     parse_concern,
     with_write_concern,
 )
+from harness.redis.info import unique_run_id
 from harness.running.execution.worker import Worker, WorkerOptions, fail_unsent_operation
 from harness.workloads.base import Workload
 
 _DEMOTED = re.compile(r"\b(READONLY|MOVED|REDIRECT|MASTERDOWN|EXECABORT)\b")
-_RUN_ID = re.compile(r"^run_id:(?!0+\s*$)(\S{1,64})", re.MULTILINE)  # zeros are a placeholder
 
 
 class RedisClient(Client):
@@ -61,10 +61,9 @@ def with_server(apply: Apply) -> Apply:
         if op.f != "read":
             return await apply(connection, op)
         if not server:
-            found = None
             with contextlib.suppress(rx.ResponseError):
-                found = _RUN_ID.search(str(await connection.call("INFO", "server")))
-            server = found[1] if found else CONNECTION_PREFIX + secrets.token_hex(6)
+                server = unique_run_id(await connection.call("INFO", "server"))[:64]
+            server = server or CONNECTION_PREFIX + secrets.token_hex(6)
         done = await apply(connection, op)
         if isinstance(done, Op):  # the worker reports any other result
             done.server = server

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 from typing import Any
 
 import redis.exceptions as rx
@@ -25,6 +24,7 @@ from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.database import RedisDatabase
 from harness.redis.demo.script import KEY, POLL_S, Client, Script, ScriptRecorder, held_bytes
 from harness.redis.demo.transcript import STALE
+from harness.redis.info import parse_info_fields
 from harness.workloads.base import ScriptContext
 
 # The lost write on a real redis-server.
@@ -171,8 +171,8 @@ async def _wait_for_held_replies(
     Unlike a fixed sleep, polling keeps the order of the commands on a busy machine too.
     """
     while not task.done():
-        held = re.search(r"parked_replies:(\d+)", await observer.call("INFO", "clients"))
-        if held and int(held[1]) >= replies:
+        info = parse_info_fields(await observer.call("INFO", "clients"))
+        if int(info.get("parked_replies", 0)) >= replies:
             return
         await asyncio.sleep(POLL_S)
 

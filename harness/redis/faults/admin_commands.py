@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import replace
@@ -60,6 +59,7 @@ from harness.nemesis.system import System
 from harness.redis.client import ConnectFailed, Credentials, RedisConnection
 from harness.redis.client.tls import tls_arguments
 from harness.redis.database import TakesCommands, options_of
+from harness.redis.info import is_cluster_enabled, number_in, parse_info_fields
 from harness.topology import Shard
 
 ADMIN_COMMANDS = target_has(
@@ -186,7 +186,7 @@ class ServerFailover(Definition):
         """
         send = system.target.ask
         try:
-            if "cluster_enabled:1" in str(await send(old, "INFO", "cluster")):
+            if is_cluster_enabled(await send(old, "INFO", "cluster")):
                 await send(new, "CLUSTER", "FAILOVER")
                 return "CLUSTER FAILOVER"
             sentinel = await _find_sentinel(system, old)
@@ -405,11 +405,10 @@ async def _new_value(
     if setting != "maxmemory":
         value = {**SETTINGS, **INTRUSIVE_SETTINGS}[setting]
         return OTHER_VALUES.get(setting, value) if value == before else value
-    info = str(await send_admin_command(system, node, "INFO", "memory"))
-    sizes = {name: int(size) for name, size in re.findall(r"(\w+):(\d+)", info)}
-    if "used_memory" not in sizes:
+    info = parse_info_fields(await send_admin_command(system, node, "INFO", "memory"))
+    if (used := number_in(info, "used_memory")) is None:
         raise Skipped("the server does not report its memory usage")
-    counted = sizes["used_memory"] - sizes.get("mem_not_counted_for_evict", 0)
+    counted = used - (number_in(info, "mem_not_counted_for_evict") or 0)
     return str(max(1, counted - QUERY_MEMORY_BYTES))
 
 
@@ -532,8 +531,8 @@ async def _restore_command(
     with suppress(Skipped):
         if "INFO" not in getattr(system.target, "missing_commands", ()):
             info = await send_admin_command(system, node, "INFO", "server")
-            if found := re.search(r"\brun_id:(\w+)", str(info)):
-                request["run_id"] = found[1]
+            if run_id := parse_info_fields(info).get("run_id"):
+                request["run_id"] = run_id
     return python_command("harness.redis.faults.restore_config", json.dumps(request))
 
 

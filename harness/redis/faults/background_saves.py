@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
@@ -35,6 +34,7 @@ from harness.nemesis.protocol import Arguments, Effect, Layer, Skipped, Traits
 from harness.nemesis.system import System
 from harness.redis.database import TakesCommands
 from harness.redis.faults.admin_commands import ADMIN_COMMANDS, REPLICAS, send_admin_command
+from harness.redis.info import key_counts, number_in, parse_info_fields
 
 SAVE_DELAY_SETTING = "rdb-key-save-delay"
 # The delay per key is capped, because keys may be added between counting them and the fork.
@@ -107,9 +107,8 @@ class Resync(Definition):
 
 async def _full_sync_status(system: SystemWithCommands, node: str) -> tuple[int, bool]:
     """Return how many full syncs a node has started, and whether a background save is running."""
-    info = str(await send_admin_command(system, node, "INFO"))
-    found = re.search(r"sync_full:(\d+)", info)
-    return int(found[1]) if found else 0, "rdb_bgsave_in_progress:1" in info
+    info = parse_info_fields(await send_admin_command(system, node, "INFO"))
+    return number_in(info, "sync_full") or 0, info.get("rdb_bgsave_in_progress") == "1"
 
 
 @dataclass
@@ -134,10 +133,10 @@ class _SaveDelay:
 
     async def count_keys(self) -> int:
         """Return the number of keys in all databases, and update `max_keys`."""
-        info = str(await send_admin_command(self.system, self.node, "INFO"))
-        keys = sum(map(int, re.findall(r"db\d+:keys=(\d+)", info)))
-        in_child = map(int, re.findall(r"current_save_keys_total:(\d+)", info))
-        self.max_keys = max(self.max_keys, keys, *in_child)
+        info = parse_info_fields(await send_admin_command(self.system, self.node, "INFO"))
+        keys = sum(key_counts(info).values())
+        in_child = number_in(info, "current_save_keys_total") or 0
+        self.max_keys = max(self.max_keys, keys, in_child)
         return keys
 
     async def adjust(self) -> None:

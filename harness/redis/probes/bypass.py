@@ -30,6 +30,7 @@ from harness.history.application_events import UnrecordedTrafficSeen
 from harness.inputs.addresses import format_server_address
 from harness.redis.client import ConnectFailed, RedisConnection
 from harness.redis.command_table import WRITING_SCRIPTS
+from harness.redis.info import command_calls, parse_info_fields
 from harness.redis.script_source import may_compute_commands
 
 POLL_INTERVAL_S: Final = 1.0
@@ -37,10 +38,6 @@ TIMEOUT_S: Final = 2.0
 MAX_REPORTED_CLIENTS: Final = 20
 SCRIPT_COMMANDS: Final = frozenset(map(str.lower, WRITING_SCRIPTS))
 SENTINEL_NAME_PREFIX: Final = "sentinel-"
-_COMMAND_STATS_LINE: Final = re.compile(
-    r"^cmdstat_([^:]+):calls=(\d+)(?:.*?failed_calls=(\d+))?", re.MULTILINE
-)
-_INFO_FIELD: Final = re.compile(r"^(\w+):(\S+)", re.MULTILINE)
 _WORD: Final = re.compile(r"[a-z_]+")
 _REPLICATION_FLAGS: Final = frozenset("SM")  # CLIENT LIST flags of replica and primary links
 
@@ -138,20 +135,21 @@ class BypassProbe:
         """Record a node's command counts and clients, if it responds."""
         was_open = node in self._connections and self._connections[node].is_open
         replies = await self._query_state(node)
+        role = parse_info_fields(replies[0]).get("role") if replies else None
         # The connection may have led to a killed process, or to a primary that the name has left.
-        if was_open and (not replies or (self._periods[node] and "role:slave" in str(replies[0]))):
+        if was_open and (not replies or (self._periods[node] and role == "slave")):
             await self._connections[node].close()
             replies = await self._query_state(node)
         if not replies:
             return
         info, clients = replies
-        if isinstance(info, Exception) or "cmdstat_" not in str(info):
+        fields = parse_info_fields(info)
+        if not any(command_calls(fields)):
             why = f": {info}" if isinstance(info, Exception) else ""
             self._unavailable_reason = (
                 f"{node} does not report command statistics (INFO commandstats){why}"
             )
             return
-        fields = info_fields(info)
         run_id = run_id_of(fields)
         # The uptime is a difference of whole seconds.
         has_restarted = (
@@ -172,7 +170,8 @@ class BypassProbe:
     async def _query_state(self, node: str) -> list[Any]:
         """Return INFO and CLIENT LIST, like `_query`. HELLO supplies the role if INFO lacks it."""
         replies = await self._query(node, ("INFO", "all"), ("CLIENT", "LIST"))
-        if replies and "cmdstat_" in str(replies[0]) and "role" not in info_fields(replies[0]):
+        fields = parse_info_fields(replies[0]) if replies else {}
+        if "role" not in fields and any(command_calls(fields)):
             for hello in await self._query(node, ("HELLO", "2")):
                 if isinstance(hello, list) and "role" in hello:
                     replies[0] += f"\r\nrole:{'master' if 'master' in hello else 'slave'}"
@@ -323,10 +322,6 @@ def _own_addresses() -> set[str]:
     return found
 
 
-def info_fields(info: str) -> dict[str, str]:
-    return dict(_INFO_FIELD.findall(info))
-
-
 def run_id_of(fields: Mapping[str, str]) -> str:
     """Return what identifies a server's process. The reference MemoryDB has no run id."""
     return fields.get("run_id") or fields.get("process_id", "")
@@ -344,9 +339,9 @@ def was_always_primary(fields: Mapping[str, str]) -> bool:
 def parse_command_counts(info: str, wanted: Callable[[str], bool] = bool) -> CallCounts:
     """Return the successful calls of each command, summed over its `wanted` subcommands."""
     found: CallCounts = Counter()
-    for name, calls, failed in _COMMAND_STATS_LINE.findall(info):
+    for name, calls, failed in command_calls(parse_info_fields(info)):
         if wanted(name):
-            found[_command_name(name)] += int(calls) - int(failed or 0)
+            found[_command_name(name)] += calls - failed
     return found
 
 

@@ -19,6 +19,8 @@ from harness.history.events import RoutesSeen
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.client.parsers import is_malformed_redirection
 from harness.redis.client.support import missing_on
+from harness.redis.cluster_nodes import parse_cluster_nodes
+from harness.redis.info import parse_info_fields
 from harness.topology import SLOTS, slot_of
 
 POLL_INTERVAL_S: Final = 0.25
@@ -256,8 +258,8 @@ def _parse_shards(reply: Any) -> SlotView | None:
     if isinstance(reply, Exception):  # before Redis 7.0
         return None
     view: SlotView = []
-    for shard in map(_pairs_to_dict, reply):
-        members = [_pairs_to_dict(each) for each in shard["nodes"]]
+    for shard in map(replies.pairs_to_dict, reply):
+        members = [replies.pairs_to_dict(each) for each in shard["nodes"]]
         # A failed primary is still listed as a master, alongside its successor.
         primaries = sorted((each for each in members if each["role"] == "master"),
                            key=lambda each: each.get("health") != "online")  # fmt: skip
@@ -268,29 +270,24 @@ def _parse_shards(reply: Any) -> SlotView | None:
     return view
 
 
-def _pairs_to_dict(flat: Sequence[Any]) -> dict[str, Any]:
-    return dict(zip(flat[::2], flat[1::2], strict=True))
-
-
 def _parse_nodes(reply: Any) -> SlotView | None:
     if isinstance(reply, Exception):
         return None
-    lines = [line.split() for line in str(reply).splitlines()]
-    view: SlotView = []
-    for id, _, _, _, _, _, _, _, *slots in lines:
-        replicas = [line[0] for line in lines if line[3] == id and "fail" not in line[2]]
-        # An entry in brackets marks a slot that is being imported or migrated.
-        ranges = (text.partition("-") for text in slots if not text.startswith("["))
-        view += [(int(a), int(b or a), id, replicas) for a, _, b in ranges]
-    return view
+    members = list(parse_cluster_nodes(str(reply)))
+    replicas = [each for each in members if not (each.is_primary or each.is_failing)]
+    return [
+        (first, last, owner.id, [each.id for each in replicas if each.primary == owner.id])
+        for owner in members
+        for first, last in owner.slots
+    ]
 
 
 def _parse_members(reply: Any) -> dict[str, str]:
-    lines = () if isinstance(reply, Exception) else map(str.split, str(reply).splitlines())
-    return {
-        id: primary if primary != "-" else f"the epoch {epoch}" if slots else "no primary or slots"
-        for id, _, _, primary, _, _, epoch, _, *slots in lines
-    }
+    members = {}
+    for each in () if isinstance(reply, Exception) else parse_cluster_nodes(str(reply)):
+        as_primary = f"the epoch {each.epoch}" if each.slots else "no primary or slots"
+        members[each.id] = as_primary if each.primary == each.id else each.primary
+    return members
 
 
 def _view_problems(
@@ -358,7 +355,7 @@ def _role_problems(
     primaries: set[str],
 ) -> Iterator[str]:
     """Yield problems in ROLE and INFO: they must agree, and a replica must follow a primary."""
-    info = dict(line.split(":", 1) for line in str(report.info).splitlines() if ":" in line)
+    info = parse_info_fields(report.info)
     if info.get("role", report.role[0]) != report.role[0]:
         yield f"{node} reports {report.role[0]} in ROLE, but {info.get('role')} in INFO"
     if report.is_primary:

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final
 
 from harness.errors import EnvironmentFailed
 from harness.redis.command_table import command_entries
+from harness.redis.info import command_calls, parse_info_fields
 
 TIMEOUT_S: Final = 0.5  # a paused node must not delay the run
-_EXECUTED: Final = re.compile(r"^cmdstat_(\S+):calls=[1-9]", re.MULTILINE)
 # A server that has executed this command can no longer report it.
 _UNOBSERVABLE: Final = frozenset({"shutdown"})
 
@@ -33,7 +32,8 @@ class CommandUsage:
         """Poll the nodes. Return the commands that no poll has seen executed; None if unknown."""
         replies = await asyncio.gather(*(self._query(n, "INFO", "commandstats") for n in nodes))
         for node, reply in zip(nodes, replies, strict=True):
-            executed = _EXECUTED.findall(str(reply).lower())
+            counted = command_calls(parse_info_fields(reply))
+            executed = [each.name.lower() for each in counted if each.calls]
             self._executed.update(executed)
             if executed and self._supported is None:
                 self._supported = await self._list_commands(node)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 from collections.abc import AsyncIterator, Callable, Sequence
 from typing import Final
 
@@ -15,6 +14,7 @@ from harness.errors import EnvironmentFailed
 from harness.history.deployment import ProcessState
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.client.support import missing_on
+from harness.redis.info import key_counts, parse_info_fields
 from harness.redis.probes.existing_keys import ExistingKeys, collect_existing_keys, scan_keys
 
 QUERY_TIMEOUT_S, SCAN_TIMEOUT_S, SAVE_TIMEOUT_S = 3.0, 20.0, 120.0
@@ -73,8 +73,7 @@ class ExistingData:
                     if is_first and not total:
                         return None  # other databases may still have data to protect
                 else:
-                    info = str(await connection.call("INFO", "keyspace"))
-                    total += sum(map(int, re.findall(r":keys=(\d+)", info)))
+                    total += sum(key_counts(await _info(connection, "keyspace")).values())
         if is_first and total <= MAX_TRACKED_KEYS:
             with contextlib.suppress(EnvironmentFailed):  # an ACL may deny SCAN
                 self._first_keys = await self._list_keys(primaries)
@@ -130,7 +129,7 @@ async def _await_zero(connection: RedisConnection, *fields: str) -> dict[str, st
 
 
 async def _info(connection: RedisConnection, section: str) -> dict[str, str]:
-    return dict(re.findall(r"(?m)^(\w+):(\S*)", str(await connection.call("INFO", section))))
+    return parse_info_fields(await connection.call("INFO", section))
 
 
 async def _setting(connection: RedisConnection, name: str) -> str | None:

@@ -6,14 +6,13 @@ empty, as on servers that the harness has started.
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
 from harness.redis.client import RedisConnection, replies
+from harness.redis.info import key_counts, parse_info_fields
 
 MAX_EXISTING_KEYS: Final = 1_000_000  # listing more takes too much time and memory
 SCAN_COUNT: Final = 2000
-_KEYSPACE_LINE: Final = re.compile(r"^db(\d+):keys=(\d+)", re.MULTILINE)
 
 ExistingKeys = dict[int, set[str]]  # key names in Latin-1, by database; a set may be empty
 
@@ -23,13 +22,13 @@ async def collect_existing_keys(connection: RedisConnection, to: ExistingKeys) -
 
     Raises `RedisError` or `WrongReply`.
     """
-    key_counts = _KEYSPACE_LINE.findall(str(await connection.call("INFO", "keyspace")))
-    if sum(int(count) for _, count in key_counts) > MAX_EXISTING_KEYS:
+    counts = key_counts(parse_info_fields(await connection.call("INFO", "keyspace")))
+    if sum(counts.values()) > MAX_EXISTING_KEYS:
         return False
-    for database, _ in key_counts:
-        if database != "0":
+    for database in counts:
+        if database != 0:
             await connection.call("SELECT", database)
-        await scan_keys(connection, to.setdefault(int(database), set()))
+        await scan_keys(connection, to.setdefault(database, set()))
     return True
 
 

@@ -17,7 +17,6 @@ before the probe reads the primary.
 from __future__ import annotations
 
 import asyncio
-import re
 from collections import Counter
 from collections.abc import Callable, Container, Sequence
 from dataclasses import dataclass, field
@@ -31,6 +30,7 @@ from harness.checkers.deadlines import Deadline
 from harness.history.events import Difference, ReplicasCompared
 from harness.redis.client import ConnectFailed, RedisConnection, WrongReply, replies
 from harness.redis.client.support import NotSent
+from harness.redis.info import parse_info_fields, unique_run_id
 from harness.redis.known_bugs import RELATIVE_TTL, KnownBug
 from harness.redis.probes.known_differences import Commands, excuse, why_unverified
 from harness.redis.probes.state import (
@@ -143,7 +143,7 @@ class NodeReader(StateReader):
     async def is_connected_to(self, other: NodeReader) -> bool:
         """Return whether two readers' connections are known to lead to the same server."""
         own, others = [
-            re.findall(r"^run_id:0*([^0\s]\w*)", str(info), re.MULTILINE)
+            unique_run_id(info)
             for reader in (self, other)
             for info in await reader.calls(("INFO", "server"))
         ]
@@ -157,7 +157,7 @@ class NodeReader(StateReader):
         role, info = await self.calls(("ROLE",), ("INFO", "replication"))
         if isinstance(role, Exception):
             raise self._refused(["ROLE"], role)
-        replid = re.search(r"^master_replid:(\w+)", str(info), re.MULTILINE)
+        replid = parse_info_fields(info).get("master_replid", "")
         try:
             name = replies.role(role)
         except WrongReply as e:
@@ -168,7 +168,7 @@ class NodeReader(StateReader):
         connected = name == "primary" or role[3] == "connected"
         offset = role[offset_index] if connected else -1
         with self._parsing():
-            return name, replid[1] if replid else "", int(offset)  # Kvrocks sends a string
+            return name, replid, int(offset)  # Kvrocks sends a string
 
 
 async def compare(

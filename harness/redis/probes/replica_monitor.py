@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Collection, Sequence
 from dataclasses import dataclass, field
@@ -19,6 +18,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from harness.history.events import Difference, ReplicasCompared
+from harness.redis.info import parse_info_fields
 from harness.redis.probes.replica_data import (
     ConnectionFactory,
     NodeReader,
@@ -72,13 +72,13 @@ class Snapshots:
 
 def _position(info: Any) -> str | None:
     """Return a node's replication ID and offset, or None if they may not describe its data."""
-    fields = dict(re.findall(r"^(\w+):(\S+)", str(info), re.MULTILINE))
+    fields = parse_info_fields(info)
     if fields.get("role") == "master":
         # Without a backlog, writes do not advance the offset.
         is_valid, offset = fields.get("repl_backlog_active") == "1", "master_repl_offset"
     else:
         is_valid, offset = fields.get("master_link_status") == "up", "slave_repl_offset"
-    if not is_valid or not {"master_replid", offset} <= fields.keys():
+    if not (is_valid and fields.get("master_replid") and fields.get(offset)):
         return None
     return f"{fields['master_replid']} {fields[offset]}"
 

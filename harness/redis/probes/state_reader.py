@@ -11,8 +11,10 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from harness.redis.client.errors import error_code
+from harness.redis.client.replies import pairs_to_dict
 from harness.redis.client.support import NotSent
 from harness.redis.command_table import WHOLE_KEY_READS
+from harness.redis.info import key_counts, parse_info_fields
 from harness.redis.probes import streams
 from harness.redis.probes.state import (
     FIELD_EXPIRY,
@@ -61,7 +63,7 @@ class StateReader:
         """Return the product and its version, such as `valkey 9.1.0`, or "" if it is unknown."""
         if self._version is None:
             (info,) = await self.calls(("INFO", "server"))
-            self._version = version_in_info(str(info))
+            self._version = version_in_info(parse_info_fields(info))
         return self._version
 
     async def time_ms(self) -> int:
@@ -79,7 +81,7 @@ class StateReader:
         with self._parsing():
             info, keys = await self._query([("INFO", "keyspace"), ("KEYS", "*")])
             states = await self._read_database(0, _as_bytes(sorted(keys)))
-            others = [int(db) for db in re.findall(r"^db([1-9]\d*):", info, re.MULTILINE)]
+            others = [db for db in key_counts(parse_info_fields(info)) if db != 0]
             try:
                 for db in others:
                     _, keys = await self._query([("SELECT", db), ("KEYS", "*")])
@@ -96,9 +98,9 @@ class StateReader:
     ) -> ServerState:
         if functions and await self.has_functions():
             (libraries,) = await self._query([("FUNCTION", "LIST", "WITHCODE")])
-            for each in map(streams.pairs_to_dict, libraries):
+            for each in map(pairs_to_dict, libraries):
                 listed = each.get("functions", ())  # Kvrocks returns only the code
-                names = sorted(streams.pairs_to_dict(f)["name"] for f in listed)
+                names = sorted(pairs_to_dict(f)["name"] for f in listed)
                 value = tuple(names), each["library_code"]
                 states[FUNCTIONS_DB, each["library_name"]] = KeyState("function", value)
         return ServerState(states, await self.time_ms(), self._has_command.get("PEXPIRETIME", True))
@@ -119,7 +121,7 @@ class StateReader:
         for key, deadline, read, value in zip(existing, deadlines, reads, values, strict=True):
             if isinstance(value, Exception):
                 value = await self._read_after_error(key, read, value)
-            elif read[0] == "XINFO" and "groups" not in streams.pairs_to_dict(value):
+            elif read[0] == "XINFO" and "groups" not in pairs_to_dict(value):
                 value = await self._read_stream_in_parts(key, value)  # Kvrocks omits the groups
             if deadline == _MISSING or value is None:
                 continue  # the key expired after its TYPE was read
@@ -177,7 +179,7 @@ class StateReader:
     async def _add_vectors(self, states: dict[Key, KeyState]) -> None:
         for key, state in states.items():
             if state.type == "vectorset":
-                info = streams.pairs_to_dict(*await self._send([("VINFO", key)]))
+                info = pairs_to_dict(*await self._send([("VINFO", key)]))
                 metadata: dict[str, dict[Part, Any]] = {
                     field: {(): value} for field, value in info.items() if field not in LOCAL_FIELDS
                 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple
 
+from harness.redis.client.replies import pairs_to_dict
 from harness.redis.probes.state import LOCAL_FIELDS, Part
 
 # The arguments before and after the key of the command that reads a whole stream, since Redis 6.0.
@@ -89,11 +90,6 @@ async def read_in_parts(
         name: value for name, value in pairs_to_dict(stream).items() if name not in replaced_fields
     }
     return [element for item in {**other_fields, **replaced_fields}.items() for element in item]
-
-
-def pairs_to_dict(flat: Any) -> dict[str, Any]:
-    """Convert a RESP2 reply of alternating names and values."""
-    return dict(zip(flat[::2], flat[1::2], strict=True)) if isinstance(flat, list) else {}
 
 
 def as_tuple(value: Any) -> Any:

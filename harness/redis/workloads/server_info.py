@@ -13,6 +13,7 @@ from harness.redis.client import RedisConnection, error_code, replies
 from harness.redis.client.support import is_missing, missing_on
 from harness.redis.client.version import query_version
 from harness.redis.generation.docs import CommandDoc, fill_in_subcommands, read_docs
+from harness.redis.info import is_cluster_enabled
 from harness.registry import load
 
 FAST_ROUND_TRIP_MS = 1.0  # a round trip this short bounds the server's clock offset tightly enough
@@ -89,7 +90,7 @@ async def query_server(
             f"--workload {workload}: the server's COMMAND reply must list commands that read keys "
             f"and commands that write keys{_HINT}"
         )
-    return ServerInfo(model, commands, "cluster_enabled:1" in str(cluster_info), ahead_ms)
+    return ServerInfo(model, commands, is_cluster_enabled(cluster_info), ahead_ms)
 
 
 async def _query_commands(

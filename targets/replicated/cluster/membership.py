@@ -11,10 +11,11 @@ from itertools import combinations
 
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
+from harness.redis.cluster_nodes import parse_cluster_nodes
+from harness.redis.info import parse_info_fields
 from harness.topology import Shard, Topology
-from targets.control import ControlPath, parse_info_fields
+from targets.control import ControlPath
 from targets.replicated.cluster.view import ClusterView, with_reassigned_nodes
-from targets.replicated.discovery import parse_cluster_nodes
 from targets.replicated.replication_state import KnownTopology
 
 READY_TIMEOUT_S = 30.0

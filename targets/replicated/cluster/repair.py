@@ -15,10 +15,10 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from harness.environments.protocol import Environment
 from harness.errors import EnvironmentFailed
 from harness.history.events import SlotsRepaired
+from harness.redis.cluster_nodes import ClusterMember, own_member
 from harness.topology import SLOTS, Topology
 from targets.control import ControlPath
 from targets.replicated.cluster.slot_migration import SlotMigrator
-from targets.replicated.discovery import ClusterMember
 
 POLL_INTERVAL_S = 0.5
 REPAIR_GRACE_NS = 5 * 10**9  # time that the cluster gets to find an owner by itself
@@ -72,9 +72,7 @@ class SlotRepairer:
                 await self._poll_and_repair(await self._query_views())
 
     async def _poll_and_repair(self, views: ViewsByNode) -> None:
-        self._self_reports.update(
-            {node: _myself_entry(view) for node, view in views.items() if view}
-        )
+        self._self_reports.update({node: own_member(view) for node, view in views.items() if view})
         last_reports = {
             node: self._self_reports[node] for node in views if node in self._self_reports
         }
@@ -205,10 +203,6 @@ def _agree_on_all_slots(
 
 def _is_primary(member: ClusterMember) -> bool:
     return member.id == member.primary
-
-
-def _myself_entry(view: Sequence[ClusterMember]) -> ClusterMember:
-    return next(member for member in view if "myself" in member.flags)
 
 
 def _slots_owned_by(members: Iterable[ClusterMember]) -> frozenset[int]:

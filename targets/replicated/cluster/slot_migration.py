@@ -20,8 +20,10 @@ import redis.exceptions as rx
 from harness.errors import EnvironmentFailed
 from harness.host import Address
 from harness.redis.client import Credentials
-from targets.control import ControlPath, parse_info_fields
-from targets.replicated.discovery import parse_cluster_nodes
+from harness.redis.client.replies import pairs_to_dict
+from harness.redis.cluster_nodes import parse_cluster_nodes
+from harness.redis.info import parse_info_fields
+from targets.control import ControlPath
 
 # Atomic migration is done by the servers. In Valkey 9.0 and later the source starts it (`CLUSTER
 # MIGRATESLOTS`). In Redis 8.4 and later the target does (`CLUSTER MIGRATION IMPORT`), and retries
@@ -61,7 +63,7 @@ class AtomicSlotMigrator:
             ("MIGRATION", "STATUS", "ALL") if self._started_by_target else ("GETSLOTMIGRATIONS",)
         )
         jobs = await self._control.ask(node, "CLUSTER", *subcommand)
-        migrations = [dict(zip(job[::2], job[1::2], strict=True)) for job in jobs]
+        migrations = [pairs_to_dict(job) for job in jobs]
         return [f"{migration.get('slot_ranges') or migration.get('slots')} at {node}"
                 for migration in migrations if not _has_ended(migration)]  # fmt: skip
 

@@ -41,8 +41,10 @@ from harness.history.observations import BlindSpot
 from harness.host import Address
 from harness.inputs.suggestions import Suggestion
 from harness.redis.client import Credentials, RedisConnection
+from harness.redis.cluster_nodes import ClusterMember, own_member, parse_cluster_nodes
+from harness.redis.info import parse_info_fields
 from harness.topology import Shard, Topology, split_slots
-from targets.control import parse_info_fields, suppress_unless_refused
+from targets.control import suppress_unless_refused
 from targets.replicated import search_space
 from targets.replicated.client_discovery import ClusterDiscovery, QueryCoalescer, ServerRotation
 from targets.replicated.cluster.elections import VoteRequests
@@ -51,12 +53,7 @@ from targets.replicated.cluster.repair import SlotRepairer
 from targets.replicated.cluster.slot_migration import MIGRATION_METHODS, SlotMigrator
 from targets.replicated.cluster.view import ClusterView, initial_topology, topology_from_reports
 from targets.replicated.config.server import REQUIRED_SETTINGS, ServerConfig
-from targets.replicated.discovery import (
-    ClusterMember,
-    discover_cluster_nodes,
-    make_query_function,
-    parse_cluster_nodes,
-)
+from targets.replicated.discovery import discover_cluster_nodes, make_query_function
 from targets.replicated.guarantees import CLUSTER_HUNTING
 from targets.replicated.vanilla import SHORT_RUN_SETTINGS, Vanilla
 
@@ -154,7 +151,7 @@ class Cluster(Vanilla):
         reports = {}
         for node in self.env.nodes:
             query = make_query_function(self.env.control_address(node), self.options.credentials)
-            reports[node] = _own_entry(query("CLUSTER", "NODES"))
+            reports[node] = own_member(parse_cluster_nodes(query("CLUSTER", "NODES")))
         return topology_from_reports(initial_topology(reports), reports)
 
     @classmethod
@@ -266,7 +263,7 @@ class Cluster(Vanilla):
                 node, self.control.is_responsive, "is not ready", READY_TIMEOUT_S
             )
             reply = await self.control.ask(node, "CLUSTER", "NODES")
-            members_by_node[node] = _own_entry(str(reply))
+            members_by_node[node] = own_member(parse_cluster_nodes(str(reply)))
         self._known.current = initial_topology(members_by_node)
         self._view.update(members_by_node)
         with contextlib.suppress(EnvironmentFailed, ValueError):
@@ -518,10 +515,6 @@ class Cluster(Vanilla):
         return sum(map(int, counts))
 
 
-def _own_entry(cluster_nodes: str) -> ClusterMember:
-    return next(each for each in parse_cluster_nodes(cluster_nodes) if "myself" in each.flags)
-
-
 def _failover_timing(node_timeout_ms: int) -> FailoverTiming:
     """Return the times of a failover: failure detection, then the replica's election.
 
@@ -539,6 +532,7 @@ def _require_cluster_bus_support(target: str, env: Environment) -> HasNamedPorts
         raise UsageError(f"target {target}: --env {env.name} cannot start a cluster")
     if env.name == "ssh":
         raise UsageError(
-            "--env ssh cannot partition the Redis Cluster bus; use --env docker or --env netns"
+            "--env ssh cannot partition the Redis Cluster bus; run the harness on Linux with "
+            "--env docker or --env netns"
         )
     return env

@@ -16,9 +16,10 @@ from harness.errors import EnvironmentFailed
 from harness.history.observations import ACCESS, REPLICAS, UNREACHABLE_REPLICAS, BlindSpot
 from harness.inputs.addresses import format_server_address
 from harness.inputs.credentials import Credentials
+from harness.redis.cluster_nodes import ClusterMember, parse_cluster_nodes
 from harness.topology import SLOTS, Shard, Topology
 from targets.control import ControlPath, PolledValue
-from targets.replicated.discovery import UNREACHABLE_FLAGS, ClusterMember, parse_cluster_nodes
+from targets.replicated.discovery import UNREACHABLE_FLAGS
 from targets.replicated.replication_state import KnownTopology
 
 POLL_INTERVAL_NS = 200_000_000

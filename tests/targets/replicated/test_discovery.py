@@ -15,12 +15,12 @@ from harness.environments.ports import LOOPBACK, PortReservations
 from harness.errors import Unreachable, UsageError
 from harness.host import Address
 from harness.inputs.credentials import Credentials
+from harness.redis.cluster_nodes import parse_cluster_nodes
 from targets.replicated import discovery
 from targets.replicated.discovery import (
     discover_cluster_nodes,
     discover_sentinel_nodes,
     find_monitored_primary,
-    parse_cluster_nodes,
 )
 from tests.conftest import require_server_binary
 

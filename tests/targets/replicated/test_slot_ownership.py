@@ -6,13 +6,13 @@ from itertools import permutations
 
 import pytest
 
+from harness.redis.cluster_nodes import ClusterMember
 from harness.topology import Shard, Topology
 from targets.replicated.cluster.view import (
     initial_topology,
     topology_from_reports,
     with_reassigned_nodes,
 )
-from targets.replicated.discovery import ClusterMember
 
 BEFORE = Topology(
     (

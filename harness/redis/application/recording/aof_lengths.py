@@ -12,15 +12,19 @@ several sections.
 from __future__ import annotations
 
 import math
-import re
 from collections import defaultdict
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
-_NAMES: Final = b"current_size", b"base_size", b"buffer_length", b"rewrites", b"rewrite_in_progress"
-_FIELD: Final = re.compile(rb"\naof_(%b):(\d{1,19})\r" % b"|".join(_NAMES))
+from harness.redis.info import number_in
+
+_NAMES: Final = (
+    "aof_current_size", "aof_base_size", "aof_buffer_length", "aof_rewrites",
+    "aof_rewrite_in_progress",
+)  # fmt: skip
 # Without a client's write, only these deletions lengthen the AOF.
-_NO_DELETIONS: Final = (b"\nexpired_keys:0\r", b"\nevicted_keys:0\r")
+_NO_DELETIONS: Final = {"expired_keys": "0", "evicted_keys": "0"}
 
 
 class _Generation(NamedTuple):
@@ -72,19 +76,20 @@ class AofLengths:
 
     def __init__(self) -> None:
         self.is_enabled = False
-        self._processes: defaultdict[bytes, _Process] = defaultdict(_Process)
+        self._processes: defaultdict[str, _Process] = defaultdict(_Process)
 
-    def observe(self, run_id: bytes, info: bytes, time: int) -> None:
-        if b"\nloading:1\r" in info:
+    def observe(self, run_id: str, info: Mapping[str, str], time: int) -> None:
+        if info.get("loading") == "1":
             return
         process = self._processes[run_id]
-        fields = dict(_FIELD.findall(info)) if b"\naof_enabled:1\r" in info else {}
+        names = _NAMES if info.get("aof_enabled") == "1" else ()
+        numbers = [number for name in names if (number := number_in(info, name)) is not None]
         # An AOF that awaits its first rewrite is enabled, but receives no writes.
-        if len(fields) < len(_NAMES) or b"\naof_rewrite_scheduled:1\r" in info:
+        if len(numbers) < len(_NAMES) or info.get("aof_rewrite_scheduled") == "1":
             process.is_comparable = False
             return
         self.is_enabled = True
-        size, base_size, buffered, started, in_progress = [int(fields[name]) for name in _NAMES]
+        size, base_size, buffered, started, in_progress = numbers
         generation, length = _Generation(started - in_progress, base_size), size + buffered
         if (lengths := process.generations.get(generation)) is None:
             lengths = process.generations[generation] = _Lengths(time)
@@ -92,15 +97,15 @@ class AofLengths:
         lengths.shortest = min(lengths.shortest, length)
         lengths.longest = max(lengths.longest, length)
         lengths.is_being_replaced |= bool(in_progress)
-        if all(line in info for line in _NO_DELETIONS):
+        if _NO_DELETIONS.items() <= info.items():
             lengths.without_deletions = min(lengths.without_deletions, length)
 
-    def count_unbounded(self, run_id: bytes, change: int) -> None:
+    def count_unbounded(self, run_id: str, change: int) -> None:
         """Count the writes that await a probe. `run_id` is empty if their process is unknown."""
         self._processes[run_id].unbounded += change
 
-    def has_reloaded(self, old_run_id: bytes, new_run_id: bytes) -> bool:
-        old, new, unknown = (self._processes[each] for each in (old_run_id, new_run_id, b""))
+    def has_reloaded(self, old_run_id: str, new_run_id: str) -> bool:
+        old, new, unknown = (self._processes[each] for each in (old_run_id, new_run_id, ""))
         if not (old.in_order() and new.in_order()) or old.unbounded or unknown.unbounded:
             return False
         last, first = old.in_order()[-1], new.in_order()[0]

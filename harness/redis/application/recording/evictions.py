@@ -7,17 +7,14 @@ name may lead to different processes over time, and several names to one process
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Container, Iterator
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from harness.history.events import Evicted, EvictionPeriod
+from harness.redis.info import number_in, parse_info_fields
 
-_FIELD: Final = re.compile(
-    r"\n(run_id|role|uptime_in_seconds|maxmemory(?:_policy)?|evicted_keys|total_\w+):([^\r]*)"
-)
 # The other counters reveal a reset after which `evicted_keys` has reached its old value again.
 _COUNTERS: Final = "evicted_keys", "total_commands_processed", "total_connections_received"
 
@@ -55,15 +52,14 @@ class EvictionLog:
         self._latest: dict[str, _Sample] = {}  # by run id, or by node without one
 
     def observe(self, node: str, info: str, sent: int, received: int) -> None:
-        fields, samples = dict(_FIELD.findall(info)), self._samples.setdefault(node, [])
+        fields, samples = parse_info_fields(info), self._samples.setdefault(node, [])
         # Overlapping samples may be out of order, which would look like a reset.
         if samples and sent < samples[-1].received:
             return
         policy = fields.get("maxmemory_policy", "")
         if policy == "noeviction" or fields.get("maxmemory", "0") == "0":
             policy = ""
-        texts = (fields.get(name, "") for name in _COUNTERS)
-        counters = tuple(int(text[:20]) if text.isdecimal() else 0 for text in texts)
+        counters = tuple(number_in(fields, name) or 0 for name in _COUNTERS)
         is_primary = fields.get("role") != "slave"
         new = _Sample(sent, received, fields.get("run_id", ""), is_primary, policy, counters)
         old = self._latest.setdefault(new.process or node, new)
@@ -71,8 +67,8 @@ class EvictionLog:
             added = 0
         elif old is new:
             # A process that is older than the run may have evicted its keys long ago.
-            uptime = fields.get("uptime_in_seconds", "")[:20]
-            is_old = uptime.isdecimal() and (int(uptime) - 1) * 10**9 > received - samples[0].sent
+            uptime = number_in(fields, "uptime_in_seconds")
+            is_old = uptime is not None and (uptime - 1) * 10**9 > received - samples[0].sent
             added = 0 if is_old else new.evicted
         else:
             added = new.evicted - old.evicted * new.continues(old)

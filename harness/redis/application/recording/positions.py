@@ -15,6 +15,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -24,17 +25,10 @@ from harness.history.operations import Position
 from harness.redis.application.recording.aof_lengths import AofLengths
 from harness.redis.application.recording.collector import RecordedOperation
 from harness.redis.application.recording.reply_matching import Exchange
+from harness.redis.info import key_counts, number_in, parse_info_fields
 from harness.redis.resp import error_text
 
-_FIELD: Final = re.compile(
-    rb"\n(role|run_id|master_replid2?|(?:master|second)_repl_offset|repl_backlog_active|log_\w+)"
-    rb":([^\r]*)"
-)
-# INFO shows that a node has had no data since it started if it contains these lines...
-_NEVER_WRITTEN: Final = (b"\nloading:0\r", b"\nrdb_changes_since_last_save:0\r", b"# Keyspace\r")
-# ...and no line that shows a key, a function library, or a save, which resets the count of changes.
-_HAS_DATA: Final = re.compile(rb"\ndb\d+:|\n(?:number_of_libraries|rdb_saves):[1-9]")
-_CLIENT_POSITION: Final = re.compile(rb"([A-Z_|]+)=(\d{1,19})-(\d{1,19})")
+_CLIENT_POSITION: Final = re.compile(r"([A-Z_|]+)=(\d{1,19})-(\d{1,19})")
 # A server that returns one of these errors will answer a later probe.
 _TRANSIENT_ERRORS: Final = ("BUSY", "LOADING", "NOAUTH", "ERR Can't execute")
 
@@ -50,30 +44,36 @@ class Probe(NamedTuple):
 class _Replication(NamedTuple):
     """The replication state in a reply to INFO; see `Epoch` for the fields."""
 
-    history: bytes
+    history: str
     offset: int | None
-    parent: bytes | None
+    parent: str | None
     fork: int | None
 
 
-def _replication_in(fields: Mapping[bytes, bytes]) -> _Replication | None:
+def _replication_in(fields: Mapping[str, str]) -> _Replication | None:
     """Return the replication state of Redis or of the reference MemoryDB; None without one."""
-
-    def number(name: bytes) -> int | None:
-        text = fields.get(name, b"")
-        return int(text) if text.isdigit() and len(text) < 20 else None
-
-    if history := fields.get(b"log_history"):
-        parent = fields.get(b"log_parent_history")
-        return _Replication(history, number(b"log_offset"), parent, number(b"log_fork_offset"))
+    number = partial(number_in, fields)
+    if history := fields.get("log_history"):
+        parent = fields.get("log_parent_history")
+        return _Replication(history, number("log_offset"), parent, number("log_fork_offset"))
     # Without a run id, a restart could go unnoticed.
-    if not (history := fields.get(b"master_replid")) or not fields.get(b"run_id"):
+    if not (history := fields.get("master_replid")) or not fields.get("run_id"):
         return None
-    offset = number(b"master_repl_offset") if fields.get(b"repl_backlog_active") == b"1" else None
+    offset = number("master_repl_offset") if fields.get("repl_backlog_active") == "1" else None
     # `second_repl_offset` is the first offset that is not shared, or -1 without a parent.
-    if not (first_own := number(b"second_repl_offset")):
+    if not (first_own := number("second_repl_offset")):
         return _Replication(history, offset, None, None)
-    return _Replication(history, offset, fields.get(b"master_replid2"), first_own - 1)
+    return _Replication(history, offset, fields.get("master_replid2"), first_own - 1)
+
+
+def _is_unwritten(fields: Mapping[str, str]) -> bool:
+    """Return whether a complete reply to INFO shows that a node has had no data since its start."""
+    return (
+        fields.get("loading") == fields.get("rdb_changes_since_last_save") == "0"
+        and not number_in(fields, "rdb_saves")  # a save resets the count of changes
+        and not number_in(fields, "number_of_libraries")
+        and not key_counts(fields)
+    )
 
 
 class EpochLog:
@@ -91,21 +91,22 @@ class EpochLog:
         self.aof = AofLengths()
         self._shards = shards
         self._epochs: list[Epoch] = []
-        self._numbers: dict[tuple[str, bytes, bytes], int] = {}
+        self._numbers: dict[tuple[str, str, str], int] = {}
         # By epoch, when it was first seen empty, and the last probe before its first write. Only
         # earlier observations count, because FLUSHALL also resets the count of changes.
         self._empty_at: dict[int, int] = {}
         self._written_after: dict[int, int] = {}
         self._replica_at: dict[str, list[int]] = {}  # by node, when it was seen as a replica
 
-    def observe(self, node: str, info: bytes, time: int, run_id: bytes = b"") -> Probe | None:
+    def observe(self, node: str, info: bytes, time: int, run_id: str = "") -> Probe | None:
         """Record a reply to INFO, and return its position; None unless the node is a primary.
 
         `run_id` is needed if the reply has only the section on replication.
         """
-        fields = {b"run_id": run_id, **dict(_FIELD.findall(info))}
+        fields = parse_info_fields(info)
+        fields.setdefault("run_id", run_id)
         # A replica's parent fields describe when it reconnected, not where the history forked.
-        if fields.get(b"role") == b"slave":
+        if fields.get("role") == "slave":
             self._replica_at.setdefault(node, []).append(time)
             return None
         if (found := _replication_in(fields)) is None:
@@ -113,23 +114,22 @@ class EpochLog:
             return None
         shard = self._shards.get(node, node)
         # Several names may lead to one process, and one name to several processes.
-        key = shard if fields[b"run_id"] else node, fields[b"run_id"], found.history
+        key = shard if fields["run_id"] else node, fields["run_id"], found.history
         number = self._numbers.setdefault(key, len(self._epochs))
         if number == len(self._epochs):
-            self.has_log = b"log_history" in fields
-            process, history = fields[b"run_id"].decode("latin-1"), found.history.decode("latin-1")
+            self.has_log = "log_history" in fields
+            process, history = fields["run_id"], found.history
             self._epochs.append(
                 Epoch(node=node, shard=shard, process=process, history=history, since=time, until=0)
             )
-        self.aof.observe(fields[b"run_id"], info, time)
+        self.aof.observe(fields["run_id"], fields, time)
         epoch = self._epochs[number]
         if node != epoch.node and node not in epoch.aliases:
             epoch.aliases += (node,)
         epoch.since, epoch.until = min(epoch.since, time), max(epoch.until, time)
         if epoch.parent is None and found.parent is not None:
-            epoch.parent, epoch.fork = found.parent.decode("latin-1"), found.fork
-        is_unwritten = not run_id and all(line in info for line in _NEVER_WRITTEN)
-        if is_unwritten and epoch.process and not _HAS_DATA.search(info):
+            epoch.parent, epoch.fork = found.parent, found.fork
+        if not run_id and epoch.process and b"# Keyspace\r" in info and _is_unwritten(fields):
             self._empty_at[number] = min(time, self._empty_at.get(number, time))
         return Probe(number, found.offset, time)
 
@@ -164,8 +164,7 @@ class EpochLog:
         for new in sorted(self._epochs, key=lambda epoch: epoch.since):
             old, latest[new.node] = latest.get(new.node, new), new
             if old.process != new.process and not self._may_have_replicated(old, new):
-                run_ids = (each.process.encode("latin-1") for each in (old, new))
-                new.has_whole_aof = self.aof.has_reloaded(*run_ids)
+                new.has_whole_aof = self.aof.has_reloaded(old.process, new.process)
         return [replace(e, since=since(e.since), until=since(e.until)) for e in self._epochs]
 
     def _may_have_replicated(self, old: Epoch, new: Epoch) -> bool:
@@ -186,7 +185,7 @@ class ConnectionProbes:
     def __init__(self, log: EpochLog, node: str) -> None:
         self.has_answer = False
         self._log, self._node = log, node
-        self._run_id = b""  # only the connection's first probe reports it
+        self._run_id = ""  # only the connection's first probe reports it
         self._refusal: str | None = None  # it matters only if the connection writes
         self._latest: Probe | None = None
         # The writes since the latest probe, each with the time at which MONITOR showed it.
@@ -220,11 +219,12 @@ class ConnectionProbes:
         if info[0] in b"-!":
             self._refusal = error_text(info) or ""
             return
-        if not self.has_answer and b"\nrun_id:" not in info and b"\nlog_history:" not in info:
+        first = {} if self.has_answer else parse_info_fields(info)
+        if not self.has_answer and "run_id" not in first and "log_history" not in first:
             return  # CLIENT REPLY suppressed the reply to the first probe, which the proxy repeats
         probe = self._log.observe(self._node, info, time, self._run_id)
         if not self.has_answer:
-            self.has_answer, self._run_id = True, dict(_FIELD.findall(info)).get(b"run_id", b"")
+            self.has_answer, self._run_id = True, first.get("run_id", "")
         before, self._latest = self._latest, probe
         for op, executed_ns in self._open:
             if probe is None or before is None or before.epoch != probe.epoch:
@@ -237,17 +237,17 @@ class ConnectionProbes:
             self._log.aof.count_unbounded(self._run_id, -len(self._open))
         self._open.clear()
         if self._commands:
-            self._narrow_intervals(info.partition(b"\nclient_positions:")[2].partition(b"\r")[0])
+            self._narrow_intervals(parse_info_fields(info).get("client_positions", ""))
             self._commands.clear()
 
-    def _narrow_intervals(self, client_positions: bytes) -> None:
+    def _narrow_intervals(self, client_positions: str) -> None:
         """Give the writes the exact positions that the reference MemoryDB has reported.
 
         That server interleaves pipelines, so the intervals between probes do not order its writes.
         """
         reported: dict[bytes, list[tuple[int, int]]] = {}
         for name, before, after in _CLIENT_POSITION.findall(client_positions):
-            reported.setdefault(name, []).append((int(before), int(after)))
+            reported.setdefault(name.encode(), []).append((int(before), int(after)))
         for name, commands in self._commands.items():
             # A sampled history omits commands, and the others cannot be matched then.
             if len(commands) != len(reported.get(name, ())):

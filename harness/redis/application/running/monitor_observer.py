@@ -28,7 +28,8 @@ from harness.redis.application.recording.monitor import (
 )
 from harness.redis.application.running.final_read import open_authenticated_socket
 from harness.redis.application.running.variables import credentials_of
-from harness.redis.probes.bypass import info_fields, run_id_of, was_always_primary
+from harness.redis.info import parse_info_fields
+from harness.redis.probes.bypass import run_id_of, was_always_primary
 from harness.redis.resp import pack
 from harness.running.context import RunContext
 
@@ -144,7 +145,7 @@ class _NodeObserver(threading.Thread):
                 return
 
     def _note_process(self, info: str) -> None:
-        fields = info_fields(info)
+        fields = parse_info_fields(info)
         previous, self._run_id = self._run_id, run_id_of(fields)
         if previous not in ("", self._run_id) and was_always_primary(fields):
             self.restarts.append(

@@ -6,6 +6,7 @@ import pytest
 
 from harness.redis.application.recording.aof_lengths import AofLengths
 from harness.redis.application.recording.positions import EpochLog
+from harness.redis.info import parse_info_fields
 
 
 def info(size, base, rewrites=0, in_progress=0):
@@ -35,11 +36,11 @@ CASES = {
 @pytest.mark.parametrize(("old", "new", "is_whole"), CASES.values(), ids=CASES)
 def test_only_lengths_of_the_same_files_prove_a_complete_reload(old, new, is_whole):
     lengths = AofLengths()
-    for run_id, replies in (b"old", old), (b"new", new):
+    for run_id, replies in ("old", old), ("new", new):
         # The harness's samples and the application's probes are not processed in time order.
         for time, reply in reversed(list(enumerate(replies))):
-            lengths.observe(run_id, reply, time)
-    assert lengths.has_reloaded(b"old", b"new") is is_whole
+            lengths.observe(run_id, parse_info_fields(reply), time)
+    assert lengths.has_reloaded("old", "new") is is_whole
 
 
 @pytest.mark.parametrize("event", [None, "write", "demotion"])

@@ -10,8 +10,8 @@ import pytest
 
 from harness.environments.ports import PortReservations
 from harness.errors import UsageError
+from harness.redis.client.replies import pairs_to_dict
 from targets.replicated.config.directives import canonical_name
-from targets.replicated.discovery import pairs_to_dict
 from targets.replicated.vanilla import Vanilla
 from tests.conftest import require_server_binary
 from tests.support.daemon import Daemon
