@@ -29,7 +29,6 @@ MIN_HOLD_S: Final = 18
 # until the Sentinels demote it. A shorter run would understate the loss.
 FAULT_FREE_S: Final = 18
 REPLICAS: Final = 2  # the scenarios and the WAIT variants assume this number
-DEFAULT_MAX_LAG_S: Final = 10  # the servers' default of min-replicas-max-lag
 STARTER: Final = """\
 # A consistency test. Run it with `harness run`, fuzz it with `harness hunt`, or compare
 # alternatives with `harness matrix`, each followed by the name of this file.
@@ -186,8 +185,8 @@ def _configuration_test(folder: Path, config: str, sentinel_config: str | None) 
             f"with `harness run --target sentinel --nodes {replicas + 1} --config FILE`"
         )
     remedy = {"min-replicas-to-write": str(replicas)}
-    if settings.number("min-replicas-max-lag", DEFAULT_MAX_LAG_S) == 0:  # 0 disables the remedy
-        remedy["min-replicas-max-lag"] = str(DEFAULT_MAX_LAG_S)
+    if settings.number("min-replicas-max-lag", settings.DEFAULT_MAX_LAG_S) == 0:  # 0 disables it
+        remedy["min-replicas-max-lag"] = str(settings.DEFAULT_MAX_LAG_S)
     options = TargetOptions(config=config, sentinel_config=sentinel_config, options=remedy)
     hold_s = max(MIN_HOLD_S, math.ceil(target.configured_hold_s(options)))
     files = [f"config = {_toml_path(config, folder)}"]

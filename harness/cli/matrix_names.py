@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from harness.campaigns.matrix import Matrix
 from harness.cli.arguments import join_arguments, options_of, split_arguments
 from harness.cli.file_options import is_password
+from harness.inputs.credentials import SECRET_NAME_PATTERN
 from harness.printing import escape_unprintable
 
 PATH_KEYS = (
@@ -23,11 +24,7 @@ PATH_KEYS = (
     "option.include",
 )
 # Names reach CI dashboards, so they also hide what is only likely to be a secret, and ACL rules.
-SECRET_KEY = re.compile(
-    r"^option\.(user|rename-command)$"
-    r"|\..*(secret|token|pass|pwd|auth|credential|(api|access|private).?key)",
-    re.IGNORECASE,
-)
+_HIDDEN_KEY = re.compile(rf"(?i)^option\.(user|rename-command)$|\..*{SECRET_NAME_PATTERN}")
 
 
 def named_tests(matrices: Sequence[Matrix]) -> list[Matrix]:
@@ -83,7 +80,7 @@ def _labels(tests: Sequence[Mapping[str, str]]) -> list[str]:
 
 
 def _describe(key: str, value: str, alternatives: set[str | None]) -> str:
-    if is_password(key, value) or SECRET_KEY.search(key):
+    if is_password(key, value) or _HIDDEN_KEY.search(key):
         value = "hidden"
     elif key in PATH_KEYS:  # a name should not depend on the location of the checkout
         folders = value.split("/")[:-1]

@@ -1,4 +1,4 @@
-"""Lists the TCP sockets of this network namespace with sock_diag(7), which needs no privileges."""
+"""Queries this network namespace's TCP sockets with sock_diag(7), which needs no privileges."""
 
 from __future__ import annotations
 
@@ -11,11 +11,17 @@ from collections.abc import Container, Iterator
 from ipaddress import IPv4Address, IPv6Address
 from typing import Final, NamedTuple
 
+from harness.host import Address
+
 # Constants from <linux/netlink.h>, <linux/sock_diag.h> and <linux/inet_diag.h>.
-_SOCK_DIAG, _BY_FAMILY, _DUMP_REQUEST, _INFO = 4, 20, 0x301, 2
+SOCK_DIAG, _BY_FAMILY, _SINGLE_REQUEST, _DUMP_REQUEST, _INFO = 4, 20, 1, 0x301, 2
+DESTROYED_TCP_SOCKETS: Final = 1  # a multicast group
+DESTINATION_PORT_OFFSET, DESTINATION_OFFSET = 22, 40  # in a message
+_ANY_STATE, _ANY_COOKIE = 0xFFFFFFFF, b"\xff" * 8
 _ESTABLISHED, _SYN_SENT, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN = 1, 2, 4, 5, 8, 10
 _STATES: Final = sum(1 << s for s in (_ESTABLISHED, _FIN_WAIT1, _FIN_WAIT2, _CLOSE_WAIT, _LISTEN))
-_REQUEST: Final = struct.Struct("=IHH8xBBBxI48x")  # nlmsghdr and inet_diag_req_v2
+_REQUEST: Final = struct.Struct("=IHH8xBBBxI48s")  # nlmsghdr and inet_diag_req_v2
+_SOCKET_ID: Final = struct.Struct("!HH16s16s4x8s")  # both ports, both addresses and a cookie
 _HEADER: Final = struct.Struct("=IH")  # the length and the type of a message
 _ENDS: Final = struct.Struct("!16xBB2xHH16s16s")  # family, state, both ports and both addresses
 _INODE: Final = struct.Struct("=84xI")  # the last field before the attributes
@@ -51,9 +57,27 @@ def connecting_sockets() -> Iterator[TcpSocket]:
     return _sockets(1 << _SYN_SENT)
 
 
+def inode_of(local: Address, remote: Address) -> int | None:
+    """Return the inode of an IPv4 socket; 0 if it is closed, and None if it is not reported."""
+    ips = socket.inet_aton(local[0]), socket.inet_aton(remote[0])
+    socket_id = _SOCKET_ID.pack(local[1], remote[1], *ips, _ANY_COOKIE)
+    try:
+        (reply,) = _query(socket.AF_INET, _ANY_STATE, socket_id)
+    except (OSError, ValueError):
+        return None
+    _, kind = _HEADER.unpack_from(reply)
+    return int(_INODE.unpack_from(reply)[0]) if kind == _BY_FAMILY else None
+
+
+def never_connected(message: bytes) -> bool:
+    """Return whether a message is about a client whose SYN was not acknowledged."""
+    sent, _ = _byte_counts(message) or (None, None)
+    return sent == 0
+
+
 def _sockets(states: int, inodes: Container[int] | None = None) -> Iterator[TcpSocket]:
     # Parse only after both dumps, so that a short connection has less time to close.
-    for batch in [*_dump(socket.AF_INET, states), *_dump(socket.AF_INET6, states)]:
+    for batch in [*_query(socket.AF_INET, states), *_query(socket.AF_INET6, states)]:
         at = 0
         while at < len(batch):
             length, kind = _HEADER.unpack_from(batch, at)
@@ -101,11 +125,12 @@ def _describe(descriptor: int) -> TcpSocket | None:
         sock.detach()
 
 
-def _dump(family: int, states: int) -> Iterator[bytes]:
+def _query(family: int, states: int, socket_id: bytes = b"") -> Iterator[bytes]:
     """Yield the kernel's batches of messages, each of which describes one socket."""
-    query = family, socket.IPPROTO_TCP, 1 << (_INFO - 1), states
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _SOCK_DIAG) as kernel:
-        kernel.send(_REQUEST.pack(_REQUEST.size, _BY_FAMILY, _DUMP_REQUEST, *query))
+    query = family, socket.IPPROTO_TCP, 1 << (_INFO - 1), states, socket_id
+    flags = _SINGLE_REQUEST if socket_id else _DUMP_REQUEST
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
+        kernel.send(_REQUEST.pack(_REQUEST.size, _BY_FAMILY, flags, *query))
         while True:
             try:
                 yield kernel.recv(1 << 15, socket.MSG_DONTWAIT)
@@ -115,15 +140,21 @@ def _dump(family: int, states: int) -> Iterator[bytes]:
 
 def _parse(inode: int, message: bytes) -> TcpSocket:
     family, state, local_port, remote_port, local_ip, remote_ip = _ENDS.unpack_from(message)
-    at, sent, received = _INODE.size, 0, 0
-    while at < len(message):
-        length, kind = _ATTRIBUTE.unpack_from(message, at)
-        if kind == _INFO and length >= _BYTE_COUNTS.size:
-            sent, received = _BYTE_COUNTS.unpack_from(message, at)
-        at += _aligned(length)
+    sent, received = _byte_counts(message) or (0, 0)
     local = Endpoint(_ip_address(family, local_ip), local_port)
     remote = Endpoint(_ip_address(family, remote_ip), remote_port)
     return TcpSocket(inode, state == _LISTEN, local, remote, sent, received)
+
+
+def _byte_counts(message: bytes) -> tuple[int, ...] | None:
+    """Return the acknowledged and the received bytes, if the message has them."""
+    at = _INODE.size
+    while at + _BYTE_COUNTS.size <= len(message):
+        length, kind = _ATTRIBUTE.unpack_from(message, at)
+        if kind == _INFO and length >= _BYTE_COUNTS.size:
+            return _BYTE_COUNTS.unpack_from(message, at)
+        at += max(_ATTRIBUTE.size, _aligned(length))
+    return None
 
 
 def _ip_address(family: int, packed: bytes) -> IPv4Address | IPv6Address:

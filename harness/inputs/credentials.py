@@ -20,6 +20,8 @@ SENTINEL_PASSWORD_VARIABLE = "HARNESS_SENTINEL_PASSWORD"
 SENTINEL_LOGIN_ADVICE = (
     f"set the Sentinels' own login with {SENTINEL_PASSWORD_VARIABLE} and --sentinel-user"
 )
+# A setting whose name contains this pattern is likely to hold a secret.
+SECRET_NAME_PATTERN = r"(?i:secret|token|pass|pwd|auth|credential|(api|access|private).?key)"
 
 
 @dataclass(frozen=True, kw_only=True)

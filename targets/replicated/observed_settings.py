@@ -15,6 +15,7 @@ from harness.db import TargetOptions
 from harness.environments.protocol import Environment
 from harness.history.record import SET_BY_HARNESS, Setting
 from harness.inputs.suggestions import Suggestion
+from targets.replicated.config.server import ServerConfig
 from targets.replicated.expected_failures import SAFETY_SETTINGS
 from targets.replicated.guarantees import (
     DURABLE_OPTIONS,
@@ -36,7 +37,7 @@ SENTINEL_SETTINGS: Final = (
 # The defaults of Redis 6.2 and later, for started servers that refuse CONFIG GET.
 _ASSUMED_DEFAULTS: Final = {
     "appendonly": "no", "appendfsync": "everysec", "save": "3600 1 300 100 60 10000",
-    "min-replicas-to-write": "0", MAX_LAG: "10",
+    "min-replicas-to-write": "0", MAX_LAG: str(ServerConfig.DEFAULT_MAX_LAG_S),
 }  # fmt: skip
 _SERVER_DEFAULT: Final = "server default"
 

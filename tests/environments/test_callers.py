@@ -16,6 +16,7 @@ import pytest
 
 from harness.environments.fault_proxy import callers
 from harness.environments.fault_proxy.control import ProxyControl
+from harness.environments.tcp_sockets import inode_of
 
 pytestmark = pytest.mark.real
 SENDER_SCRIPT = """
@@ -55,7 +56,7 @@ async def wait_for_link_stats(proxy: ProxyControl, pair: tuple[str, str], **want
     raise AssertionError(f"{pair}: {stats}")
 
 
-@pytest.mark.parametrize("find", [callers._inode_from_sock_diag, callers._inode_from_proc])
+@pytest.mark.parametrize("find", [inode_of, callers._inode_from_proc])
 def test_a_socket_inode_is_found_by_its_two_addresses(find: Callable[..., int | None]) -> None:
     with socket.create_server(("127.0.0.1", 0)) as server:
         with socket.create_connection(server.getsockname()) as one:

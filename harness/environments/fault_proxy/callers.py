@@ -9,13 +9,10 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from harness.environments.process_tree import ProcessTree
+from harness.environments.tcp_sockets import inode_of
 from harness.host import Address
 
 PROC = Path("/proc")
-# Constants from <linux/sock_diag.h> and <linux/inet_diag.h>.
-SOCK_DIAG, BY_FAMILY, REQUEST, ANY_STATE = 4, 20, 1, 0xFFFFFFFF
-HEADER_BYTES = 16
-INODE_OFFSET = HEADER_BYTES + 68
 
 
 def identify_caller(
@@ -56,35 +53,15 @@ def is_caller_connected(peer: Address, own: Address) -> bool:
 
 def _socket_inode(local: Address, remote: Address) -> int | None:
     """Return the inode of a socket, by its local and its remote address; 0 if it is closed."""
-    inode = _inode_from_sock_diag(local, remote)
+    inode = inode_of(local, remote)
     return _inode_from_proc(local, remote) if inode is None else inode
 
 
-def _inode_from_sock_diag(local: Address, remote: Address) -> int | None:
-    """Return a socket's inode from sock_diag(7); None if the kernel does not report it.
-
-    Reading all of /proc/net/tcp takes a thousand times as long after thousands of connections were
-    closed.
-    """
-    ends = struct.pack(
-        "!HH16s16s", local[1], remote[1], socket.inet_aton(local[0]), socket.inet_aton(remote[0])
-    )
-    any_interface, any_cookie = 0, 0xFFFFFFFF
-    request = struct.pack("=BBBBI", socket.AF_INET, socket.IPPROTO_TCP, 0, 0, ANY_STATE) + ends
-    request += struct.pack("=III", any_interface, any_cookie, any_cookie)
-    header = struct.pack("=IHHII", HEADER_BYTES + len(request), BY_FAMILY, REQUEST, 1, 0)
-    try:
-        with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
-            kernel.send(header + request)
-            reply = kernel.recv(1 << 13)
-    except OSError:
-        return None
-    (kind,) = struct.unpack_from("=H", reply, 4)
-    return int(struct.unpack_from("=I", reply, INODE_OFFSET)[0]) if kind == BY_FAMILY else None
-
-
 def _inode_from_proc(local: Address, remote: Address) -> int | None:
-    """Look up a socket in /proc/net/tcp, which every kernel supports."""
+    """Look up a socket in /proc/net/tcp, which every kernel supports.
+
+    After thousands of connections were closed, this takes a thousand times as long as `inode_of`.
+    """
     wanted = f" {_proc_net_address(local)} {_proc_net_address(remote)} "
     text = (PROC / "net" / "tcp").read_text()
     at = text.find(wanted)

@@ -24,8 +24,14 @@ from ipaddress import IPv4Address
 from typing import Final
 
 from harness.environments.fault_proxy import REOPENED
-from harness.environments.fault_proxy.callers import HEADER_BYTES, SOCK_DIAG
 from harness.environments.ports import LOOPBACK
+from harness.environments.tcp_sockets import (
+    DESTINATION_OFFSET,
+    DESTINATION_PORT_OFFSET,
+    DESTROYED_TCP_SOCKETS,
+    SOCK_DIAG,
+    never_connected,
+)
 from harness.native._core import Traffic
 
 SO_ATTACH_FILTER: Final = 26
@@ -34,12 +40,6 @@ LOAD_X, LOAD_WORD, LOAD_HALF, JUMP_IF_EQUAL, RETURN = 0xB1, 0x20, 0x28, 0x15, 0x
 LOAD_WORD_AFTER_X, LOAD_HALF_AFTER_X, LOAD_BYTE_AFTER_X = 0x40, 0x48, 0x50
 RST_AND_ACK: Final = 0x14
 IP_SOURCE_OFFSET: Final = 12
-# From <linux/sock_diag.h>, <linux/inet_diag.h> and <linux/tcp.h>.
-DESTROYED_TCP_SOCKETS: Final = 1
-DESTINATION_PORT_OFFSET: Final = HEADER_BYTES + 6
-DESTINATION_OFFSET: Final = HEADER_BYTES + 24
-ATTRIBUTES_OFFSET: Final = HEADER_BYTES + 72
-TCP_INFO_ATTRIBUTE, BYTES_ACKED_OFFSET = 2, 120
 MAX_MESSAGE_BYTES: Final = 4096
 MAX_MESSAGES_PER_READ: Final = 1024  # a client in a tight loop must not starve the event loop
 Condition = tuple[int, int, int]  # a load instruction, its offset, and the required value
@@ -98,7 +98,7 @@ class RefusalRecorder:
                 self._is_blind = True
                 self._traffic.record_unobserved(self._node)
             if observable:
-                self._observer, self._is_attempt = _observe_sockets(port, host), _never_connected
+                self._observer, self._is_attempt = _observe_sockets(port, host), never_connected
         if self._observer is not None:
             asyncio.get_running_loop().add_reader(self._observer, self._record)
 
@@ -146,17 +146,6 @@ def _observe_sockets(port: int, host: str = LOOPBACK) -> socket.socket | None:
         ],
         (0, DESTROYED_TCP_SOCKETS),
     )
-
-
-def _never_connected(message: bytes) -> bool:
-    """Return whether a sock_diag message is about a client whose SYN was not acknowledged."""
-    at = ATTRIBUTES_OFFSET
-    while at + 4 <= len(message):
-        size, kind = struct.unpack_from("=HH", message, at)
-        if kind == TCP_INFO_ATTRIBUTE:
-            return message.startswith(bytes(8), at + 4 + BYTES_ACKED_OFFSET, at + size)
-        at += max(4, (size + 3) & ~3)
-    return False
 
 
 def _filtered_socket(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
+from harness.inputs.credentials import SECRET_NAME_PATTERN
 from targets.replicated.config.syntax import Directive
 
 ADDRESS = "the run has its own addresses"
@@ -38,7 +39,7 @@ _TEXT_SETTINGS = re.compile(
 _PLAIN_VALUE = re.compile(r"yes|no|-?\d+([kmg]?b?|%)|", re.IGNORECASE | re.ASCII)
 # With such a name, even a number may be a password or a port.
 _SENSITIVE_NAME = re.compile(
-    r"pass|^require|auth|secret|token|(^|[-_.])(port|host|ip|addr|bind)$|(dir|file|name|path)$"
+    rf"{SECRET_NAME_PATTERN}|^require|(^|[-_.])(port|host|ip|addr|bind)$|(dir|file|name|path)$"
 )
 _ACL_PASSWORD = re.compile(r"[<>#!].*|nopass", re.IGNORECASE | re.DOTALL)
 _ACL_RULE = re.compile(

@@ -42,6 +42,8 @@ class ServerConfig(Config):
         has_password: Whether the file restricts who can log in.
     """
 
+    DEFAULT_MAX_LAG_S = 10  # the servers' default of min-replicas-max-lag
+
     def __init__(
         self,
         options: TargetOptions,
@@ -76,7 +78,7 @@ class ServerConfig(Config):
     def isolated_writes_s(self) -> int:
         """The time after which a primary without replicas refuses writes; 0 if it never does."""
         needs_replicas = self.number("min-replicas-to-write", 0) > 0
-        return self.number("min-replicas-max-lag", 10) if needs_replicas else 0
+        return self.number("min-replicas-max-lag", self.DEFAULT_MAX_LAG_S) if needs_replicas else 0
 
     def warn_about_replicas(self, never_promoted: Mapping[str, str]) -> None:
         """Warn about a file that does not suit every node of a replicated deployment.

@@ -6,11 +6,12 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
+from harness.account.intervals import merged
 from harness.history.client_activity import HALF_OPEN, HANGING_ELSEWHERE, unobserved_attempts
 from harness.history.observations import BlindSpot
 from harness.redis.application.recording.activity.errors import Source
 from harness.redis.application.recording.activity.outages import OutageTracker
-from harness.redis.application.recording.activity.spans import Clock, Spans, merged
+from harness.redis.application.recording.activity.spans import Clock, Spans
 
 NEVER: Final = 1 << 62
 HANG_GAP_NS: Final = 2_000_000_000  # a client may pause between two attempts

@@ -2,23 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 
+from harness.account.intervals import merged
 from harness.history.client_activity import Span
 
 # Converts a time of the recorder's clock to history time.
 Clock = Callable[[int], int]
-
-
-def merged(spans: Iterable[Span], gap: int = 0) -> list[Span]:
-    """Return intervals in order, joining those that are at most `gap` apart."""
-    result: list[Span] = []
-    for since, until in sorted(spans):
-        if result and since <= result[-1][1] + gap:
-            result[-1] = result[-1][0], max(result[-1][1], until)
-        else:
-            result.append((since, until))
-    return result
 
 
 class Spans:
