@@ -18,7 +18,7 @@ from harness.cli.application_options import (
 )
 from harness.cli.completion import name_completer, name_list_completer
 from harness.cli.file_options import TEST_FILE_ARGUMENT, CommandWithTestFile
-from harness.cli.gate_options import GATE_OPTION
+from harness.cli.gate_options import GATE_OPTION, MAX_DEGRADED_OPTION, MAX_UNAVAILABLE_OPTION
 from harness.cli.interrupts import Interrupts
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import RESULTS, LiveLine
@@ -444,13 +444,7 @@ def require_single_value(
     "write until the old primary provably stopped accepting writes or its successor first wrote, "
     "and at least until the last lost write. Requires --workload set, --application or --driver.",
 )
-@click.option(
-    "--max-unavailable",
-    "max_unavailable_s",
-    type=Time(),
-    help="Fail the run if a write outage lasts longer than this, such as 10s. The run is unknown "
-    "if an outage may have lasted longer, or had not ended.",
-)
+@MAX_UNAVAILABLE_OPTION
 @click.option(
     "--max-recovery",
     "max_recovery_s",
@@ -461,13 +455,7 @@ def require_single_value(
     "such as stalled and responsive.  [default: 60s; longer if the timeouts of existing "
     "servers or of --config need it]",
 )
-@click.option(
-    "--max-degraded",
-    "max_degraded_s",
-    type=Time(),
-    help="After a requested failover, wait until redundancy is restored, and fail the run if a "
-    "shard lacks a replica for longer than this, such as 20m; at most 1h.",
-)
+@MAX_DEGRADED_OPTION
 @click.option(
     "--plan",
     default=None,

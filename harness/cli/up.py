@@ -18,7 +18,7 @@ from harness.cli.application_options import (
 from harness.cli.background import NAME_OPTION
 from harness.cli.completion import name_completer
 from harness.cli.file_options import TEST_FILE_ARGUMENT, CommandWithTestFile
-from harness.cli.gate_options import GATE_OPTION
+from harness.cli.gate_options import GATE_OPTION, MAX_DEGRADED_OPTION, MAX_UNAVAILABLE_OPTION
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import Time
 from harness.cli.server_options import (
@@ -77,7 +77,7 @@ SECRET_VARIABLES = (
     groups={
         "Common options": "--target --nodes --name --export --reuse",
         "Checks at `harness down`": "--gate --application-must-pass --fail-on --write-concern "
-        "--max-loss --may-lose --must-keep --max-unavailable",
+        "--max-loss --may-lose --must-keep --max-unavailable --max-degraded",
         "Faults": "--fault-command",
         **SERVER_GROUPS,
         "Output": "--json --keep-values --results",
@@ -153,13 +153,8 @@ SECRET_VARIABLES = (
 )
 @MAY_LOSE_OPTION
 @MUST_KEEP_OPTION
-@click.option(
-    "--max-unavailable",
-    "max_unavailable_s",
-    type=Time(),
-    help="Fail the run if a write outage lasts longer than this, such as 10s. The run is unknown "
-    "if an outage may have lasted longer, or had not ended.",
-)
+@MAX_UNAVAILABLE_OPTION
+@MAX_DEGRADED_OPTION
 @click.option(
     "--keep-values",
     is_flag=True,

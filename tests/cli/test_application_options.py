@@ -59,8 +59,16 @@ def test_up_passes_its_options_to_the_database_even_if_a_threshold_is_zero(monke
         raise HarnessError("not started")
 
     monkeypatch.setattr(up, "start", start)
-    run_command(shlex.split(f"up {FLAGS} --write-concern wait=1 --max-unavailable 5s"))
-    spec = Spec(workload="application", write_concern="wait=1", max_unavailable_s=5, **FIELDS)
+    limits = "--write-concern wait=1 --max-unavailable 5s --max-degraded 20m"
+    run_command(shlex.split(f"up {FLAGS} {limits} --fault-command provider request=true"))
+    spec = Spec(
+        workload="application",
+        write_concern="wait=1",
+        max_unavailable_s=5,
+        max_degraded_s=1200,
+        fault_commands={"provider": "request=true"},
+        **FIELDS,
+    )
     run_command(shlex.split(spec.command())[1:])
     assert started == [spec, spec]
 

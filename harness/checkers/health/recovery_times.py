@@ -126,10 +126,9 @@ class Redundancy:
             why += f"; --max-degraded allows {limit_s:g} s"
             return _apply_limit(verdict, gaps, limit_s * 1e9, why, recorded)
         if seen.missing:
-            if not (recorded.record and recorded.record.spec.is_background):  # `up` has no limit
-                why += f"; to wait for it, pass a limit such as {EXAMPLE_LIMIT}"
-                verdict = replace(verdict, evidence=verdict.evidence | {"wait_with": EXAMPLE_LIMIT})
-            return replace(unknown, why=why, evidence=verdict.evidence)
+            why += f"; to wait for it, pass a limit such as {EXAMPLE_LIMIT}"
+            advice = {"wait_with": EXAMPLE_LIMIT}
+            return replace(unknown, why=why, evidence=verdict.evidence | advice)
         return verdict
 
 

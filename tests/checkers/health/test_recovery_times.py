@@ -25,7 +25,6 @@ from harness.judging.impact import summarize_impact
 from harness.running.execution.redundancy_watch import RedundancyWatch
 from harness.topology import Shard
 from targets.replicated.recovery import take_census
-from tests.support.history_builders import make_run_record
 from tests.support.timelines import timeline
 
 FAILED, PROMOTED = 64, 84
@@ -116,10 +115,6 @@ def test_only_a_limit_waits_for_a_replacement(limit_s, valid, waited_s, text, mo
     assert [each.text for each in recovery_results({"redundancy": verdict})] == [text]
     results = Results(valid=valid, why="", expect="valid", claims={"redundancy": verdict})
     assert summarize_impact(results) == [verdict.why.capitalize()] * (valid is False)
-    if limit_s is None:  # `harness up` has no such option
-        background = failover((999, seen))
-        background.record = make_run_record(workload="application")
-        assert "--max-degraded" not in Redundancy(None).check(background).why
 
 
 @pytest.mark.parametrize(
