@@ -1,5 +1,9 @@
 cmake_minimum_required(VERSION 3.15...3.30)
 project(consistency_harness LANGUAGES NONE)
+if(WIN32)
+  message(FATAL_ERROR "harness does not run on native Windows: run `wsl --install`, and install "
+    "harness inside WSL 2, as on Linux")
+endif()
 include(CheckLanguage)
 check_language(CXX)
 if(NOT CMAKE_CXX_COMPILER)

@@ -16,6 +16,9 @@ from __future__ import annotations
 
 import re
 
+# The advice for every feature that macOS lacks. `--env docker` is one of those features.
+USE_LINUX = "run the harness in a Linux virtual machine (see docs/guides/installing.md)"
+
 # A password may contain an unescaped @ or slash, so it extends to the last @ of the word. It may
 # contain spaces too. A URL that was taken for a path has one slash. A login without a colon is a
 # password to redis-cli. `re` compiles the pattern on first use.

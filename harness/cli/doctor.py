@@ -21,7 +21,7 @@ from harness.db import TARGETS
 from harness.environments.guard import clean_leftovers
 from harness.environments.protocol import ENVIRONMENTS, CanInspectHosts
 from harness.environments.shell import require_programs
-from harness.errors import UsageError
+from harness.errors import USE_LINUX, UsageError
 from harness.inputs.deployment_options import DECLARED_OPTIONS, Place, environment_of
 from harness.manual import manual_folder
 from harness.printing import Styled, echo
@@ -121,7 +121,8 @@ def _total_memory() -> str:
 
 def check_environments() -> Iterator[Finding]:
     """Yield for each environment whether it works on this machine, and if not, how to fix it."""
-    yield Finding("--env local", True, "always available")
+    limits = f"sentinel, cluster, etcd, [database], disk and clock faults need Linux: {USE_LINUX}"
+    yield Finding("--env local", True, "always available" if sys.platform == "linux" else limits)
     checks = {
         "netns": _check_netns,
         "docker": _check_docker,
@@ -137,7 +138,7 @@ def check_environments() -> Iterator[Finding]:
 
 def _check_netns() -> str:
     if sys.platform != "linux":
-        raise UsageError("network namespaces require Linux: use --env local")
+        raise UsageError(f"network namespaces require Linux: {USE_LINUX}")
     if os.geteuid() != 0:
         raise UsageError("creating network namespaces requires root: run the harness as root")
     require_programs("nft", "nsenter", "ip", "tc", "flock")
@@ -151,6 +152,8 @@ def _check_docker() -> str:
     from harness.environments.docker.context import engine_to_attach
     from harness.environments.docker.engine import connect, require_tools
 
+    if sys.platform != "linux":  # starting an engine would not help
+        require_tools()
     engine = engine_to_attach()
     version = connect(engine).version()["Version"]
     require_tools()

@@ -28,7 +28,7 @@ from harness.environments.process_tree import ProcessTree
 from harness.environments.processes import ProcessManager
 from harness.environments.protocol import CommandResult, EnvironmentOptions, ProcessSpec
 from harness.environments.real import RealTimeEnvironment
-from harness.errors import EnvironmentFailed, UsageError
+from harness.errors import USE_LINUX, EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
@@ -205,7 +205,8 @@ class LocalEnvironment(LocalProcesses):
         if sys.platform != "linux":
             raise UsageError(
                 "--env local supports this target only on Linux, because other systems cannot "
-                "identify which local server opened a connection; use --env docker"
+                "identify which local server opened a connection; use --target redis or "
+                f"--target memorydb, or {USE_LINUX}"
             )
         self._announces = True
 

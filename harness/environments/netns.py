@@ -27,7 +27,7 @@ from harness.environments.plugins import executable
 from harness.environments.protocol import EnvironmentOptions
 from harness.environments.real import OnRealNetwork
 from harness.environments.shell import LocalShell, require_programs
-from harness.errors import EnvironmentFailed, UsageError
+from harness.errors import USE_LINUX, EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
@@ -155,7 +155,9 @@ class NetnsEnvironment(OnRealNetwork, LocalProcesses):
 
 def _check_requirements() -> None:
     """Raise `UsageError` unless this machine can create network namespaces."""
-    if sys.platform != "linux" or os.geteuid() != 0:
+    if sys.platform != "linux":
+        raise UsageError(f"--env netns requires Linux; {USE_LINUX}")
+    if os.geteuid() != 0:
         raise UsageError(
             "--env netns requires root on Linux to create network namespaces; run as root, or use "
             "--env local"

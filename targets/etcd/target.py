@@ -26,7 +26,7 @@ from targets.etcd.admin import (
 from targets.etcd.clients import LockClient, RegisterClient, SetClient, TransactionClient
 from targets.etcd.watches import LogClient
 
-INSTALL_SERVER = "run `apt install etcd-server`, or pass --binary"
+INSTALL_SERVER = "run `apt install etcd-server` on Linux, or pass --binary"
 INSTALL_LIBRARY = "run `pip install '.[etcd]'` in the source directory of the harness"
 SHORT_RUN_FLAGS = {
     "heartbeat-interval": "50",
@@ -71,7 +71,7 @@ class Etcd(harness.Reconfigurable):
 
     def __init__(self, env: harness.Environment, options: harness.TargetOptions) -> None:
         if env.simulated:
-            raise UsageError("target etcd cannot be simulated; use --env local")
+            raise UsageError("target etcd cannot be simulated; use --env local on Linux")
         if options.credentials.password or options.credentials.tls:
             raise UsageError("target etcd supports neither --password nor --tls")
         super().__init__(env, options)

@@ -33,7 +33,10 @@ RESERVED = ("port", "listen_addresses", "primary_conninfo", "default_transaction
 # The words before the pid depend on the version and on the kind of child.
 CHILD_CRASH = r"\(PID \d+\) was terminated by signal (?P<signal>\d+)"
 HUNTED_FAULTS = ("partition,failover", "kill,failover", "pause", "power")
-INSTALL = "apt install postgresql, or pass --binary with the path of `postgres` (12 or later)"
+INSTALL = (
+    "apt install postgresql, brew install postgresql, or pass --binary with the "
+    "path of `postgres` (12 or later)"
+)
 
 
 class Postgres(harness.Database):

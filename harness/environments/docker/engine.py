@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 from harness.environments.docker.context import EngineChoice, current_engine
 from harness.environments.guard import journal_directory
 from harness.environments.shell import LocalShell, NamespaceGone, require_programs, root_prefix
-from harness.errors import EnvironmentFailed, UsageError
+from harness.errors import USE_LINUX, EnvironmentFailed, UsageError
 from harness.inputs.search_path import python_command
 
 T = TypeVar("T")
@@ -33,6 +33,10 @@ RUN_ON_ENGINE_HOST = (
     "--cap-add NET_ADMIN --cap-add SYS_ADMIN --cap-add SYS_PTRACE "
     "--volume /var/run/docker.sock:/var/run/docker.sock --volume harness:/tmp "
     '--volume "$PWD:$PWD" --workdir "$PWD" harness'
+)
+_USE_IMAGE = (
+    "run the harness there from its Docker image, which `docker build --tag harness .` builds in "
+    f"its source folder (see docs/reference/environments.md): {RUN_ON_ENGINE_HOST} run …"
 )
 
 
@@ -76,9 +80,7 @@ def connect(engine: EngineChoice | None = None) -> Any:
 def remote_engine_error(reason: str) -> UsageError:
     """Return the error for an engine that does not run on this machine."""
     return UsageError(
-        f"{reason}: the Docker engine runs on another machine or in a virtual machine; run the "
-        f"harness there from its Docker image (see docs/reference/environments.md): "
-        f"{RUN_ON_ENGINE_HOST} run …"
+        f"{reason}: the Docker engine runs on another machine or in a virtual machine; {_USE_IMAGE}"
     )
 
 
@@ -97,7 +99,10 @@ def has_local_gateway(gateways: Iterable[str]) -> bool:
 def require_tools() -> None:
     """Raise `UsageError` unless this machine can partition containers."""
     if sys.platform != "linux":
-        raise remote_engine_error("injecting faults into containers requires Linux")
+        raise UsageError(
+            f"injecting faults into containers requires Linux; {USE_LINUX}, or, to test the "
+            f"containers of Docker Desktop, {_USE_IMAGE}"
+        )
     require_programs("nft", "nsenter")
     try:
         root_prefix()

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from harness.environments.shell import Shell
-from harness.errors import EnvironmentFailed, UsageError
+from harness.errors import USE_LINUX, EnvironmentFailed, UsageError
 from harness.native import _core
 
 NAME: Final = "libharness-preload.so"
@@ -23,7 +23,8 @@ def library_path() -> Path:
     if not path.is_file():
         raise UsageError(
             "disk and clock faults on real servers require 64-bit Linux, and this installation has "
-            f"no {NAME}; run the harness on 64-bit Linux, or use --env simulated"
+            f"no {NAME}; use --env simulated with --target redis-model or --target memorydb, or "
+            f"{USE_LINUX}"
         )
     return path
 

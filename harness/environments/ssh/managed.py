@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import secrets
 import shlex
+import sys
 import time
 from collections.abc import Callable
 from functools import partial
@@ -25,7 +26,7 @@ from harness.environments.shell import Shell
 from harness.environments.ssh import command, packages, scripts
 from harness.environments.ssh.host_checks import look_at
 from harness.environments.ssh.hosts import Hosts, run_concurrently
-from harness.errors import EnvironmentFailed, UsageError
+from harness.errors import USE_LINUX, EnvironmentFailed, UsageError
 from harness.history.record import EnvironmentInfo
 from harness.host import Address
 
@@ -75,6 +76,11 @@ class SshEnvironment(OnRealNetwork, Preloading):
 
     def program(self, kind: str, given: str | None) -> str:
         folder = self._hosts.folder
+        if sys.platform != "linux" and (kind == "python" or self._upload):
+            raise UsageError(
+                "--env ssh would upload this machine's programs, which cannot run on Linux hosts; "
+                f"test a server that is installed on the hosts, without --upload, or {USE_LINUX}"
+            )
         if kind == "python":
             self._uploads_package = True
             return f"{folder}/venv/bin/python"

@@ -64,7 +64,9 @@ class SshServiceEnvironment(OnRealNetwork):
 
     def adopt(self, process: str) -> None:
         if process not in self.monitors:
-            raise UsageError(f"--service cannot find the process {process}; use --env docker")
+            raise UsageError(
+                f"--service cannot find the process {process}; use --env docker on Linux"
+            )
         host = self._services[process].host
         self.processes[process] = next(p for p, s in self._services.items() if s.host == host)
 
