@@ -84,10 +84,14 @@ def _audit_hook(event: str, args: tuple[Any, ...]) -> None:
 
 
 def _is_reading_source() -> bool:
-    """Return whether Python itself is reading source code, for an import or a traceback."""
+    """Return whether source code is being read for an import, a traceback or coverage.py."""
     frame: Any = sys._getframe(2)
     while frame is not None:
         if "importlib" in frame.f_code.co_filename or frame.f_globals is linecache.__dict__:
+            return True
+        # Since Python 3.14, coverage.py parses each file when its first branch executes. Its other
+        # modules are not exempt, because `coverage run` is at the bottom of every stack.
+        if frame.f_globals.get("__name__") == "coverage.sysmon":
             return True
         frame = frame.f_back
     return False

@@ -174,6 +174,23 @@ def test_the_harness_may_open_files_and_processes_may_not(tmp_path: Path) -> Non
     assert "use host.disk for files" in logs[0]
 
 
+@pytest.mark.parametrize(("module", "escapes"), [("coverage.sysmon", 0), ("coverage.cmdline", 1)])
+def test_only_the_monitor_of_coverage_may_read_files_in_a_process(module, escapes) -> None:
+    w = world()
+    logs: list[str] = []
+    w.on_log = lambda process, text: logs.append(text)
+
+    async def process(host) -> None:
+        exec("path.read_text()", {"__name__": module, "path": Path(__file__)})
+
+    async def main() -> None:
+        start(w, "a", process)
+        await asyncio.sleep(1)
+
+    w.run(main())
+    assert len(logs) == escapes
+
+
 def test_a_process_may_import_modules() -> None:
     import sys
 
