@@ -29,6 +29,7 @@ from harness.environments.protocol import EnvironmentOptions
 from harness.host import Address
 from harness.redis.binaries import find_server
 from harness.redis.client import Credentials, RedisConnection
+from harness.redis.info import parse_info_fields
 from harness.topology import SLOTS, slot_of
 from targets.memorydb_py.target import MemoryDB
 
@@ -173,7 +174,8 @@ async def run_valkey_cluster(folder: Path) -> AsyncIterator[list[Address]]:
         await connections[1].call("CLUSTER", "ADDSLOTSRANGE", half, SLOTS - 1)
         await connections[0].call("CLUSTER", "MEET", "127.0.0.1", ports[1])
         await poll_until(
-            lambda: connections[0].call("CLUSTER", "INFO"), lambda reply: "state:ok" in str(reply)
+            lambda: connections[0].call("CLUSTER", "INFO"),
+            lambda reply: parse_info_fields(reply).get("cluster_state") == "ok",
         )
         yield [("127.0.0.1", port) for port in ports]
     finally:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -15,6 +14,7 @@ from harness.history.differential_events import Mismatch
 from harness.redis.differential.actions import Action, commands_of, name_of
 from harness.redis.differential.connection import Interrupted
 from harness.redis.differential.node import MARKER, Node, Position
+from harness.redis.info import key_counts
 from harness.redis.known_bugs import Comparison
 from harness.redis.probes.known_differences import excuse
 from harness.redis.probes.state import EXPIRING_FIELDS, ServerState, StateDifference, differences
@@ -210,8 +210,7 @@ def _of_server(aspect: str, expected: int, actual: int) -> Mismatch:
 
 
 async def _stored_keys(node: Node) -> int:
-    lines = " ".join((await node.info("keyspace")).values())
-    return sum(map(int, re.findall(r"\bkeys=(\d+)", lines)))
+    return sum(key_counts(await node.info("keyspace")).values())
 
 
 def _comparable(reply: Any) -> str:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import groupby
 from typing import Any, Final, NamedTuple
@@ -10,6 +9,7 @@ from typing import Any, Final, NamedTuple
 from harness.history.logged_errors import logged_errors
 from harness.redis.differential.actions import Action
 from harness.redis.differential.connection import Interrupted, Pipeline
+from harness.redis.info import parse_info_fields
 from harness.redis.probes.state import ServerState
 from harness.redis.probes.state_reader import CannotCompare, StateReader
 from harness.redis.resp import Command
@@ -18,7 +18,6 @@ Observer = Callable[[Command, Any], None]
 # Ends the name of a key that changes with every batch, and that is left out of comparisons.
 MARKER: Final = ":batch"
 LOG_LINES: Final = 10_000  # a disconnected replica logs every attempt to reconnect
-_FIELD: Final = re.compile(r"^(\w+):(.*?)\r?$", re.MULTILINE)
 
 
 class Position(NamedTuple):
@@ -59,7 +58,7 @@ class Node:
         reply = await self.admin.call("INFO", section)
         if not isinstance(reply, str):
             raise Interrupted(f"{self.name} returned {reply!r:.80} for INFO")
-        return dict(_FIELD.findall(reply))
+        return parse_info_fields(reply)
 
     async def position(self, role: str) -> Position:
         """Return the position of a `master`, or of a `slave` that is connected."""

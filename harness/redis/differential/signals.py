@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from harness.history.differential_events import Mismatch
 from harness.redis import known_bugs
+from harness.redis.client.replies import pairs_to_dict
 from harness.redis.client.support import NotSent
 from harness.redis.command_table import DATABASE_WRITES
 from harness.redis.differential.actions import CONTROL, Action, commands_of, name_of
@@ -25,7 +26,7 @@ from harness.redis.differential.node import Node
 from harness.redis.known_bugs import KnownBug
 from harness.redis.probes.state import FIELD_EXPIRY, StateDifference
 from harness.redis.probes.state_reader import as_text
-from harness.redis.probes.streams import pairs_to_dict, parse_stream_info
+from harness.redis.probes.streams import parse_stream_info
 from harness.redis.resp import Command
 from harness.redis.version import Version
 

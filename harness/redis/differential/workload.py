@@ -27,6 +27,7 @@ from harness.redis.differential.generation import query_grammar
 from harness.redis.differential.rounds import Source, parse_triggers
 from harness.redis.differential.session import Session
 from harness.redis.differential.sweep_plan import SYNTAX, default_part, parse_part
+from harness.redis.info import is_cluster_enabled
 from harness.redis.probes.state_reader import StateReader
 from harness.redis.requirements import UsesCommands
 from harness.running.context import RunContext
@@ -107,7 +108,7 @@ class Differential(UsesCommands):
     async def prepare(self, connection: RedisConnection) -> None:
         """Read the server's version and the documentation of its commands."""
         version = await StateReader("the primary", connection.calls).version()
-        self._cluster = "cluster_enabled:1" in str(await connection.calls(("INFO", "cluster")))
+        self._cluster = is_cluster_enabled(*await connection.calls(("INFO", "cluster")))
         # Some servers accept SELECT, but have only one database.
         can_select = version.startswith(("redis", "valkey")) and "SELECT" not in connection.missing
         databases = DATABASES if can_select else 1
