@@ -4,15 +4,15 @@
 from __future__ import annotations
 
 import ast
-import importlib.abc
-import importlib.machinery
-import importlib.util
+import importlib
+import inspect
 import os
-import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
-from types import ModuleType
+from types import CodeType
+
+import pytest
 
 from tests.targets.memorydb_py.mutants import MUTANTS, Mutant
 
@@ -21,15 +21,13 @@ SOURCES = ("targets/memorydb_py", "targets/servers", "targets/engine", "harness/
 
 
 def named_definitions(path: Path, tree: ast.Module) -> Iterator[tuple[str, ast.AST]]:
-    """Yield (dotted name, node) for each function, class and constant of a module."""
+    """Yield (dotted name, node) for each function and class of a module."""
 
     def walk(node: ast.AST, name: str) -> Iterator[tuple[str, ast.AST]]:
         for child in ast.iter_child_nodes(node):
             if isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
                 yield f"{name}.{child.name}", child
                 yield from walk(child, f"{name}.{child.name}")
-            elif isinstance(child, ast.Assign) and isinstance(child.targets[0], ast.Name):
-                yield f"{name}.{child.targets[0].id}", child
 
     yield from walk(tree, path.stem)
 
@@ -40,8 +38,8 @@ def read_sources() -> dict[Path, str]:
     return {path: path.read_text() for path in paths}
 
 
-def apply_mutant(mutant: Mutant) -> tuple[Path, ast.Module]:
-    """Return the file that a mutant changes, and its mutated syntax tree.
+def apply_mutant(mutant: Mutant) -> tuple[Path, str, ast.Module]:
+    """Return the file and the function that a mutant changes, and the mutated syntax tree.
 
     Raises ValueError unless the definition to change and the code to replace are each found exactly
     once.
@@ -50,20 +48,23 @@ def apply_mutant(mutant: Mutant) -> tuple[Path, ast.Module]:
     for path, text in read_sources().items():
         # Skip files that cannot match. Parsing every file would take longer than most of the tests
         # that detect a mutant.
-        if all(part == path.stem or part in text for part in mutant.place.split(".")):
+        if all(
+            part == path.stem or f"def {part}(" in text or f"class {part}" in text
+            for part in mutant.place.split(".")
+        ):
             tree = ast.parse(text)
             found += [
-                (path, tree, definition)
+                (path, name, tree, definition)
                 for name, definition in named_definitions(path, tree)
                 if f".{name}".endswith(f".{mutant.place}")
             ]
     if len(found) != 1:
         raise ValueError(f"{len(found)} places are called {mutant.place}")
-    path, tree, definition = found[0]
+    path, name, tree, definition = found[0]
     count = replace_code(definition, ast.parse(mutant.old).body, ast.parse(mutant.new).body)
     if count != 1:
         raise ValueError(f"{mutant.place} has {count} times: {mutant.old}")
-    return path, ast.fix_missing_locations(tree)
+    return path, name.partition(".")[2], ast.fix_missing_locations(tree)
 
 
 def replace_code(definition: ast.AST, old: list[ast.stmt], new: list[ast.stmt]) -> int:
@@ -99,24 +100,21 @@ def _replace_expression(definition: ast.AST, old: ast.expr, new: ast.expr) -> in
     return count
 
 
-class _MutantImporter(importlib.abc.MetaPathFinder, importlib.abc.Loader):
-    """An import hook that loads one module from its mutated syntax tree."""
-
-    def __init__(self, path: Path, tree: ast.Module) -> None:
-        self._path, self._tree = path, tree
-        parts = path.relative_to(ROOT).with_suffix("").parts
-        self._module = ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
-
-    def find_spec(
-        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
-    ) -> importlib.machinery.ModuleSpec | None:
-        if name != self._module:
-            return None
-        return importlib.util.spec_from_file_location(name, self._path, loader=self)
-
-    def exec_module(self, module: ModuleType) -> None:
-        exec(compile(self._tree, str(self._path), "exec"), module.__dict__)
+def install_mutant(patch: pytest.MonkeyPatch, mutant: Mutant) -> None:
+    """Replace a function's code in place, so that existing references also run the mutant."""
+    path, name, tree = apply_mutant(mutant)
+    module = ".".join(path.relative_to(ROOT).with_suffix("").parts).removesuffix(".__init__")
+    found = importlib.import_module(module)
+    code = compile(tree, str(path), "exec", dont_inherit=True)
+    for part in name.split("."):
+        found = vars(found)[part]
+        (code,) = (c for c in code.co_consts if isinstance(c, CodeType) and c.co_name == part)
+        if not inspect.isclass(found):
+            break  # a function's code contains its nested functions
+    function = inspect.unwrap(found.fget if isinstance(found, property) else found)
+    assert function.__code__.co_qualname == code.co_qualname, f"a decorator hides {name}"
+    patch.setattr(function, "__code__", code)
 
 
-if "HARNESS_MUTANT" in os.environ:
-    sys.meta_path.insert(0, _MutantImporter(*apply_mutant(MUTANTS[os.environ["HARNESS_MUTANT"]])))
+def pytest_collection_finish() -> None:
+    install_mutant(pytest.MonkeyPatch(), MUTANTS[os.environ["HARNESS_MUTANT"]])

@@ -1,54 +1,77 @@
-"""Tests that each mutant of the reference MemoryDB fails the test that should detect it.
-
-`python -m pytest -m soak tests/targets/memorydb_py/test_mutants.py` runs all mutants.
-"""
+"""Tests that each mutant of the reference MemoryDB fails the test that should detect it."""
 
 from __future__ import annotations
 
-import ast
+import json
 import os
-import re
+import signal
+import socket
 import subprocess
 import sys
-from pathlib import Path
+from collections.abc import Callable, Iterator
 
 import pytest
 
-from tests.targets.memorydb_py.broken import apply_mutant
+from tests.targets.memorydb_py import mutant_server
+from tests.targets.memorydb_py.broken import ROOT, apply_mutant
+from tests.targets.memorydb_py.mutant_server import FOLDER, WARM_UP, Outcome
 from tests.targets.memorydb_py.mutants import MUTANTS, Mutant, log, node, servers, snapshots
 
-ROOT = Path(__file__).resolve().parents[3]
+RunMutant = Callable[[Mutant], Outcome]
+CASES = [
+    pytest.param(each, id=name, marks=[pytest.mark.real] if "against_redis" in each.test else [])
+    for name, each in MUTANTS.items()
+]
 
 
-@pytest.mark.soak
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("name", list(MUTANTS))
-def test_a_mutant_fails_its_test(name: str) -> None:
-    file, test = MUTANTS[name].test.split("::")
-    done = subprocess.run(
-        [sys.executable, "-m", "pytest", "-q", "-x", "-p", "tests.targets.memorydb_py.broken",
-         "--timeout", "60", f"tests/targets/memorydb_py/{file}", "-k", test],
-        cwd=ROOT,
-        # Always use the fixed seeds, even in a nightly run, because the regular test run must
-        # detect the mutant.
-        env=os.environ | {"HARNESS_MUTANT": name, "HARNESS_SEED": ""},
-        capture_output=True,
-        text=True,
-        timeout=300,
-    )  # fmt: skip
-    assert done.returncode == 1, done.stdout[-2000:] + done.stderr[-2000:]
-    assert re.search(r"\b1 failed|Timeout", done.stdout + done.stderr)
+@pytest.fixture(scope="module")
+def run_mutant(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunMutant]:
+    """A function that runs a mutant's test against that mutant, in another process."""
+    folder = tmp_path_factory.mktemp("mutants")
+    files = sorted({f"{FOLDER}/{each.test.partition('::')[0]}" for each in MUTANTS.values()})
+    ours, theirs = socket.socketpair()
+    with theirs, (folder / "output").open("w") as output:
+        server = subprocess.Popen(
+            [sys.executable, "-m", "pytest", "-p", mutant_server.__name__, "--timeout=0",
+             f"--mutant-socket={theirs.fileno()}", f"--basetemp={folder}/tmp", "--tb=native",
+             *files],
+            # The fixed seeds must detect each mutant, so a nightly run also uses them.
+            env=os.environ | {"HARNESS_SEED": ""},
+            cwd=ROOT, stdout=output, stderr=output, pass_fds=[theirs.fileno()], process_group=0,
+        )  # fmt: skip
+
+    def run(mutant: Mutant) -> Outcome:
+        try:
+            ours.sendall(json.dumps(mutant).encode() + b"\n")
+            return Outcome(*json.loads(replies.readline()))
+        except BaseException as error:
+            ours.shutdown(socket.SHUT_RDWR)  # a late reply must not count for the next mutant
+            error.add_note((folder / "output").read_text()[-3000:])
+            raise
+
+    with server, ours, ours.makefile() as replies:
+        yield run
+        os.killpg(server.pid, signal.SIGKILL)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", list(MUTANTS))
-def test_mutant_refers_to_existing_code_and_an_existing_test(name: str) -> None:
-    mutant = MUTANTS[name]
-    apply_mutant(mutant)  # raises unless it replaces the code exactly once
-    assert ast.dump(ast.parse(mutant.old)) != ast.dump(ast.parse(mutant.new))
-    file, test = mutant.test.split("::")
-    tests = (ROOT / "tests/targets/memorydb_py" / file).read_text()
-    assert f"def {test.split('[')[0]}" in tests
+@pytest.mark.system
+@pytest.mark.xdist_group("mutants")
+@pytest.mark.parametrize("mutant", CASES)
+def test_a_mutant_fails_its_test(run_mutant: RunMutant, mutant: Mutant) -> None:
+    outcome = run_mutant(mutant)
+    if outcome.status == "skipped":
+        pytest.skip(outcome.details)
+    assert outcome.status == "failed", outcome.details
+    assert "NameError" not in outcome.details, "the mutant uses a name that no longer exists"
+
+
+@pytest.mark.system
+@pytest.mark.xdist_group("mutants")
+def test_only_a_defect_counts_as_detected(run_mutant: RunMutant) -> None:
+    harmless = Mutant("ElectionState.__init__", "ELECTION_TIMEOUT_S", "0.1", WARM_UP)
+    assert run_mutant(harmless) == Outcome("passed")
+    assert run_mutant(harmless._replace(old="nothing()")).status == "error"
+    assert run_mutant(harmless._replace(test="test_nothing.py")).status == "error"
 
 
 def test_no_mutant_hides_another_with_the_same_name() -> None:

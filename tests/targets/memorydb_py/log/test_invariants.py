@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import importlib
 import itertools
 import random
 from collections.abc import Callable, Coroutine, Sequence
@@ -25,7 +24,7 @@ from targets.memorydb_py.log.store import Store
 from tests.support.exploration import seeds
 from tests.support.memorydb.log_operations import become_log_writer
 from tests.support.memorydb.log_store import append_up_to, run_with_store
-from tests.targets.memorydb_py.broken import ROOT, apply_mutant
+from tests.targets.memorydb_py.broken import install_mutant
 from tests.targets.memorydb_py.logs import AZS, Logs, entries, fail_if_trimmed
 from tests.targets.memorydb_py.mutants import Mutant
 
@@ -110,12 +109,7 @@ CASES = {
 
 def mutate_method(monkeypatch: pytest.MonkeyPatch, place: str, old: str, new: str) -> None:
     """Replace an expression or a statement in the method `place`, for the current test only."""
-    path, tree = apply_mutant(Mutant(place, old, new, ""))
-    module = importlib.import_module(".".join(path.relative_to(ROOT).with_suffix("").parts))
-    changed: dict[str, Any] = {"__name__": module.__name__}
-    exec(compile(tree, str(path), "exec"), changed)
-    owner, method = place.split(".")
-    monkeypatch.setattr(getattr(module, owner), method, vars(changed[owner])[method])
+    install_mutant(monkeypatch, Mutant(place, old, new, ""))
 
 
 async def append_forever(logs: Logs) -> None:

@@ -50,8 +50,8 @@ MUTANTS = {
         "test_total_power_loss.py::test_acknowledged_writes_survive_a_total_power_loss",
     ),
     "slow-election": Mutant(
-        "election.ELECTION_TIMEOUT_S",
-        "0.1",
+        "ElectionState.__init__",
+        "ELECTION_TIMEOUT_S",
         "0.5",
         f"{PROTOCOL}::test_appends_resume",
     ),

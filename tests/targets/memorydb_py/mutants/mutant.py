@@ -11,8 +11,8 @@ class Mutant(NamedTuple):
     `old` and `new` are parsed as syntax trees, so layout and comments do not matter.
 
     Attributes:
-        place: The function (`Class.method` or `module.function`) or constant (`module.CONSTANT`) to
-            change. Exactly one definition in the sources must match.
+        place: The function (`Class.method` or `module.function`) to change. Exactly one
+            definition in the sources must match.
         old: An expression or statements that occur exactly once in that definition.
         new: The code that replaces `old`.
         test: A test file and, after `::`, a test's name or a prefix of the name.
