@@ -46,8 +46,9 @@ def runner(tmp_path_factory: pytest.TempPathFactory) -> Path:
         soak("test_core.cpp", "thread", (), "*several threads*"),
         soak("test_choices.cpp", "address,undefined", (), "*"),
         ("test_interceptor.cpp", "address,undefined", (), "*"),
+        ("test_logs.cpp", "address,undefined", (), "*"),
         # HARNESS_POLL selects the poll(2) fallback, as on systems without epoll.
-        soak("test_links.cpp", "address,undefined", ("-DHARNESS_POLL",), "*"),
+        ("test_links.cpp", "address,undefined", ("-DHARNESS_POLL",), "*"),
         soak("test_links.cpp", "thread", (), "faults lose and reorder nothing*"),
     ],
 )
