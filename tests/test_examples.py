@@ -10,40 +10,74 @@ import sys
 import pytest
 
 from tests.conftest import ROOT, skip_unless_available
+from tests.stored.command_lines import resolve_command_line
 
-PATH = f"/usr/bin:{os.environ['PATH']}"  # the client libraries are installed for Debian's Python
+DEBIAN_PATH = f"/usr/bin:{os.environ['PATH']}"  # client libraries are installed for that Python
+# Only `make nightly` installs these servers.
 # By test file: the server, the client's library, and a pattern for the expected violation.
-EXAMPLES = {
+NIGHTLY = {
     "galera": ("mariadbd", "pymysql", "stale read"),
     "mariadb": ("mariadbd", "pymysql", "non-repeatable read"),
     "mongodb": ("mongod", "pymongo", "lost write"),
     "nats": ("nats-server", "socket", "lost write"),
     "rabbitmq": ("rabbitmq-server", "pika", "lost|not linearizable"),
-    "sqlite": ("python3", "sqlite3", "lost write"),
     "zookeeper": ("/usr/share/zookeeper/bin/zkServer.sh", "kazoo", "stale read"),
 }
+# These examples need a module that no package provides, so they are only resolved.
+NEVER_RUN = ("redisraft", "redisraft-2020")
+# The guide docs/guides/my-database.md runs etcd.toml, and redis/test_compatibility.py the others.
+RUN_ELSEWHERE = ("etcd", "fakeredis", "kvrocks", "twemproxy")
+FILES = {file.stem: file for file in sorted(ROOT.glob("examples/**/*.toml"))}
+IN_CI = sorted(FILES.keys() - {*NIGHTLY, *NEVER_RUN, *RUN_ELSEWHERE, "etcd-faults"})
 
 
-def commands():
-    for file in sorted(ROOT.glob("examples/*/*.toml")):
-        found = re.findall(r"^# (valid|invalid): (harness .*)", file.read_text(), re.MULTILINE)
-        assert {verdict for verdict, _ in found} == {"valid", "invalid"}, file
+def commands(examples):
+    for example in examples:
+        found = re.findall(r"(?m)^# (valid|invalid): (harness .*)", FILES[example].read_text())
+        assert {verdict for verdict, _ in found} == {"valid", "invalid"}, (
+            f"{example}: state a `valid:` and an `invalid:` command"
+        )
         for number, (verdict, command) in enumerate(found):
-            marks = [] if file.stem == "sqlite" and number < 2 else [pytest.mark.soak]
-            name = f"{file.stem}-{number}-{verdict}"
-            yield pytest.param(file.stem, verdict, command, marks=marks, id=name)
+            marks = [] if number < 2 else [pytest.mark.soak]
+            name = f"{example}-{number}-{verdict}"
+            yield pytest.param(example, verdict, command, marks=marks, id=name)
 
 
-@pytest.mark.real
-@pytest.mark.timeout(400)
-@pytest.mark.parametrize(("example", "verdict", "command"), list(commands()))
-def test_a_command_has_its_stated_verdict(nothing_left, monkeypatch, example, verdict, command):
-    server, library, violation = EXAMPLES[example]
-    monkeypatch.setenv("PATH", PATH)
-    skip_unless_available(shutil.which(server), f"{server} is not installed")
-    imported = subprocess.run(["python3", "-c", f"import {library}"], check=False)
-    skip_unless_available(imported.returncode == 0, f"{library} is not installed")
-    argv = [sys.executable, "-m", *shlex.split(command), "--seed", "1", "--results", nothing_left]
+def assert_verdict(folder, command, verdict, violation=None):
+    argv = [sys.executable, "-m", *shlex.split(command), "--seed", "1", "--results", folder]
     done = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.returncode == (verdict == "invalid"), done.stdout + done.stderr
     assert verdict == "valid" or re.search(violation, done.stdout), done.stdout
+
+
+@pytest.mark.real
+@pytest.mark.parametrize(("example", "verdict", "command"), [*commands(IN_CI)])
+def test_a_command_has_its_stated_verdict(nothing_left, monkeypatch, example, verdict, command):
+    monkeypatch.setenv("PATH", DEBIAN_PATH)
+    assert_verdict(nothing_left, f"{command} --overtime 60", verdict, "lost write")
+
+
+@pytest.mark.real
+def test_a_cell_of_the_etcd_matrix_is_valid(nothing_left):
+    skip_unless_available(shutil.which("etcd"), "etcd is not installed")
+    cell = "--workload set --nemesis kill --runs 1 --time-limit 2 --overtime 60"
+    assert_verdict(nothing_left, f"harness matrix examples/etcd-faults.toml {cell}", "valid")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("example", [*NIGHTLY, *NEVER_RUN])
+def test_an_example_that_ci_cannot_run_is_accepted(example):
+    assert resolve_command_line(["run", str(FILES[example])])["specs"]
+
+
+@pytest.mark.soak
+@pytest.mark.real
+@pytest.mark.timeout(400)
+@pytest.mark.parametrize(("example", "verdict", "command"), [*commands(NIGHTLY)])
+def test_a_further_server_has_its_verdict(nothing_left, monkeypatch, example, verdict, command):
+    server, library, violation = NIGHTLY[example]
+    monkeypatch.setenv("PATH", DEBIAN_PATH)
+    skip_unless_available(shutil.which(server), f"{server} is not installed")
+    imported = subprocess.run(["python3", "-c", f"import {library}"], check=False)
+    skip_unless_available(imported.returncode == 0, f"{library} is not installed")
+    assert_verdict(nothing_left, command, verdict, violation)

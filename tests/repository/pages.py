@@ -6,9 +6,11 @@ not see it.
 Above a shell block:
     not run: REASON           The block needs something that tests do not have.
     not run (TEXT): REASON    The same, for the commands of the block that contain TEXT.
+    tested by: FILE::TEST     The block needs a deployment, on which that test runs it in CI.
     verdicts: invalid valid   The expected verdicts, one for each run or check.
     time limit: 6             The expected results hold in runs this short. `full`: run as written.
     time limit: night         The results need long runs, so only `make nightly` checks them.
+    shortened: OPTIONS        CI sets these options, which make the results quick and certain.
     before: COMMAND           Prepares something that the reader already has. It must succeed.
     after: COMMAND            Checks the effect of the block. It must succeed.
 Above a shell block or a file:
@@ -21,10 +23,11 @@ Above any other block:
 
 In a `console` block, the first line is a command after `$ `, and the other lines are its output.
 
-CI shortens each run to one second unless its block has a time limit, so a block that states the
-verdict or output of a run must have a time limit. Choose a number or `full` only if the result is
-then the same every time, even on a busy machine: the run is simulated, or its plan has the faults
-that cause the result. Otherwise choose `night`. A run whose result is not checked may be valid or
+CI runs the README and every guide, and `make nightly` adds the other pages and full-length runs.
+A run lasts one second unless its block has `time limit` or `shortened`, so a block that states a
+verdict or output needs one of them. The result must then be the same every time, even on a busy
+machine: the run is simulated, or its options force the faults that cause the result. Otherwise
+choose `night`, which guides may not use. A run whose result is not checked may be valid or
 unknown. It may be invalid only if the page says so, it has a deliberate bug, or it injects faults
 into a target that loses writes by design.
 
@@ -43,7 +46,9 @@ from tests.conftest import ROOT
 PAGES = [
     str(path.relative_to(ROOT)) for path in [ROOT / "README.md", *sorted(ROOT.glob("docs/**/*.md"))]
 ]
-MARKS = {"not run", "verdicts", "time limit", "before", "after", "replace", "file", "output"}
+GUIDES = [page for page in PAGES if page == "README.md" or page.startswith("docs/guides/")]
+MARKS = {"not run", "tested by", "verdicts", "time limit", "shortened", "before", "after",
+         "replace", "file", "output"}  # fmt: skip
 BLOCK = re.compile(r"^((?:<!--.*-->\n)*)```(\S*)\n((?s:.*?))^```$", re.MULTILINE)
 MARK = re.compile(r"<!-- ([a-z ]+?)(?: \((.+?)\))?(?:: (.+))? -->")
 
@@ -96,7 +101,9 @@ class Block:
         return [each[0] if each[1] else re.sub(r"\s+# .*", "", each[0]) for each in found]
 
     def is_run(self, command: str) -> bool:
-        return not any(mark.name == "not run" and mark.scope in command for mark in self.marks)
+        return not any(
+            mark.name in ("not run", "tested by") and mark.scope in command for mark in self.marks
+        )
 
 
 def blocks(page: str) -> list[Block]:
@@ -140,6 +147,7 @@ def missing_line(sample: str, output: str, varies: str = "") -> str | None:
         pattern = ".*".join(re.escape(part) for part in re.split(" ?… ?", shown))
         if varies:
             pattern = re.sub(r"\d+(?:,\d{3}(?!\d))*(\\\.\d+)*", _number_pattern, pattern)
+            pattern = re.sub(r"s$", "s?", pattern)  # a count of 1 has no plural
         if not any(re.fullmatch(pattern, " ".join(each.split())) for each in printed):
             return line
     return None

@@ -18,6 +18,7 @@ import signal
 import socket
 import subprocess
 import sys
+import tomllib
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -32,6 +33,7 @@ from harness.errors import UsageError
 from harness.running.resolution.resolving import resolve
 from tests.conftest import ROOT, processes_using_folder, require_server_binary
 from tests.repository.pages import (
+    GUIDES,
     MARKS,
     PAGES,
     Block,
@@ -45,7 +47,7 @@ from tests.support.external_servers import addresses, cluster, send_command, sen
 from tests.support.live_redis import redis_server
 
 EXIT_CODES = {"valid": 0, "invalid": 1, "unknown": 2}
-WITH_VERDICT = ("run", "check", "down", "matrix --target")
+WITH_VERDICT = ("run", "check", "down", "matrix --target", "matrix test.toml --variant")
 TIME_LIMIT_S = "1"
 # Files and programs that the pages assume the reader has: one folder per page, plus `bin`.
 READER_FILES = Path(__file__).with_name("reader_files")
@@ -74,6 +76,8 @@ def may_be_invalid(command: str) -> bool:
     if not command.startswith("harness run"):
         # checks the run, which may be invalid after the faults that the page injected
         return command == "harness down"
+    if "--workload differential" in command:  # may find a real bug in the installed server
+        return True
     has_faults = re.search(r"--(nemesis (?!none)|plan )", command)
     is_durable = re.search(r"--target (memorydb|\S+:MemoryLogDB)\b", command)
     return "--bug " in command or bool(has_faults and not is_durable)
@@ -112,6 +116,13 @@ def shorten_command(command: str, time_limit: str) -> str:
     return command if " --seed " in command else f"{command} --seed 1"
 
 
+def with_options(command: str, options: str) -> str:
+    """Return a run's command with the options of a `shortened` mark, and a fixed seed."""
+    for option, value in re.findall(r"(--\S+) (\S+)", f"--seed 1 {options}"):
+        command = with_option(command, option, value)
+    return command
+
+
 class PageRunner:
     """Executes the commands of a documentation page in one Bash process, as a reader would."""
 
@@ -128,11 +139,14 @@ class PageRunner:
         inherited = {
             name: value
             for name, value in os.environ.items()
-            if not name.startswith(("REDIS", "GITHUB_", "PYTEST_", "HARNESS_PASSWORD"))
+            if not name.startswith(
+                ("REDIS", "GITHUB_", "DOCKER_", "SSH_", "PYTEST_", "HARNESS_PASSWORD")
+            )
         }
         programs = (folder / "bin", READER_FILES / "bin", Path(sys.executable).parent)
         self._env = inherited | {
             "PATH": os.pathsep.join([*map(str, programs), os.environ["PATH"]]),
+            "DOCKER_HOST": f"unix://{folder}/none",  # `harness doctor` queries the engine
             "TMPDIR": str(folder / "tmp"),
             "XDG_STATE_HOME": str(folder / "state"),
             "XDG_CACHE_HOME": str(folder / "cache"),
@@ -241,10 +255,15 @@ def printed_verdict(output: str) -> str | None:
     return None
 
 
-def run_shell_block(reader: PageRunner, block: Block, time_limit: str) -> bool:
+def run_shell_block(reader: PageRunner, block: Block, *, in_full: bool) -> bool:
     """Run a shell block. Return whether its runs were long enough to check their results."""
     verdicts = " ".join(block.values("verdicts")).split()
     commands = [block.apply_replacements(each) for each in block.commands() if block.is_run(each)]
+    (time_limit,) = block.values("time limit") or [TIME_LIMIT_S]
+    if in_full or block.values("shortened"):
+        time_limit = "full"
+    for options in [] if in_full else block.values("shortened"):
+        commands = [with_options(c, options) if has_verdict(c) else c for c in commands]
     check_results = time_limit != "night"
     if not check_results:
         time_limit = TIME_LIMIT_S
@@ -269,7 +288,7 @@ def run_shell_block(reader: PageRunner, block: Block, time_limit: str) -> bool:
             # On real servers, the random faults of a hunt may have no effect within a second.
             assert code in ((0, 2) if "hunt --target redis " in f"{command} " else (0,)), failure
             assert re.search(r"^(report|all runs) ", reader.output, re.MULTILINE), failure
-            assert "error" not in reader.output, failure
+            assert not re.search(r"(?<!-)error", reader.output), failure
         elif command.startswith("harness selftest"):  # a short hunt may miss a bug
             assert code in (0, 1), failure
             assert "| `none` | no |  |" in reader.output, failure
@@ -288,8 +307,8 @@ def assert_printed(block: Block, sample: str, output: str) -> None:
 
 
 def save_files(page: str, folder: Path) -> None:
-    """Write the files that a page shows or assumes. README.md also gets those of tour.md."""
-    for block in blocks(page) + (blocks("docs/guides/tour.md") if page == "README.md" else []):
+    """Write the files that a page shows or assumes."""
+    for block in blocks(page):
         for name in block.values("file") + block.values("generated"):
             (folder / name).write_text(block.apply_replacements(block.text))
     if (own := READER_FILES / Path(page).stem).is_dir():
@@ -311,19 +330,17 @@ def blocks_with_expected_results(page: str) -> set[str]:
     return found
 
 
-# Running every page would take CI beyond its 30 minutes.
-CI_PAGES = ("README.md", "docs/guides/ci.md", "docs/guides/my-files.md")
-
-
 def page_test_cases() -> Iterator[object]:
     """Yield a test case per page, plus a nightly full-length case if it has shortened runs."""
     for page in PAGES:
         shell = [b for b in shell_blocks(page) if any(map(b.is_run, b.commands()))]
         if shell:
-            marks = [] if page in CI_PAGES else [pytest.mark.soak]
+            marks = [] if page in GUIDES else [pytest.mark.soak]
             yield pytest.param(page, set(), id=page, marks=marks)
         in_full = {
-            block.where for block in shell if block.values("time limit") not in ([], ["full"])
+            block.where
+            for block in shell
+            if block.values("shortened") or block.values("time limit") not in ([], ["full"])
         }
         if in_full:
             yield pytest.param(page, in_full, id=f"{page} in full", marks=pytest.mark.soak)
@@ -339,10 +356,7 @@ def test_a_page_runs(page: str, in_full: set[str], nothing_left: Path) -> None:
         check_results = False
         for block in blocks(page):
             if block.is_shell:
-                (limit,) = block.values("time limit") or [TIME_LIMIT_S]
-                check_results = run_shell_block(
-                    reader, block, "full" if block.where in in_full else limit
-                )
+                check_results = run_shell_block(reader, block, in_full=block.where in in_full)
             if block.language == "console":
                 assert_printed(block, block.text.partition("\n")[2], reader.output)
             elif block.values("output") and check_results:
@@ -391,7 +405,8 @@ def test_every_command_of_a_page_is_tested_or_marked(page: str) -> None:
         if block.where in with_expected_results and any(
             shorten_command(c, TIME_LIMIT_S) != c for c in commands
         ):
-            assert block.values("time limit"), f"{block.where}: a result needs a time limit"
+            limits = block.values("time limit") + block.values("shortened")
+            assert limits, f"{block.where}: a result needs a time limit"
         for path in re.findall(r"tests/\S+\.py", " ".join(block.values("not run"))):
             assert (ROOT / path).exists(), f"{block.where}: there is no {path}"
         for mark in block.marks:
@@ -401,13 +416,32 @@ def test_every_command_of_a_page_is_tested_or_marked(page: str) -> None:
             assert len(verdicts.split()) == sum(map(has_verdict, commands)), block.where
 
 
-def test_the_readme_runs_the_application_of_the_tour() -> None:
-    (readme,), (tour,) = (
-        [block for block in shell_blocks(page) if "orders.py" in block.text]
-        for page in ("README.md", "docs/guides/tour.md")
-    )
-    assert readme.text == tour.text
-    assert (readme.values("time limit"), readme.values("verdicts")) == (["full"], ["invalid"])
+@pytest.mark.parametrize("page", GUIDES)
+def test_ci_runs_the_main_command_of_a_guide(page: str) -> None:
+    """A guide's main command is its first call of `harness`."""
+    calls = [
+        (block, command)
+        for block in shell_blocks(page)
+        for command in block.commands()
+        if harness_arguments(block.apply_replacements(command))
+    ]
+    assert calls, "begin the guide with a `harness` command"
+    assert not [block.where for block, _ in calls if block.values("time limit") == ["night"]]
+    block, command = calls[0]
+    assert block.is_run(command) or block.values("tested by"), f"{block.where} must run"
+    for test in block.values("tested by"):
+        file, function = test.split("::")
+        source = (ROOT / file).read_text()
+        assert f"def {function}(" in source
+        assert page in source, f"{file} does not read the guide"
+        assert test not in tomllib.loads((ROOT / "tests/nightly_only.toml").read_text())
+
+
+@pytest.mark.parametrize("guide", ["tour", "my-configuration"])
+def test_a_comparison_that_runs_on_one_page_is_the_same_on_the_other(guide: str) -> None:
+    (block,) = (b for b in shell_blocks(f"docs/guides/{guide}.md") if "harness matrix" in b.text)
+    (copy,) = (b for b in shell_blocks("README.md") if b.text == block.text)
+    assert block.is_run(block.text) or copy.is_run(copy.text)
 
 
 def skipped_commands() -> Iterator[object]:

@@ -15,7 +15,6 @@ from typing import Any
 from unittest.mock import ANY
 
 import pytest
-import redis
 
 import harness
 from harness.checkers.consistency.sessions import GUARANTEES
@@ -28,9 +27,8 @@ from tests.extensions.highest import Highest
 from tests.extensions.live_rate import LiveRate
 from tests.repository import pages
 from tests.simulation import worlds
-from tests.support.external_servers import addresses, sentinels
 from tests.support.live_redis import redis_server
-from tests.support.manual_examples import EXECUTED, application_examples, python_blocks
+from tests.support.manual_examples import EXECUTED, python_blocks
 
 DOCS = Path(__file__).parents[2] / "docs"
 
@@ -92,21 +90,6 @@ def test_the_example_coverage_mark_is_reached() -> None:
 
 
 @pytest.mark.real
-def test_the_example_application_finds_the_primary(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    with sentinels(tmp_path, require_server_binary("redis-7.0")) as ports:
-        with redis.Redis(LOOPBACK, ports[0]) as sentinel:
-            (name,) = sentinel.sentinel_masters()
-        monkeypatch.setenv("REDIS_SENTINELS", addresses(ports))
-        monkeypatch.setenv("REDIS_SENTINEL_MASTER", name)
-        names: dict[str, Any] = {}
-        exec(compile(application_examples().sentinel, "my-application.md", "exec"), names)
-        with names["shop"] as shop:
-            assert shop.incr("orders") == 1
-
-
-@pytest.mark.real
 def test_the_example_driver_reports_values_and_errors(tmp_path: Path) -> None:
     (driver,) = python_blocks("drivers.md")
     calls = [(["SET", "a", "1"], "value"), (["INCRBY", "a", "x"], "error")]
@@ -164,33 +147,6 @@ def test_the_examples_of_the_library_run(tmp_path: Path) -> None:
     )  # fmt: skip
     results = harness.run(spec, harness.plan_run(tmp_path, "small"))
     assert results.valid is True, results.why
-
-
-def test_an_application_is_recorded_as_the_documents_show(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    examples = application_examples()
-    (tmp_path / "recording.py").write_text(examples.recording)
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.syspath_prepend(tmp_path)
-    names: dict[str, Any] = {}
-    exec(compile(examples.stock, "my-application.md", "exec"), names)
-    names["recording"]._file.close()
-    history, _ = harness.read_history(tmp_path / "stock.jsonl")
-    verdict = harness.check_linearizable(history, harness.load("harness.models", "register")())
-    assert verdict.valid is True
-    assert len(history) == 4
-
-
-@pytest.mark.soak
-@pytest.mark.real
-def test_the_tests_of_an_application_pass_as_the_documents_show_them(tmp_path: Path) -> None:
-    require_server_binary("redis-7.0")
-    for number, block in enumerate(application_examples().with_plugin):
-        (tmp_path / f"test_{number}.py").write_text(block)
-    done = subprocess.run([sys.executable, "-m", "pytest", "-p", "no:cacheprovider"], cwd=tmp_path,
-                          capture_output=True, text=True, check=False)  # fmt: skip
-    assert "4 passed" in done.stdout, done.stdout + done.stderr
 
 
 def test_the_example_model_highest_checks_histories() -> None:

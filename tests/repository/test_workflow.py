@@ -1,10 +1,17 @@
-"""The tutorial and the CI instructions work on a fresh Debian system without a compiler."""
+"""The GitHub action and the documented workflow work with the wheel.
+
+CI runs their steps on this machine, and `make nightly` also on a fresh Debian without a compiler.
+"""
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
+import subprocess
 import xml.etree.ElementTree as ET
+from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
@@ -13,92 +20,94 @@ import yaml
 from tests.conftest import ROOT
 from tests.repository.pages import blocks
 from tests.support.clean_system import CleanSystem, unavailable_reason
+from tests.support.exploration import soak
 
-pytestmark = [pytest.mark.soak, pytest.mark.timeout(1800)]
-
-
-@pytest.fixture
-def wheel(built: Path) -> Path:
-    return next(built.glob("*.whl"))
+pytestmark = [pytest.mark.build, pytest.mark.timeout(1800)]
 
 
-def make_clean_system(folder: Path, wheel: Path, *packages: str) -> CleanSystem:
-    if reason := unavailable_reason():
-        pytest.skip(reason)
-    clean = CleanSystem(folder, packages)
-    clean.provide(wheel)
-    assert clean.run("python3 -m venv .venv").returncode == 0
-    return clean
+@dataclass
+class Host:
+    """Runs scripts as `CleanSystem` does, but in a folder of this machine."""
+
+    home: Path
+    programs: Path
+
+    def run(self, script: str, *, env: Mapping[str, str]) -> subprocess.CompletedProcess[str]:
+        inherited = {k: v for k, v in os.environ.items() if not k.startswith("GITHUB_")}
+        own = {
+            "PATH": f"{self.programs}:{os.environ['PATH']}",
+            "PIP_CONSTRAINT": (ROOT / "constraints.txt").as_uri(),
+            "PIP_COMPILE": "false",
+        }
+        return subprocess.run(
+            ["bash", "-e", "-c", script], cwd=self.home, env={**inherited, **own, **env},
+            capture_output=True, text=True, check=False,
+        )  # fmt: skip
 
 
-def test_the_tour_runs_and_finds_a_violation_on_an_external_redis(
-    tmp_path: Path, wheel: Path
-) -> None:
-    """Runs each command of docs/guides/tour.md verbatim, in one shell."""
-    clean = make_clean_system(tmp_path / "system", wheel, "redis-server")
-    shutil.copy(wheel, clean.home)
-    tour = (ROOT / "docs/guides/tour.md").read_text()
-    blocks = re.findall(r"```sh\n(.*?)```", tour, re.DOTALL)
-    commands = "".join(blocks).replace("\\\n", " ").splitlines()
-    # The comparisons take minutes, and test_commands.py runs them.
-    commands = [each for each in commands if not each.startswith("harness matrix ")]
-    assert len(commands) == 15
-    (orders,) = re.findall(r"```python\n(.*?)```", tour, re.DOTALL)
-    (clean.home / "orders.py").write_text(orders)
-    (test_file,) = re.findall(r"```toml\n(.*?)```", tour, re.DOTALL)
-    (clean.home / "test.toml").write_text(test_file)
-    script = "\n".join(f'{each}\necho "exit code $?"' for each in commands)
-    result = clean.run(f"set +e\n{script}", alone=True)
-    codes = [int(code) for code in re.findall("^exit code (.*)", result.stdout, re.MULTILINE)]
-    # Five runs find a violation. The fourth of them tests a Redis that the reader started.
-    assert codes == [0, 0, 1, 1, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 1], result.stdout + result.stderr
-    (external,) = clean.home.glob("results/*-restart-primary/2*/results.json")
-    assert "the target's settings allow data loss when a node is killed" in external.read_text()
+Runner = Host | CleanSystem
 
 
-def test_the_documented_github_workflow_succeeds(tmp_path: Path, wheel: Path) -> None:
-    """Run each step verbatim, and emulate the GitHub actions."""
-    clean = make_clean_system(tmp_path / "system", wheel, "sudo")
+@pytest.fixture(params=["host", soak("clean")])
+def runner(request: pytest.FixtureRequest, tmp_path: Path, built: Path, programs: Path) -> Runner:
+    """A machine whose working directory has the wheel in `wheels/`."""
+    (wheel,) = built.glob("*.whl")
+    machine: Runner = Host(tmp_path, programs)
+    if request.param == "clean":
+        if reason := unavailable_reason():
+            pytest.skip(reason)
+        machine = CleanSystem(tmp_path / "system", ["sudo"])
+        machine.provide(wheel)
+        run_step(machine, "python3 -m venv .venv")
+    (machine.home / "wheels").mkdir()
+    shutil.copy(wheel, machine.home / "wheels")
+    return machine
+
+
+def run_step(runner: Runner, script: str, code: int = 0, **env: str) -> str:
+    done = runner.run(script, env=env)
+    assert done.returncode == code, done.stdout[-3000:] + done.stderr[-3000:]
+    return done.stdout.strip()
+
+
+def test_the_documented_github_workflow_succeeds(runner: Runner) -> None:
+    """On the host, the matrix is shortened, and the packages are already installed."""
+    is_clean = isinstance(runner, CleanSystem)
     page = blocks("docs/guides/ci.md")
-    (text,) = (block.text for block in page if block.language == "yaml")
-    (test_file,) = (block.text for block in page if block.values("file") == ["test.toml"])
-    env = {"GITHUB_STEP_SUMMARY": "/root/summary.md"}
-    done = []
-    for step in yaml.safe_load(text)["jobs"]["consistency"]["steps"]:
-        action = step.get("uses", "").partition("@")[0]
-        if action == "actions/checkout":
-            (clean.home / "test.toml").write_text(test_file)
-            (clean.home / "wheels").mkdir()
-            shutil.copy(wheel, clean.home / "wheels")
-        elif action == "actions/setup-python":
-            assert clean.run("which python3").stdout == "/root/.venv/bin/python3\n"
-        elif action == "actions/upload-artifact":
-            for path in step["with"]["path"].split():
-                assert path.startswith("!") or (clean.home / path).exists()
-        else:
-            ran = clean.run(step["run"], env=env)
-            assert ran.returncode == 0, ran.stdout[-3000:] + ran.stderr[-3000:]
-        done.append(action or step["run"].split()[0])
-    assert done[2:] == ["sudo", "pip", "harness", "actions/upload-artifact"]
-    suites = ET.parse(clean.home / "harness.xml").getroot().findall("testsuite")
-    assert len(suites) == 2 * 2 * 2
-    assert "valid" in (clean.home / "summary.md").read_text()
+    (workflow,) = (block.text for block in page if block.language == "yaml")
+    (file,) = (block for block in page if block.values("file") == ["test.toml"])
+    shortened = file.apply_replacements(file.text)
+    (runner.home / "test.toml").write_text(file.text if is_clean else shortened)
+    *steps, upload = yaml.safe_load(workflow)["jobs"]["consistency"]["steps"]
+    for script in (step["run"] for step in steps if "run" in step):
+        if is_clean or script.startswith("harness "):
+            run_step(runner, script, GITHUB_STEP_SUMMARY="summary.md")
+    for path in upload["with"]["path"].split():
+        assert path.startswith("!") or (runner.home / path).exists()
+    suites = ET.parse(runner.home / "harness.xml").findall("testsuite")
+    assert len(suites) == (2 * 2 * 2 if is_clean else 1)
+    assert "valid" in (runner.home / "summary.md").read_text()
 
 
-def test_the_github_action_installs_and_runs_the_harness(tmp_path: Path, wheel: Path) -> None:
-    clean = make_clean_system(tmp_path / "system", wheel)
-    shutil.copy(wheel, clean.home)
-    inputs = {"run": "--target redis --time-limit 2 --option save=''", "package": wheel.name}
-    runner = {"RUNNER_TEMP": "/tmp", "GITHUB_PATH": "/root/path", "PATH": "/usr/bin:/bin"}
-    for step in yaml.safe_load((ROOT / "action.yml").read_text())["runs"]["steps"]:
-        env = {
+def test_the_github_action_installs_the_harness_and_fails_on_a_violation(runner: Runner) -> None:
+    install, run = yaml.safe_load((ROOT / "action.yml").read_text())["runs"]["steps"]
+    home, python = run_step(runner, "pwd; command -v python3").splitlines()
+
+    def variables(step: dict, **inputs: str) -> dict[str, str]:
+        return {
             name: re.sub(r"\$\{\{ inputs\.(\w+) \}\}", lambda m: inputs[m[1]], value)
             for name, value in step["env"].items()
         }
-        ran = clean.run(step["run"], env=runner | env)
-        assert ran.returncode == 0, ran.stdout[-3000:] + ran.stderr[-3000:]
-        runner["PATH"] = ":".join([*(clean.home / "path").read_text().split(), "/usr/bin:/bin"])
-    later = clean.run("harness --version && which python3", env=runner)
-    assert later.stdout.endswith("\n/usr/bin/python3\n"), "later steps keep their Python"
-    assert ran.stdout.startswith("valid  redis register")
-    assert (clean.home / "harness.xml").exists()
+
+    package = variables(install, package=run_step(runner, "ls wheels/*"))
+    run_step(runner, install["run"], RUNNER_TEMP=home, GITHUB_PATH="path", **package)
+    path = ":".join([(runner.home / "path").read_text().strip(), run_step(runner, "echo $PATH")])
+    assert run_step(runner, "command -v harness", PATH=path).startswith(f"{home}/harness-venv/")
+    assert run_step(runner, "command -v python3", PATH=path) == python, "the job keeps its Python"
+    lossy = "--target redis-model --env simulated --workload set --nemesis 'partition,failover'"
+    for options, code in (
+        ("--target redis --time-limit 1 --overtime 60 --option save=''", 0),
+        (f"{lossy} --time-limit 4 --seed 1", 1),
+    ):
+        run_step(runner, run["run"], code, PATH=path, **variables(run, run=options))
+        assert bool(ET.parse(runner.home / "harness.xml").findall(".//failure")) == bool(code)

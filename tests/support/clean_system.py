@@ -64,15 +64,11 @@ class CleanSystem:
         )
 
     def run(
-        self, script: str, *, env: Mapping[str, str] | None = None, alone: bool = False
+        self, script: str, *, env: Mapping[str, str] | None = None
     ) -> subprocess.CompletedProcess[str]:
         """Run a script with `bash -e`, as GitHub Actions does, with a virtual environment on PATH.
 
         All processes that the script starts are killed when it exits.
-
-        Args:
-            alone: Use a new network namespace with only a loopback interface, so that all ports are
-                free.
         """
         environment = {
             "HOME": "/root", "LANG": "C.UTF-8", "PATH": "/root/.venv/bin:/usr/bin:/bin:/usr/sbin",
@@ -82,7 +78,4 @@ class CleanSystem:
             "unshare", "--mount", "--pid", "--fork", "--kill-child", f"--root={self._root}",
             "--wd=/root", "--mount-proc", "/bin/bash", "-e", "-c", script,
         ]  # fmt: skip
-        if alone:
-            up = 'ip link set lo up && exec "$@"'
-            command = ["unshare", "--net", "/bin/sh", "-c", up, "sh", *command]
         return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)

@@ -5,14 +5,13 @@ from __future__ import annotations
 import re
 import shlex
 from pathlib import Path
-from types import SimpleNamespace
 
 from tests.repository import pages
 
 ROOT = Path(__file__).resolve().parents[2]
 # Tests execute every Python block of these pages.
 EXECUTED = {"checking.md", "drivers.md", "extending.md", "hunting.md", "library.md",
-            "my-application.md", "results.md", "simulation.md"}  # fmt: skip
+            "results.md", "simulation.md"}  # fmt: skip
 
 
 def documented_commands(section: str) -> list[list[str]]:
@@ -36,13 +35,7 @@ def python_blocks(name: str) -> list[str]:
     ]
 
 
-def application_examples() -> SimpleNamespace:
-    """Return the Python blocks of my-application.md by purpose. A test executes each of them."""
-    sentinel, *with_plugin, with_harness_up, recording, stock = python_blocks("my-application.md")
-    return SimpleNamespace(
-        sentinel=sentinel,
-        with_plugin=with_plugin,
-        with_harness_up=with_harness_up,
-        recording=recording,
-        stock=stock,
-    )
+def documented_file(page: str, name: str) -> str:
+    """Return the text that a page tells the reader to save under a name."""
+    (text,) = (block.text for block in pages.blocks(page) if block.values("file") == [name])
+    return text
