@@ -18,13 +18,13 @@ from tests.support.scripted_runs import simulate
 
 OPTIONS = {"lease-ms": "500", "backoff-ms": "800", "snapshots": "60"}
 
-# One bug for each property that test_faulty_servers.py does not cover. The other bugs run nightly.
-SAMPLE = ("last first", "served after they left", "XACK not logged", "replicas forget")
+# CI searches for one bug with each of these generators: queue, stream, ttl and wait.
+SAMPLE = ("EXECABORT executes", "XACK not logged", "RENAME forgets", "WAIT counts too many")
 
 
 @pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize("name", [name if name in SAMPLE else soak(name) for name in BUG_SCENARIOS])
+@pytest.mark.parametrize("name", BUG_SCENARIOS)
 def test_scripted_operations_detect_an_incorrect_reply(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, seed: int
 ) -> None:
@@ -62,9 +62,11 @@ def is_found_by_a_generated_run(folder: Path, scenario: BugScenario, seed: int) 
     return pipeline.judge(run).results.claims[scenario.claim].valid is False
 
 
-@pytest.mark.soak
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
-@pytest.mark.parametrize("name", [name for name in BUG_SCENARIOS if name != "replicas forget"])
+@pytest.mark.parametrize(
+    "name", [n if n in SAMPLE else soak(n) for n in BUG_SCENARIOS if n != "replicas forget"]
+)
 def test_generated_operations_detect_an_incorrect_reply(
     tmp_path: Path, name: str, seed: int
 ) -> None:

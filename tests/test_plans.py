@@ -15,6 +15,7 @@ from harness.cli import run_command
 from harness.compat.adapters import complete, draw_plan  # these look up faults by name
 from harness.errors import UsageError
 from harness.history.events import FaultBegan, FaultEnded
+from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis import catalogue, grudges
 from harness.nemesis.process import Kill
@@ -23,9 +24,8 @@ from harness.nemesis.victims import resolve
 from harness.results import Run, plan_run
 from harness.running.building.assembly import RunParts, assemble
 from harness.spec import Spec
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 
-NIGHTLY_RUNS_PER_TARGET = 20
 TARGETS = ("redis-model", "memorydb")
 
 
@@ -57,37 +57,27 @@ def assert_plan_is_valid(assembled: RunParts) -> None:
 def test_every_kind_in_a_plan_is_available_and_no_plan_is_harmless(
     target: str, tmp_path: Path
 ) -> None:
-    for seed in seeds(30):
+    for seed in seeds(30, nightly=500):
         for limit_s in (30.0, 4.0):
             assert_plan_is_valid(
                 assemble_with_all_faults(target, seed, tmp_path, time_limit_s=limit_s)
             )
 
 
-@pytest.mark.soak
-@pytest.mark.timeout(3600)
+@pytest.mark.system
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(("runs", "rate"), [(1, 20.0), soak(20, 100.0)])
 @pytest.mark.parametrize("target", TARGETS)
-def test_plans_are_valid_for_many_seeds(target: str, tmp_path: Path) -> None:
-    plans_with: dict[str, int] = {}
-    for seed in seeds(500, nightly=500):
-        assembled = assemble_with_all_faults(target, seed, tmp_path)
-        assert_plan_is_valid(assembled)
-        for kind in assembled.plan.kinds:
-            plans_with[kind] = plans_with.get(kind, 0) + 1
-    print(target, dict(sorted(plans_with.items())))
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(3600)
-@pytest.mark.parametrize("target", TARGETS)
-def test_the_faults_of_random_runs_have_effects(target: str, tmp_path: Path) -> None:
+def test_the_faults_of_random_runs_have_effects(
+    target: str, runs: int, rate: float, tmp_path: Path
+) -> None:
     """If a planned kind of fault had no effect, the results must say so and must not be valid.
 
-    Also, fewer than 5 % of the faults may be skipped.
+    Over many runs, fewer than 5 % of the faults may be skipped. A single run varies more.
     """
     began = skipped = ineffective = 0
-    for seed in seeds(NIGHTLY_RUNS_PER_TARGET, nightly=NIGHTLY_RUNS_PER_TARGET):
-        spec = Spec(target=target, environment="simulated", seed=seed, nemesis="all", rate=100.0)
+    for seed in seeds(runs, nightly=runs):
+        spec = Spec(target=target, environment="simulated", seed=seed, nemesis="all", rate=rate)
         run = plan_run(tmp_path, spec.directory_name)
         pipeline.execute(spec, run)
         checked = pipeline.judge(run)
@@ -98,6 +88,7 @@ def test_the_faults_of_random_runs_have_effects(target: str, tmp_path: Path) -> 
             if kind not in effective:
                 ineffective += 1
                 assert checked.results.valid in ("unknown", False)
+                assert Reason.INEFFECTIVE_FAULTS in coverage.reasons
                 assert f"{kind} had no effect" in coverage.why
         began += len(spans)
         skipped += sum(b.what.skipped is not None for b, _ in spans)
@@ -106,7 +97,7 @@ def test_the_faults_of_random_runs_have_effects(target: str, tmp_path: Path) -> 
             checked.results.why,
         )
     print(f"{target}: {skipped} of {began} faults skipped, {ineffective} kinds without effect")
-    assert skipped < 0.05 * began
+    assert skipped < (0.05 if runs > 1 else 1) * began
 
 
 def test_seed_determines_the_plan(tmp_path: Path) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import os
 import random
@@ -22,9 +23,12 @@ from harness.pipeline import execute
 from harness.results import Run, find_run
 from harness.spec import Spec
 from targets.replicated.redis_model.target import RedisModel
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 
 SCRIPT = Path(__file__).parent / "support" / "simulated_run.py"
+SEEDS = seeds(30, nightly=30)
+# The paths of other interpreters that have this project installed.
+OTHER_PYTHONS = [path for path in os.environ.get("HARNESS_PYTHONS", "").split(os.pathsep) if path]
 
 
 def make_spec(seed: int, **options) -> Spec:
@@ -64,13 +68,21 @@ def hashes_in_this_process(tmp_path: Path, run_spec: Spec) -> dict:
     return hashes
 
 
-@pytest.mark.real
-@pytest.mark.parametrize("seed", seeds(2))
-def test_fresh_processes_give_the_same_run(tmp_path: Path, seed: int) -> None:
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("python", "seed"),
+    [
+        *((sys.executable, seed) for seed in SEEDS[:2]),
+        *(soak(sys.executable, seed) for seed in SEEDS[2:]),
+        *(soak(python, seed) for python in OTHER_PYTHONS for seed in SEEDS[:5]),
+    ],
+    ids=lambda value: "this Python" if value == sys.executable else None,
+)
+def test_fresh_processes_give_the_same_run(tmp_path: Path, python: str, seed: int) -> None:
     first = hashes_in_this_process(tmp_path, make_spec(seed))
     assert first["events"] > 500
-    assert hashes_in_new_process(tmp_path, make_spec(seed)) == first
-    assert hashes_in_new_process(tmp_path, make_spec(seed), "no-hiredis") == first
+    flags = ["no-hiredis"] if seed % 2 else []
+    assert hashes_in_new_process(tmp_path, make_spec(seed), *flags, python=python) == first
 
 
 @pytest.mark.system
@@ -78,38 +90,6 @@ def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_pat
     runs = [hashes_in_this_process(tmp_path, make_spec(seed)) for seed in seeds(5)]
     assert [hashes_in_this_process(tmp_path, make_spec(seed)) for seed in seeds(5)] == runs
     assert len({run["trace"] for run in runs}) == len(runs)
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(3600)
-def test_many_seeds_are_reproducible(tmp_path: Path) -> None:
-    for seed in seeds(20, nightly=20):
-        assert hashes_in_this_process(tmp_path, make_spec(seed)) == hashes_in_new_process(
-            tmp_path, make_spec(seed)
-        ), seed
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(3600)
-def test_one_seed_gives_the_same_run_in_many_processes(tmp_path: Path) -> None:
-    flags: list[tuple[str, ...]] = [(), ("no-hiredis",)]
-    seen = {
-        json.dumps(hashes_in_new_process(tmp_path, make_spec(7, workload="wait"), *flags[i % 2]))
-        for i in range(8)
-    }
-    assert len(seen) == 1
-
-
-@pytest.mark.soak
-def test_other_pythons_give_the_same_run(tmp_path: Path) -> None:
-    """HARNESS_PYTHONS lists the paths of interpreters that have this project installed."""
-    others = os.environ.get("HARNESS_PYTHONS", "").split(os.pathsep)
-    if others == [""]:
-        pytest.skip("HARNESS_PYTHONS names no other Python")
-    for seed in seeds(5, nightly=5):
-        first = hashes_in_this_process(tmp_path, make_spec(seed))
-        for python in others:
-            assert hashes_in_new_process(tmp_path, make_spec(seed), python=python) == first
 
 
 def run_from_command_line(tmp_path: Path, *options: str) -> Path:
@@ -137,16 +117,17 @@ def test_replay_reports_an_identical_run_with_its_hashes(
 
 
 class Planted(RedisModel):
-    """A nondeterministic target: it sends one ECHO whose argument depends on a set's order."""
+    """A nondeterministic target: it sends one ECHO whose argument counts this process's runs."""
+
+    runs = itertools.count()
 
     def open_to(self, node: str, client_host: str, *, readonly: bool = False):
         connection = super().open_to(node, client_host, readonly=readonly)
         call = connection.call
 
         async def call_with_extra_echo(*command):
-            if command[0] == "SADD" and int(command[2]) == 60:
-                first = next(iter({f"x{i}" for i in range(50)}))
-                await connection.call_before("ECHO", first)
+            if command[0] == "SADD" and int(command[2]) == 10:
+                await connection.call_before("ECHO", f"{next(self.runs):04}")
             return await call(*command)
 
         connection.call_before = call  # type: ignore[attr-defined]
@@ -154,33 +135,16 @@ class Planted(RedisModel):
         return connection
 
 
-@pytest.mark.soak
-@pytest.mark.real
-@pytest.mark.parametrize("trace", [(), ("--trace",)], ids=["without a trace", "with a trace"])
+@pytest.mark.system
+@pytest.mark.parametrize("trace", [False, True], ids=["without a trace", "with a trace"])
 def test_replay_finds_a_planted_source_of_randomness(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch, trace: tuple[str, ...]
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch, trace: bool
 ) -> None:
-    """Two runs use different hash seeds, so one iterates a set in another order than its replay."""
     base_spec = make_spec(7, workload="set", nemesis="none")
-    planted = msgspec.structs.replace(base_spec, target="tests.test_replays:Planted", rate=300)
-    script = (
-        "import sys, msgspec; sys.path.insert(0, sys.argv[1]); from pathlib import Path; "
-        "from harness.results import Run; from harness.pipeline import execute; "
-        "from harness.spec import Spec; "
-        "execute(msgspec.json.decode(sys.argv[2], type=Spec), Run(Path(sys.argv[3])), "
-        f"trace={bool(trace)})"
-    )
-    folder = tmp_path / "run"
-    for hashseed in ("1", "2"):  # at least one seed orders the set differently than the replay does
-        encoded = msgspec.json.encode(planted).decode()
-        subprocess.run(
-            [sys.executable, "-c", script, str(Path(__file__).parents[1]), encoded,
-             str(folder / hashseed)],
-            env={**os.environ, "PYTHONHASHSEED": hashseed}, check=True,
-        )  # fmt: skip
+    planted = msgspec.structs.replace(base_spec, target="tests.test_replays:Planted")
+    execute(planted, Run(tmp_path / "run"), trace=trace)
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[1]))
-    codes = [run_command(["replay", str(folder / n)]) for n in ("1", "2")]
-    assert 1 in codes
+    assert run_command(["replay", str(tmp_path / "run")]) == 1
     out = capsys.readouterr().out
     assert "different" in out
     assert "first difference in the trace" in out

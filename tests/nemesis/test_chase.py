@@ -17,6 +17,8 @@ from tests.support.exploration import seeds
 from tests.support.scripted_runs import fault, simulate
 
 LIGHT_RUN = {"workload": "counter", "nodes": 1, "rate": 40, "time_limit_s": 9}
+RECOVERY_BUGS = ("vote-forgotten", "earlier-term-committed", "directory-not-synced")
+SCENARIO_BY_BUG = dict(zip(RECOVERY_BUGS, LOG_RECOVERY, strict=True))
 
 
 def effect_of(checked: CheckedRun) -> dict[str, Any]:
@@ -45,15 +47,14 @@ def test_phrase_that_matches_no_failpoint_gives_unknown_verdict(tmp_path: Path) 
     assert checked.results.valid == "unknown"
 
 
-@pytest.mark.soak
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1))
-@pytest.mark.parametrize(
-    "bug", ["vote-forgotten", "earlier-term-committed", "directory-not-synced"]
-)
+@pytest.mark.parametrize("bug", SCENARIO_BY_BUG)
 def test_scenarios_find_a_bug_and_pass_the_correct_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, seed: int
 ) -> None:
-    monkeypatch.setattr(MemoryDB, "hunting", replace(HUNTING, trials=LOG_RECOVERY, first=0))
+    scenarios = (SCENARIO_BY_BUG[bug],)
+    monkeypatch.setattr(MemoryDB, "hunting", replace(HUNTING, trials=scenarios, first=0))
     generator = SpecGenerator("memorydb", seed, {"bug": bug})
     outcomes = (run_one(generator.next(), tmp_path / str(number)) for number in range(40))
     failed = next(outcome for outcome in outcomes if outcome.violations)

@@ -261,6 +261,7 @@ async def read_value(client: Redis, key: bytes, kind: str) -> Any:
     return await client.xrange(key), groups, (await client.xinfo_stream(key))["last-generated-id"]
 
 
+@pytest.mark.system
 @pytest.mark.soak
 @pytest.mark.skipif(not LARGE_ARCHIVE.exists(), reason=NO_LARGE_SAMPLES)
 def test_large_database_of_the_first_release_loads_completely(tmp_path: Path) -> None:

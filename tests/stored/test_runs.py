@@ -119,6 +119,7 @@ def test_stored_run_keeps_its_verdict(name: str, samples: Path) -> None:
         assert headline_problems(results.headline or "") == [], results.headline
 
 
+@pytest.mark.slow
 @pytest.mark.soak
 @pytest.mark.skipif(not LARGE_ARCHIVE.exists(), reason=NO_LARGE_SAMPLES)
 def test_large_stored_runs_keep_their_verdicts(tmp_path: Path) -> None:

@@ -24,7 +24,7 @@ from harness.redis.workloads.commands import CommandsWorkload, kind_of
 from harness.workloads.base import WorkloadOptions
 from targets.engine.models.sequential import CommandModel
 from tests.simulation.worlds import world
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 from tests.support.generated_commands import (
     InProcessConnection,
     model_mismatches,
@@ -107,9 +107,9 @@ def test_bug_in_a_single_command_is_detected(bug_name: str) -> None:
     assert command_arguments == EXPOSING_COMMANDS[bug_name][-1].split()
 
 
-@pytest.mark.soak
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
-@pytest.mark.parametrize("bug_name", COMMAND_BUGS)
+@pytest.mark.parametrize("bug_name", [b if b == "overwrites" else soak(b) for b in COMMAND_BUGS])
 def test_generated_commands_detect_an_injected_bug(bug_name: str, seed: int) -> None:
     """Searches randomly, in sessions with as many operations as a run of six seconds.
 

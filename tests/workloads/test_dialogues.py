@@ -30,7 +30,7 @@ from harness.redis.workloads.server_info import _measure_clock_offset_ms
 from harness.results import plan_run
 from harness.spec import Spec
 from tests.simulation.worlds import world
-from tests.support.exploration import amount, seeds
+from tests.support.exploration import amount, seeds, soak
 from tests.support.scripted_runs import AZS, fault, operation, partition, simulate
 
 SIMULATED = {"target": "memorydb", "environment": "simulated", "time_limit_s": 3.0,
@@ -78,20 +78,30 @@ def test_scripted_dialogue_fails_only_with_the_bug_enabled(
     assert correct.valid is True, correct.why
 
 
-@pytest.mark.soak
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1, nightly=2))
-@pytest.mark.parametrize("bug", BUGS)
+@pytest.mark.parametrize(
+    ("bug", "rounds"), [("deletions-not-tracked", amount(2, 6)), soak("lease-not-checked", 6)]
+)
 def test_generated_dialogues_find_a_bug(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, seed: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, bug: str, rounds: int, seed: int
 ) -> None:
     # Disable scripts with a loop, because they make the primary extend its lease. If the primary is
     # then partitioned, the shard has no primary for ten seconds, and the remaining faults are
     # skipped.
     monkeypatch.setattr("harness.redis.workloads.dialogues.LOOP_WINDOW", range(0))
     kind, planned, _ = BUGS[bug]
-    faults = [replace(planned, at_s=2.0 * n + 0.5, until_s=2.0 * n + 1.7) for n in range(6)]
-    done = simulate(tmp_path, *faults, workload="dialogues", concurrency=30, time_limit_s=12,
-                    options=SIMULATED["options"], bug=bug, seed=seed)  # fmt: skip
+    faults = [replace(planned, at_s=2.0 * n + 0.5, until_s=2.0 * n + 1.7) for n in range(rounds)]
+    done = simulate(
+        tmp_path,
+        *faults,
+        workload="dialogues",
+        concurrency=30,
+        time_limit_s=2 * rounds,
+        options=SIMULATED["options"],
+        bug=bug,
+        seed=seed,
+    )
     ended = done.recorded.events.of(FaultEnded)
     assert sum(event.what.effective for event in ended) == len(faults)
     verdict = done.results.claims["dialogues"]

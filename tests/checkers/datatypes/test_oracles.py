@@ -2,8 +2,7 @@
 
 The oracle shares no code with the models or the checkers. It has a server of a few lines for each
 workload, and searches for an order of the operations, and instants of the expiries, in which that
-server returns every reply of the history. A history is invalid if there is none. `python -m pytest
--m soak` on this file checks 100,000 histories of each workload instead of a sample.
+server returns every reply of the history. A history is invalid if there is none.
 """
 
 from __future__ import annotations
@@ -29,14 +28,13 @@ from harness.models.register import CasRegister, Register
 from harness.models.set import GrowSet
 from harness.models.transactions import Transactions
 from harness.redis.checkers.ttl import ExpiryTimes, LinearizableExpiry
-from tests.support.exploration import SEED
+from tests.support.exploration import SEED, soak
 from tests.support.history_builders import Row, overlapping
 
 TTL_MS = 12
 WRITING = ("write", "set", "add", "push", "append")
 # The maximum difference between two clock readings; each may be off by half of this.
 CLOCK_ERROR_MS = 4
-SAMPLE_HISTORIES, SOAK_HISTORIES = 120, 10_000
 
 
 @dataclass(frozen=True)
@@ -499,17 +497,13 @@ def compare_with_oracle(name: str, seed: int, count: int) -> tuple[int, int]:
     return valid, invalid
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(("seed", "count"), [(1, 120), soak(2 + (SEED or 0), 10_000)])
 @pytest.mark.parametrize("name", WORKLOADS)
-def test_checkers_agree_with_the_oracle_on_a_sample(name: str) -> None:
-    valid, invalid = compare_with_oracle(name, 1, SAMPLE_HISTORIES)
-    assert min(valid, invalid) > SAMPLE_HISTORIES // 10
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(3600)
-@pytest.mark.parametrize("name", WORKLOADS)
-def test_checkers_agree_with_the_oracle_on_many_histories(name: str) -> None:
-    compare_with_oracle(name, 2 + (SEED or 0), SOAK_HISTORIES)
+def test_checkers_agree_with_the_oracle(name: str, seed: int, count: int) -> None:
+    valid, invalid = compare_with_oracle(name, seed, count)
+    assert min(valid, invalid) > 12, "both verdicts must occur"
 
 
 @pytest.mark.parametrize("name", WORKLOADS)

@@ -24,11 +24,9 @@ from tests.checkers.recorded.corruptions import (
     drop_replies,
 )
 from tests.checkers.recorded.oracle import is_valid_history
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 from tests.support.histories.simulated import SKIPPED_CLAIMS, WORKLOADS, recorded_run
 
-SAMPLE, SOAK = 12, 200
-CORRUPTIONS_PER_RUN = 100
 NO_WITNESS = SimpleNamespace(sentence="not linearizable", as_json=dict)
 
 
@@ -76,7 +74,7 @@ def _no_counterexamples(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checker, "_counterexamples", lambda *_, **__: [NO_WITNESS])
 
 
-def compare_with_oracle(workload: str, seed: int, count: int, time_s: float = 0.8) -> Comparison:
+def compare_with_oracle(workload: str, seed: int, count: int, time_s: float) -> Comparison:
     """Corrupt a run's history `count` times, and compare the checkers with the oracle."""
     original, found = recorded_run(workload, seed, time_s), Comparison()
     rng = random.Random(f"{workload} {seed}")
@@ -104,19 +102,15 @@ def compare_with_oracle(workload: str, seed: int, count: int, time_s: float = 0.
 
 
 @pytest.mark.system
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize(
+    ("seed", "count", "time_s"), [(1, 12, 0.3), *(soak(seed, 100, 0.8) for seed in seeds(2, 2))]
+)
 @pytest.mark.parametrize("workload", WORKLOADS)
-def test_checkers_agree_with_the_oracle_on_corrupted_histories(workload: str) -> None:
-    found = compare_with_oracle(workload, 1, SAMPLE, time_s=0.3)
+def test_checkers_agree_with_the_oracle_on_corrupted_histories(
+    workload: str, seed: int, count: int, time_s: float
+) -> None:
+    found = compare_with_oracle(workload, seed, count, time_s)
     assert not found.false_negatives
     assert not found.false_positives
-    assert found.allowed.total() < SAMPLE
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(3600)
-@pytest.mark.parametrize("workload", WORKLOADS)
-def test_checkers_agree_with_the_oracle_on_many_corrupted_histories(workload: str) -> None:
-    for seed in seeds(SOAK // CORRUPTIONS_PER_RUN, SOAK // CORRUPTIONS_PER_RUN):
-        found = compare_with_oracle(workload, seed, CORRUPTIONS_PER_RUN)
-        assert not found.false_negatives
-        assert not found.false_positives
+    assert found.allowed.total() < count

@@ -13,7 +13,7 @@ from collections.abc import Sequence
 import pytest
 
 from targets.memorydb_py.log import inspect
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 from tests.support.memorydb.log_operations import append_one_entry, become_log_writer, read_az_log
 from tests.support.memorydb.shard_operations import (
     node_digests,
@@ -77,26 +77,16 @@ def corrupt_a_store(seed: int, bits: int, positions: Sequence[int]) -> tuple[int
     return size, corruptions
 
 
-@pytest.mark.parametrize("seed", seeds(3))
-def test_az_recovers_from_a_corrupt_byte_in_its_store(seed: int) -> None:
-    size, _ = corrupt_a_store(seed, 1, [])
-    rng = random.Random(seed)
-    positions = rng.sample(range(size - 100), 12)
-    assert corrupt_a_store(seed, 1 << rng.randrange(8), positions)[1] == 12
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(3600)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", seeds(1, 1))
-@pytest.mark.parametrize("bits", [1, 0x80, 0xFF])
-def test_az_recovers_from_corruption_of_every_store_byte(bits: int, seed: int) -> None:
+@pytest.mark.parametrize(("bits", "stride"), [(4, 29), soak(1, 1), soak(0x80, 1), soak(0xFF, 1)])
+def test_az_recovers_from_a_corrupt_byte_in_its_store(bits: int, stride: int, seed: int) -> None:
     size, _ = corrupt_a_store(seed, bits, [])
-    safe_size = size - 100  # the size differs a little between seeds
-    starts = range(0, safe_size, 50)
-    seen = [
-        corrupt_a_store(seed + s // 50, bits, range(s, min(s + 50, safe_size)))[1] for s in starts
-    ]
-    assert sum(seen) == safe_size > 700
+    assert size > 800
+    positions = range(seed % stride, size - 100, stride)  # the size differs a little between seeds
+    for start in range(0, len(positions), 50):
+        batch = positions[start : start + 50]
+        assert corrupt_a_store(seed + start // 50, bits, batch)[1] == len(batch)
 
 
 def corrupt_a_snapshot(seed: int, positions: Sequence[int] | None, bits: int) -> int:
@@ -142,16 +132,12 @@ def corrupt_a_snapshot(seed: int, positions: Sequence[int] | None, bits: int) ->
     return corruptions
 
 
-@pytest.mark.parametrize("seed", seeds(1))
-def test_node_recovers_from_a_corrupt_byte_in_a_snapshot(seed: int) -> None:
-    rng = random.Random(seed)
-    # Half of the positions are in the header, which is about the first 250 bytes.
-    positions = [*rng.sample(range(250), 8), *rng.sample(range(10**6), 8)]
-    assert corrupt_a_snapshot(seed, positions, 1) == len(positions)
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(3600)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("seed", seeds(1, 1))
-def test_node_recovers_from_corruption_of_every_snapshot_byte(seed: int) -> None:
-    assert corrupt_a_snapshot(seed, None, 1 << seed % 8) > 700
+@pytest.mark.parametrize("every_byte", [False, soak(True)])
+def test_node_recovers_from_a_corrupt_byte_in_a_snapshot(every_byte: bool, seed: int) -> None:
+    rng = random.Random(seed)
+    # Half of the sample is in the header, which is about the first 250 bytes.
+    sample = [*rng.sample(range(250), 8), *rng.sample(range(10**6), 8)]
+    corruptions = corrupt_a_snapshot(seed, None if every_byte else sample, 1 << seed % 8)
+    assert corruptions >= (700 if every_byte else len(sample))

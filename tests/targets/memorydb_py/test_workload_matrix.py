@@ -3,7 +3,7 @@
 A "cell" is one combination of a workload and a nemesis. `test_scenarios` reproduces the failures
 that individual seeds have found.
 
-`python -m pytest -m soak tests/targets/memorydb_py/test_workload_matrix.py` runs every cell.
+`python -m pytest -m "" tests/targets/memorydb_py/test_workload_matrix.py` runs every cell.
 """
 
 from __future__ import annotations
@@ -13,17 +13,17 @@ from typing import Any
 
 import pytest
 
-from harness import pipeline
+from harness import pipeline, registry
 from harness.history.events import FaultEnded, Settled
 from harness.history.record import Plan, PlannedFault
 from harness.results import plan_run
 from harness.spec import Spec
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 from tests.targets.memorydb_py.logs import AZS
 
-WORKLOADS = ("register", "wait", "replica-reads", "set", "counter", "rw-register",
-             "list-append", "bank", "queue", "lock", "ttl", "commands",
-             "messages", "dialogues")  # fmt: skip
+# `blocking` and `differential` refuse the reference. tests/test_shop.py runs an application on it.
+NEED_REAL_SERVERS = {"application", "blocking", "differential"}
+WORKLOADS = sorted(set(registry.names("harness.workloads")) - NEED_REAL_SERVERS)
 NEMESES = ("partition", "kill", "pause", "failover", "all")
 # Shorter leases than the defaults, for more elections.
 OPTIONS = {"lease-ms": "300", "backoff-ms": "500", "snapshots": "60"}
@@ -78,10 +78,10 @@ def test_every_workload_stays_valid_across_a_failover(
     assert ended.what.effective
 
 
-@pytest.mark.soak
+@pytest.mark.system
 @pytest.mark.parametrize("seed", seeds(1, 1))
-@pytest.mark.parametrize("nemesis", NEMESES)
-@pytest.mark.parametrize("workload", WORKLOADS)
+@pytest.mark.parametrize("nemesis", [n if n == "partition" else soak(n) for n in NEMESES])
+@pytest.mark.parametrize("workload", [w if w == "list-append" else soak(w) for w in WORKLOADS])
 def test_every_workload_stays_valid_under_random_faults(
     tmp_path: Path, workload: str, nemesis: str, seed: int
 ) -> None:
