@@ -2,13 +2,16 @@
 
 import asyncio
 import json
+import os
 import shlex
+import signal
 import sys
 from types import SimpleNamespace
 
 import pytest
 
 from harness import Database, Op, TargetOptions, UsageError
+from harness.history.operations import DRIVER_FAILED, DRIVER_TIMED_OUT
 from harness.running.execution import driver_worker
 from harness.running.execution.driver_worker import DriverProcess, DriverWorker
 from harness.running.execution.worker import WorkerOptions
@@ -72,6 +75,26 @@ def test_each_behaviour_affects_only_its_own_operation(nothing_left):
             await worker.close()
 
     asyncio.run(main())
+
+
+def test_an_exit_after_a_timeout_is_reported_once(nothing_left, monkeypatch):
+    monkeypatch.setattr(driver_worker, "LATE_REPLY_S", 60)
+    register = nothing_left / "register"
+    register.with_suffix(".json").write_text(json.dumps({"sleep": 600}))
+    worker = worker_for(nothing_left, ROOT / "tests/drivers/file_register.py", register)
+
+    async def main():
+        try:
+            write = await worker.invoke(Op(0, 0, "invoke", 0, "write", [0, 1]))
+            assert write.error.startswith(DRIVER_TIMED_OUT)
+            os.killpg(worker._process._running[0].pid, signal.SIGKILL)
+            return [await worker.invoke(Op(0, 0, "invoke", 0, "read", [0, None])) for _ in range(2)]
+        finally:
+            await worker.close()
+
+    first, second = asyncio.run(main())
+    assert (first.type, second.type) == ("fail", "ok")
+    assert first.error.startswith(f"connect: {DRIVER_FAILED}")
 
 
 @pytest.mark.parametrize(

@@ -73,14 +73,21 @@ class DriverProcess:
         self.has_replied = False
 
     async def ensure_idle(self) -> bool:
-        """Start or restart the program, unless it awaits a request. Return whether it is new."""
+        """Start or restart the program, unless it awaits a request. Return whether it is new.
+
+        Raises `DriverFailed` if the program failed on a request that had already timed out.
+        """
         if self._running is not None:
             if self._reply is not None:
                 await asyncio.wait([self._reply], timeout=LATE_REPLY_S)
             if self._is_idle():
                 return False
+            is_unreported = self._reply is not None and self._reply.cancelled()
+            why = self._running[1].error
             await self.stop()
             await asyncio.sleep(RESTART_DELAY_S)
+            if is_unreported:
+                raise DriverFailed(f"after a timeout, {why}")
         # Entered first, so that the output is read until the program has exited.
         listening = self._stack.enter_context(contextlib.ExitStack())
         process = await self._stack.enter_async_context(self._program.started(talks=True))
@@ -103,6 +110,7 @@ class DriverProcess:
             why = pipes.error or DRIVER_EXITED
             if why == DRIVER_EXITED:
                 why += f" with code {await process.wait()}"
+            self._reply = None
             raise DriverFailed(why)
         reply = self._reply.result()
         if reply.type not in ("ok", "fail", "info") and (reply.type or reply.error is None):
@@ -171,8 +179,9 @@ class DriverClient(Client):
             "timeout_ms": round(options.timeout_s * PROGRAM_TIMEOUT_SHARE * 1000),
             "options": dict(options.options), "user": options.credentials.username,
         }  # fmt: skip
-        timeout_s = options.timeout_s + (START_TIMEOUT_S if await process.ensure_idle() else 0)
+        timeout_s = options.timeout_s
         try:
+            timeout_s += START_TIMEOUT_S if await process.ensure_idle() else 0
             async with asyncio.timeout(timeout_s):
                 reply = await process.call({"f": "open", "value": settings})
         except TimeoutError as e:
