@@ -64,6 +64,8 @@ class ConnectionLeak(_ContinuityCheck):
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         starts = _fault_starts(recovery)
         levels = [self._settled_count(*span) for span in pairwise([0, *starts, recovery.until])]
+        while levels[1:] and not levels[-1]:  # an exiting program has closed all its connections
+            levels.pop()
         rises = [after > before for before, after in pairwise(levels)]
         is_steady = sum(rises) >= max(MIN_INCREASES, len(rises) / 2) and any(rises[-2:])
         if is_steady and levels[-1] - levels[0] >= sum(rises):

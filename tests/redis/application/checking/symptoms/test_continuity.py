@@ -260,6 +260,8 @@ def test_connections_that_accumulate_are_a_warning(run, limit, result):
         if len(pool) > limit:
             run.close(run.tick(), pool.pop(0))
     assert run.result("connection-leak") == result
+    run.close(run.tick(), *pool)  # the program exits just after the last fault
+    assert run.result("connection-leak") == result
 
 
 @pytest.mark.parametrize(
