@@ -27,6 +27,7 @@ class Scenario:
     Attributes:
         seconds: The time limit.
         setup: Changes that leave the system correct.
+        operations: Replace the generated operations in a scenario with a plan.
     """
 
     name: str
@@ -35,6 +36,7 @@ class Scenario:
     plan: Sequence[Mapping[str, Any]] = ()
     setup: Change = field(default_factory=Change)
     system: System = store
+    operations: Sequence[Mapping[str, Any]] | None = None
 
 
 class Row(NamedTuple):
@@ -64,7 +66,8 @@ def run(folder: Path, scenario: Scenario, *defects: Change) -> Outcome:
     options = ["--workload", scenario.workload, "--time-limit", str(scenario.seconds)]
     options += ["--seed", "1", "--results", str(folder)]
     if scenario.plan:
-        (folder / "plan.json").write_text(json.dumps(scenario.plan))
+        plan = {"plan": scenario.plan, "operations": scenario.operations}
+        (folder / "plan.json").write_text(json.dumps(plan))
         options += ["--plan", str(folder / "plan.json")]
     options += [option for change in changes for option in shlex.split(change.options)]
     with scenario.system(folder, changes) as system:

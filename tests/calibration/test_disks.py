@@ -18,6 +18,7 @@ import pytest
 
 from tests.calibration.runs import INVALID, UNKNOWN, VALID, Outcome, Scenario, run
 from tests.calibration.systems import HERE, Change
+from tests.support.exploration import soak
 
 pytestmark = [
     pytest.mark.real,
@@ -48,9 +49,26 @@ FAILING_SYNCS = {
     "Preallocated": ("fdatasync", "O_DSYNC"),
     "Mapped": ("msync",),
 }
-SAMPLE = {"Mapped-msync-seccomp", "Mapped-MS_ASYNC-preload"}  # the other cells run nightly
 INTERCEPTORS = "preload", "seccomp"
-each_interceptor = pytest.mark.parametrize("interceptor", INTERCEPTORS)
+# CI runs these cells, and the others run nightly.
+SAMPLE = {
+    ("Append", "RWF_DSYNC", "preload"),
+    ("Append", "O_DSYNC", "seccomp"),
+    ("Overwrite", "syncfs", "preload"),
+    ("Mapped", "msync", "seccomp"),
+    ("Rename", "fsync", "preload"),
+    ("Rename", "fdatasync", "seccomp"),
+    ("Append", "fsync-directory", "preload"),
+    ("Append", "sync_file_range", "seccomp"),
+    ("Preallocated", "fsync-other-file", "preload"),
+    ("Preallocated", "RWF_DSYNC-header", "seccomp"),
+    ("Overwrite", "O_DSYNC-header", "preload"),
+    ("Overwrite", "syncfs-other-device", "seccomp"),
+    ("Mapped", "MS_ASYNC", "preload"),
+    ("Mapped", "msync-header", "preload"),
+    ("Mapped", "msync-other-memory", "seccomp"),
+    ("MemoryOnly", "none", "preload"),
+}
 
 
 def power_losses(*seconds: float) -> Plan:
@@ -95,12 +113,14 @@ class Store:
 
 
 def expect(
-    verdict: str, store: Store, interceptor: str, folder: Path, plan: Plan = POWER_LOSS
-) -> Outcome:
+    verdict: str, store: Store, interceptor: str, folder: Path, plan: Plan = POWER_LOSS,
+    *, operations: Plan | None = None,
+) -> Outcome:  # fmt: skip
     """Run the store on the least forgiving disk. It must lose writes exactly if it is invalid."""
     settings = f"intercept={interceptor}", "unsynced=lost", "file-system=xfs"
     disk = Change(" ".join(f"--env-option {each}" for each in settings))
-    scenario = Scenario("disk", "set", plan[-1]["until_s"] + 0.6, plan, disk, store.system)
+    seconds = plan[-1]["until_s"] + 0.6
+    scenario = Scenario("disk", "set", seconds, plan, disk, store.system, operations)
     # The defect is in the store, but `run` completes the plan only if it receives a change.
     outcome = run(folder, scenario) if verdict != INVALID else run(folder, scenario, Change())
     assert outcome.verdict == verdict, outcome.output
@@ -112,8 +132,20 @@ def each_cell(table: Mapping[str, Sequence[str]]) -> pytest.MarkDecorator:
     cells = [(p, sync, each) for p in table for sync in table[p] for each in INTERCEPTORS]
     return pytest.mark.parametrize(
         ("pattern", "sync", "interceptor"),
-        [pytest.param(*c, marks=[] if "-".join(c) in SAMPLE else pytest.mark.soak) for c in cells],
+        [cell if cell in SAMPLE else soak(*cell) for cell in cells],
     )
+
+
+def each_interceptor(*, in_ci: str) -> pytest.MarkDecorator:
+    cases = [each if each == in_ci else soak(each) for each in INTERCEPTORS]
+    return pytest.mark.parametrize("interceptor", cases)
+
+
+def test_the_sample_has_every_pattern_sync_method_and_interceptor() -> None:
+    tables = CORRECT_SYNCS, BROKEN_SYNCS
+    cells = {(p, sync, each) for t in tables for p in t for sync in t[p] for each in INTERCEPTORS}
+    assert cells > SAMPLE
+    assert set().union(*SAMPLE) == set().union(*cells)
 
 
 @each_cell(CORRECT_SYNCS)
@@ -126,16 +158,15 @@ def test_broken_store_loses_writes(nothing_left, pattern, sync, interceptor) -> 
     expect(INVALID, Store(pattern, sync), interceptor, nothing_left)
 
 
-@pytest.mark.soak
-@each_interceptor
+@each_interceptor(in_ci="preload")
 def test_rename_needs_a_directory_sync(nothing_left, interceptor) -> None:
     # Syncing the next file makes the previous rename durable, so a power loss in the middle of
-    # a write loses nothing. Several power losses are needed to hit an idle store reliably.
-    plan = power_losses(1, 1.7, 2.4, 3.1)
-    expect(INVALID, Store("RenameWithoutDirectorySync"), interceptor, nothing_left, plan)
+    # a write loses nothing. With a single write, no later sync can hide the defect.
+    write = {"at_s": 0, "client": 0, "f": "add", "value": [0, 1]}
+    store = Store("RenameWithoutDirectorySync")
+    expect(INVALID, store, interceptor, nothing_left, power_losses(3), operations=[write])
 
 
-@pytest.mark.soak
 @each_cell(FAILING_SYNCS)
 @pytest.mark.parametrize("on_error", ["rewrite", "retry"])
 def test_failed_sync_needs_a_new_write(nothing_left, pattern, sync, interceptor, on_error) -> None:
@@ -143,19 +174,17 @@ def test_failed_sync_needs_a_new_write(nothing_left, pattern, sync, interceptor,
     expect(verdict, Store(pattern, sync, on_error), interceptor, nothing_left, FAILED_SYNC)
 
 
-@pytest.mark.soak
-@each_interceptor
+@each_interceptor(in_ci="preload")
 def test_exit_after_a_failed_sync_loses_nothing(nothing_left, interceptor) -> None:
     expect(VALID, Store("Preallocated"), interceptor, nothing_left, FAILED_SYNC)
 
 
-@pytest.mark.soak
-@each_interceptor
+@each_interceptor(in_ci="seccomp")
 @pytest.mark.parametrize(
     ("store", "name"),
     [
         pytest.param(Store(sync="none", folder=OUTSIDE), "outside/data", id="data"),
-        pytest.param(Store(log="{here}/requests.log"), "requests.log", id="log"),
+        soak(Store(log="{here}/requests.log"), "requests.log", id="log"),
     ],
 )
 def test_undeclared_file_is_a_named_blind_spot(nothing_left, store, name, interceptor) -> None:
@@ -163,16 +192,14 @@ def test_undeclared_file_is_a_named_blind_spot(nothing_left, store, name, interc
     assert str(nothing_left / name) in outcome.reasons["coverage"]
 
 
-@pytest.mark.soak
-@each_interceptor
+@each_interceptor(in_ci="seccomp")
 @pytest.mark.parametrize(("sync", "verdict"), [("fsync", VALID), ("none", INVALID)])
 def test_declared_directory_is_checked(nothing_left, sync, verdict, interceptor) -> None:
     store = Store(sync=sync, folder=OUTSIDE, declarations=f'data-dirs = ["{OUTSIDE}"]')
     expect(verdict, store, interceptor, nothing_left)
 
 
-@pytest.mark.soak
-@each_interceptor
+@each_interceptor(in_ci="preload")
 def test_declared_log_is_harmless(nothing_left, interceptor) -> None:
     store = Store(log="{here}/requests.log", declarations='ignore-files = ["*.log"]')
     expect(VALID, store, interceptor, nothing_left)
