@@ -15,7 +15,7 @@ from harness.history.record import Plan, PlannedOperation, Results
 from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
-from tests.extensions import faulty_engines, faulty_servers
+from tests.extensions import faulty_servers
 from tests.support.exploration import seeds, soak
 
 pytestmark = pytest.mark.system
@@ -89,21 +89,13 @@ EXPECTED_FAILURES: dict[type[faulty_servers.FaultyNode], dict[str, set[str]]] = 
         w: {"copies"} for w in ("set", "counter", "lock", "ttl", "replica-reads")
     },
 }
-# The subset that always runs: one workload for each faulty server, and every workload at least
-# once. All pairs run nightly.
+# CI runs one workload for each faulty server that `tests/calibration/pairs/` does not run. All
+# combinations run nightly.
 SAMPLE = {
-    faulty_servers.StoresNothing: "set",
     faulty_servers.DropsWrites: "wait",
-    faulty_servers.AnswersFromACopy: "rw-register",
-    faulty_servers.ExecutesTwice: "bank",
-    faulty_servers.ForgetsTimesToLive: "ttl",
-    faulty_servers.ExpiresEarly: "lock",
-    faulty_servers.ReordersQueues: "queue",
     faulty_servers.SwapsReplies: "counter",
-    faulty_servers.CutsLongValues: "set",
     faulty_servers.CutsAtNul: "list-append",
     faulty_servers.ForgetsOldKeys: "register",
-    faulty_servers.DivergesAReplica: "counter",
     faulty_servers.LosesAReplica: "replica-reads",
 }
 # These servers are correct for their first 300 commands, so they need a longer run.
@@ -147,24 +139,28 @@ def test_faulty_server_is_never_valid(
         assert claims & invalid, {name: claim.why for name, claim in results.claims.items()}
 
 
-@pytest.mark.parametrize("workload", [w if w == "lock" else soak(w) for w in WRITING_WORKLOADS])
+@pytest.mark.parametrize("workload", [w if w == "register" else soak(w) for w in WRITING_WORKLOADS])
 def test_model_without_the_defect_is_valid(tmp_path: Path, workload: str) -> None:
     results = run_and_check(tmp_path, "tests.extensions.faulty_servers:FaultyRedisModel", workload)
     assert results.valid is True, results.why
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize("seed", seeds(1))
 @pytest.mark.parametrize(
-    "kind",
-    [faulty_engines.DropsWrites, faulty_engines.ForgetsTimesToLive, faulty_engines.Miscounts],
+    ("engine", "seconds", "valid"),
+    [
+        ("FaultyEngine", 4, True),  # the base class has no defect
+        ("Miscounts", 4, False),
+        soak("DropsWrites", 8, False),
+        soak("ForgetsTimesToLive", 8, False),
+    ],
 )
-def test_random_commands_detect_a_faulty_engine(
-    tmp_path: Path, kind: type[faulty_engines.FaultyEngine], seed: int
+def test_random_commands_fail_only_a_faulty_engine(
+    tmp_path: Path, engine: str, seconds: float, valid: bool, seed: int
 ) -> None:
-    target = f"tests.extensions.faulty_engines:Target{kind.__name__}"
-    run = run_and_check(tmp_path, target, "commands", 8, seed=seed)
-    assert (run.valid, run.claims["linearizable"].valid) == (False, False), run.why
+    target = f"tests.extensions.faulty_engines:Target{engine}"
+    run = run_and_check(tmp_path, target, "commands", seconds, seed=seed)
+    assert (run.valid, run.claims["linearizable"].valid) == (valid, valid), run.why
 
 
 @pytest.mark.parametrize("seed", seeds(1))
@@ -193,11 +189,3 @@ def test_an_incomplete_intersection_is_found(tmp_path: Path) -> None:
         target = f"tests.extensions.faulty_engines:Target{engine}"
         claim = run_and_check(tmp_path, target, "commands", 0.5, plan=plan).claims["linearizable"]
         assert (claim.valid is False) == violated, claim.why
-
-
-@pytest.mark.soak
-def test_random_commands_accept_a_correct_engine(tmp_path: Path) -> None:
-    results = run_and_check(
-        tmp_path, "tests.extensions.faulty_engines:TargetFaultyEngine", "commands"
-    )
-    assert results.valid is True, results.why
