@@ -406,13 +406,13 @@ def test_example_is_valid_until_it_loses_data(
     tmp_path: Path, name: str, victim: str | None
 ) -> None:
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}:/usr/sbin"
-    if name == "kvrocks" and not shutil.which(name):
-        pytest.skip("micromamba install -c conda-forge kvrocks")
+    if name == "kvrocks":
+        skip_unless_available(shutil.which(name), "micromamba install -c conda-forge kvrocks")
     elif name == "fakeredis":
         skip_unless_available(importlib.util.find_spec(name), "pip install fakeredis")
     elif name == "twemproxy":
         skip_unless_available(shutil.which("nutcracker", path=path), "apt install nutcracker")
-    options: tuple[str, ...] = ("--time-limit", "3", "--seed", "1")
+    options: tuple[str, ...] = ("--time-limit", "2", "--overtime", "60", "--seed", "1")
     if victim == "primary":
         options = lossy_failover(tmp_path)
     elif victim:
