@@ -7,7 +7,7 @@ counter, that read must begin after the last add.
 
 An at-least-once queue is checked likewise. Its final read is a last dequeue that finds it empty.
 
-docs/reference/checking.md lists the violations. The evidence has one counterexample for each
+docs/reference/violations.md lists the violations. The evidence has one counterexample for each
 violation id, the counts in `violations_by_id`, and up to 100 affected elements for each id in
 `elements`.
 
