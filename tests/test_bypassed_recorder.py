@@ -6,6 +6,7 @@ import time
 import pytest
 
 from harness import pipeline
+from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
 from harness.redis.application.running import monitor_observer
 from harness.redis.probes import bypass
@@ -67,6 +68,7 @@ def test_a_run_that_cannot_detect_direct_writes_is_unknown(tmp_path):
     )  # fmt: skip
     results = pipeline.run(spec, plan_run(tmp_path / "results", "bypass"))
     assert results.valid == "unknown"
+    assert any(Reason.BLIND_SPOT in check.reasons for check in results.claims.values())
     assert "writes that bypass the recorder could not be detected" in results.why
 
 

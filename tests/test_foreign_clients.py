@@ -22,6 +22,7 @@ from harness import pipeline
 from harness.environments.ports import PortReservations
 from harness.history.application_events import TrafficSeen, UnrecordedTrafficSeen
 from harness.history.files import read_history
+from harness.history.reasons import Reason
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.redis.probes.bypass import BypassProbe
@@ -192,6 +193,7 @@ def test_foreign_write_is_reported_and_is_not_data_loss(tmp_path: Path, port: in
     assert re.fullmatch(r"127\.0\.0\.1:\d+ \((client, )?(ping, )?del\)", writer)
     durability = results.claims["kept-writes"]
     assert durability.valid == "unknown"
+    assert durability.reasons == (Reason.UNRECORDED_WRITES,)
     assert durability.why.startswith(
         f"programs that bypassed the recording proxy also wrote to n1: 1 DEL from {writer}, "
         "which may explain "

@@ -10,6 +10,7 @@ import pytest
 
 from harness import pipeline
 from harness.history import NEMESIS, HistoryWriter, Op
+from harness.history.reasons import Reason
 from harness.history.record import EnvironmentInfo, Results, RunRecord, TargetInfo
 from harness.results import Run
 from harness.spec import Spec
@@ -210,6 +211,7 @@ def test_history_with_missing_lines_is_unknown(tmp_path: Path) -> None:
     at = len(ADDS) + 2
     results = check_run_folder(tmp_path, "set", lines, omitted=range(at, at + 2))
     assert results.valid == "unknown"
+    assert Reason.NOT_RECORDED in results.claims["coverage"].reasons
     assert f"lines {at} to {at + 1} are missing from the history" in results.why
 
 

@@ -21,6 +21,7 @@ from harness.running.events import PhaseBegan
 from targets.memorydb_py.invariants import InvariantViolation
 from targets.replicated.vanilla import Redis
 from tests.conftest import require_server_binary
+from tests.support.verdicts import violation_ids
 
 pytestmark = pytest.mark.system
 
@@ -74,6 +75,7 @@ def test_broken_invariant_stops_and_invalidates_a_simulated_run(
     assert [event.what for event in events.of(InvariantBroken)] == [
         InvariantBroken(process="az1", what=INVARIANT_MESSAGE)
     ]
+    assert violation_ids(claim) == {"invariant-broken"}
     assert f"az1 violated an internal invariant: {INVARIANT_MESSAGE}" in results.why
     assert INVARIANT_MESSAGE in checked.run.report.read_text()
     assert 1.8e9 < events.of(Ended)[0].time < 2e9
@@ -89,6 +91,8 @@ def test_invariant_may_break_during_fault_injection(tmp_path: Path, breaks) -> N
     )
     breaks(2.0)
     checked = run_simulation(tmp_path / "run", plan=str(plan))
+    assert checked.results.claims["invariants"].valid is False
+    assert violation_ids(checked.results.claims["invariants"]) == {"invariant-broken"}
     assert INVARIANT_MESSAGE in checked.results.why
     ((began, _),) = checked.recorded.events.faults()
     assert began.error == "the run ended meanwhile"
@@ -96,7 +100,8 @@ def test_invariant_may_break_during_fault_injection(tmp_path: Path, breaks) -> N
 
 def test_invariant_may_break_during_startup(tmp_path: Path, breaks) -> None:
     breaks(0.005)
-    assert "invariants: " in run_simulation(tmp_path / "run").results.why
+    results = run_simulation(tmp_path / "run").results
+    assert (results.valid, results.violations[0].id) == (False, "invariant-broken")
 
 
 def test_run_reports_intact_invariants(tmp_path: Path) -> None:
@@ -136,6 +141,7 @@ def test_real_run_continues_after_a_broken_invariant(
     spec = Spec(target=kind, binary=binary, workload="set", time_limit_s=2, rate=100)
     results = pipeline.run(spec, folder, listeners=[kill_when_clients_start])
     assert results.valid is False
+    assert violation_ids(results.claims["invariants"]) == {"invariant-broken"}
     assert results.why.startswith("invariants: 1 server invariant was violated: n3 ")
     assert f"n3 violated an internal invariant: {INVARIANT_MESSAGE}" in results.why
     assert pipeline.judge(folder).recorded.final_index is not None

@@ -6,6 +6,7 @@ import pytest
 
 from harness.campaigns.replay import replay
 from harness.errors import UsageError
+from harness.history.reasons import Reason
 from harness.spec import Spec
 from harness.verdicts import UNKNOWN
 from tests.support.exploration import seeds
@@ -58,6 +59,7 @@ def test_conclusive_run_is_unchanged(tmp_path):
 def test_run_is_unknown_if_the_overtime_does_not_suffice(tmp_path):
     checked = simulate(tmp_path, *SKIPPED_PAUSE, overtime_s=0.5, require_ok=10_000, **SHORT)
     assert checked.results.valid == UNKNOWN
+    assert Reason.INEFFECTIVE_FAULTS in checked.results.claims["coverage"].reasons
     assert "pause had no effect" in checked.results.why
     assert 1.4 < checked.record.extended_to_s <= 1.5
 

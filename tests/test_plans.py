@@ -349,6 +349,7 @@ def test_a_fault_that_was_delayed_past_the_end_is_recorded_as_skipped(tmp_path: 
     assert [(what.fault, what.skipped) for what in skipped] == [
         ("kill", "the time limit was reached before it began")]  # fmt: skip
     assert checked.results.valid == "unknown"
+    assert Reason.INEFFECTIVE_FAULTS in checked.results.claims["coverage"].reasons
     assert "kill had no effect (0 injected, 1 skipped)" in checked.results.why
 
 
@@ -361,6 +362,7 @@ def test_requested_fault_that_does_not_fit_makes_the_run_unknown(tmp_path: Path)
     checked = pipeline.judge(run)
     assert checked.record.no_room == ["kill"]
     assert checked.results.valid == "unknown"
+    assert Reason.INEFFECTIVE_FAULTS in checked.results.claims["coverage"].reasons
     assert "kill had no effect (0 injected)" in checked.results.why
 
 

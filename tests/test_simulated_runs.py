@@ -23,6 +23,7 @@ from harness.environments.simulated import SimulatedEnvironment
 from harness.errors import UsageError
 from harness.history import read_history
 from harness.history.events import FaultBegan, FaultEnded
+from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
 from harness.nemesis import catalogue
@@ -207,6 +208,7 @@ def test_node_that_crashes_makes_the_run_unknown(tmp_path: Path) -> None:
     execute(spec, planned_run)
     results = pipeline.judge(planned_run).results
     assert results.valid == "unknown"
+    assert Reason.SERVER_ERROR in results.claims["coverage"].reasons
     assert results.why.count("n3 exited unexpectedly with code 1") == 1
     assert "n3 logged 'Traceback" in results.why
 

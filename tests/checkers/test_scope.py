@@ -21,6 +21,7 @@ from harness.history.events import (
     ReplicasCompared,
     RolesSeen,
 )
+from harness.history.reasons import Reason
 from harness.history.record import (
     FailoverRecord,
     FaultCoverage,
@@ -232,6 +233,7 @@ def test_an_untested_node_that_the_user_listed_makes_the_run_unknown() -> None:
     )
     results = judge(run, run_record)
     assert results.valid == UNKNOWN
+    assert Reason.INSUFFICIENT_EVIDENCE in results.claims["coverage"].reasons
     assert "n2 (10.0.0.2:6379) is listed in --nodes, but was not tested" in results.why
     queried = RolesSeen(changes=[NodeRole(since=0, node="n2", role="primary")])
     # n2 is queried but serves no operation, like a cluster node that owns none of the keys.

@@ -18,6 +18,7 @@ from harness.checkers.verdict import UNKNOWN, Verdict, worst
 from harness.errors import UsageError
 from harness.history import NEMESIS, History, Op
 from harness.history.events import FaultBegan, FaultEnded, operations
+from harness.history.reasons import Reason
 from harness.history.record import Results
 from harness.history.recorded import Recorded
 from harness.report.junit import Suite, write_junit
@@ -83,55 +84,59 @@ def test_coverage_is_valid_with_enough_successes_and_effective_faults() -> None:
 
 
 @pytest.mark.parametrize(
-    ("ops", "options", "reason"),
+    ("ops", "options", "why", "code"),
     [
         (reads(2), {"minimum": {"read": 3}}, (
             "only 2 read operations succeeded (a verdict needs 3)"
-        )),
-        ([], {"minimum": {"read": 1}}, "no read operation succeeded"),
-        (fault_events("kill", False), {"faults": ["kill"]}, "kill had no effect (1 injected)"),
-        ([], {"faults": ["pause"]}, "pause had no effect (0 injected)"),
+        ), Reason.TOO_FEW_OPERATIONS),
+        ([], {"minimum": {"read": 1}}, "no read operation succeeded", Reason.TOO_FEW_OPERATIONS),
+        (fault_events("kill", False), {"faults": ["kill"]}, "kill had no effect (1 injected)",
+         Reason.INEFFECTIVE_FAULTS),
+        ([], {"faults": ["pause"]}, "pause had no effect (0 injected)", Reason.INEFFECTIVE_FAULTS),
         (  # reports why healing failed, not why another kill was skipped
             [*fault_events("kill", False, 1, skipped="no node is running"),
              *fault_events("kill", False, 2)[:2],
              ("invoke", NEMESIS, "stop-kill", {"number": 2}),
              ("info", NEMESIS, "stop-kill", {"number": 2}, "n1 does not start")],
             {"faults": ["kill"]}, "(1 injected, 1 skipped): n1 does not start",
+            Reason.INEFFECTIVE_FAULTS,
         ),
         (
             fault_events("kill", False, skipped="no node is running"),
             {"faults": ["kill"]}, "kill had no effect (0 injected, 1 skipped): no node is running",
+            Reason.INEFFECTIVE_FAULTS,
         ),
-        (reads(1), {"final": True}, "ended before the final reads"),
-        (reads(1), {"end": False}, "the run did not complete"),
+        (reads(1), {"final": True}, "ended before the final reads", Reason.NO_FINAL_READS),
+        (reads(1), {"end": False}, "the run did not complete", Reason.INCOMPLETE_RUN),
         (
             [("invoke", NEMESIS, "settle"), ("info", NEMESIS, "settle", None, "n2 is not up")],
-            {}, "stopped waiting for it to recover: n2 is not up",
+            {}, "stopped waiting for it to recover: n2 is not up", Reason.NOT_RECOVERED,
         ),
         (
             [("invoke", 0, "read"), ("ok", 0, "read", 1, None, "n2", "replica")],
-            {"minimum": {"read": 1}}, "no read operation succeeded",
+            {"minimum": {"read": 1}}, "no read operation succeeded", Reason.TOO_FEW_OPERATIONS,
         ),
         (
             [("invoke", NEMESIS, "final"), ("info", NEMESIS, "final"), *reads(3)],
-            {"minimum": {"read": 1}}, "no read operation succeeded",
+            {"minimum": {"read": 1}}, "no read operation succeeded", Reason.TOO_FEW_OPERATIONS,
         ),
         (
             [("invoke", NEMESIS, "final"), ("info", NEMESIS, "final"),
              ("invoke", 0, "read", ["k", None]), ("fail", 0, "read", ["k", None])],
-            {"final": True}, "no final read succeeded for 1 key",
+            {"final": True}, "no final read succeeded for 1 key", Reason.NO_FINAL_READS,
         ),
         (
             [("invoke", NEMESIS, "exit", {"process": "n2", "what": "ended by itself with code 1"}),
              ("info", NEMESIS, "exit", {"process": "n2", "what": "ended by itself with code 1"})],
-            {}, "n2 ended by itself with code 1",
+            {}, "n2 ended by itself with code 1", Reason.SERVER_ERROR,
         ),
     ],
 )  # fmt: skip
-def test_a_run_without_coverage_is_unknown(ops, options, reason) -> None:
+def test_a_run_without_coverage_is_unknown(ops, options, why, code) -> None:
     verdict = check_coverage(*ops, **options)
     assert verdict.valid == UNKNOWN
-    assert reason in verdict.why
+    assert verdict.reasons == (code,)
+    assert why in verdict.why
 
 
 def reads_with_errors(*errors: str | None) -> list[tuple]:
@@ -200,6 +205,7 @@ def test_a_fault_that_could_not_be_injected_is_counted_as_failed() -> None:
              ("info", NEMESIS, "start-kill", None, "EnvironmentFailed: no")]  # fmt: skip
     verdict = check_coverage(*broke, faults=["kill"])
     assert verdict.valid == UNKNOWN
+    assert verdict.reasons == (Reason.INEFFECTIVE_FAULTS,)
     assert "kill had no effect (0 injected, 1 failed)" in verdict.why
 
 

@@ -12,6 +12,7 @@ import pytest
 import harness
 from harness import registry
 from harness.compat import targets as protocols
+from harness.history.reasons import Reason
 from harness.running.building.assembly import assemble
 from targets.memorydb_py.target import MemoryDB
 from targets.replicated.redis_model.target import RedisModel
@@ -98,6 +99,7 @@ def test_the_optional_methods_of_a_target_are_called(tmp_path: Path) -> None:
     run = harness.Run(tmp_path / "run")
     harness.execute(spec(f"{__name__}:Declared", "none"), run)
     results = harness.judge_run(run).results
+    assert Reason.UNEXPECTED_EVENT in results.claims["coverage"].reasons
     assert "the disk was replaced" in results.why
     assert "invariants" in results.claims
 

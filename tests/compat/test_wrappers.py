@@ -16,6 +16,7 @@ import harness
 from harness import Run, Spec, pipeline
 from harness.compat.clients import DatabaseClient
 from harness.history.operations import Op
+from harness.history.reasons import Reason
 from harness.redis.bindings.register import RedisRegister
 from harness.redis.bindings.set import RedisSet
 from harness.running.resolution.resolving import workload_class
@@ -180,6 +181,7 @@ def test_a_subclass_inherits_the_forms_of_the_binding() -> None:
 def test_defaults_do_not_shadow_the_forwarded_members_of_a_target(tmp_path: Path) -> None:
     results = run_and_check(tmp_path / "run", target=f"{__name__}:ForwardingTarget").results
     assert results.valid == "unknown"
+    assert Reason.UNEXPECTED_EVENT in results.claims["coverage"].reasons
     assert "the wrapped target has a doubt" in results.why
 
 

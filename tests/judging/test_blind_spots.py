@@ -33,6 +33,7 @@ def test_only_a_pass_changes_and_every_blind_spot_is_reported():
         spots = [BlindSpot(observation=kind, what=f"no {kind}") for kind in missing]
         verdict, warnings = apply(SimpleNamespace(relies_on=needed), valid, *spots)
         assert verdict.valid == (UNKNOWN if valid and {*needed} & {*missing} else valid)
+        assert verdict.reasons == ((Reason.BLIND_SPOT,) if verdict.valid != valid else ())
         assert all(spot.what in verdict.why or spot.what in warnings for spot in spots)
 
 

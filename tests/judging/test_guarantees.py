@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from harness import pipeline
 from harness.checkers.guarantees import applicable_record
 from harness.history.events import EventPayload, FaultBegan, NodeRole, ProcessEnded, RolesSeen
+from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault, Promise, ResolvedSpec
 from harness.nemesis import catalogue
 from harness.registry import load, names
@@ -24,6 +25,7 @@ from targets.replicated import guarantees
 from tests.conftest import require_server_binary
 from tests.support.histories.scope import SET_HISTORY, with_events
 from tests.support.history_builders import make_run_record
+from tests.support.verdicts import violation_ids
 
 # The other targets leave most faults to the default checks.
 DECLARING = sorted({*names("harness.targets")} - {"custom", "custom-redis", "etcd", "postgres"})
@@ -44,6 +46,7 @@ def run_with_power_loss(folder: Path, other: str, at_s: float = 0.5):
 def test_a_loss_is_a_violation_and_the_guarantee_is_quoted(tmp_path: Path) -> None:
     results = run_with_power_loss(tmp_path, "pause")
     assert results.valid is False
+    assert "element-lost" in violation_ids(results.claims["set"])
     assert results.claims["loss"].why.endswith("; n1 lost them when it restarted")
     assert any(each.startswith("Under power faults: with append") for each in results.guarantees)
     assert not any("guarantee under" in each for each in results.warnings)
@@ -56,6 +59,7 @@ def test_without_a_guarantee_a_loss_is_measured_and_the_run_is_unknown(
     monkeypatch.setitem(guarantees.PROMISE_BY_FAULT, "pause", Promise("it says so", binds=False))
     results = run_with_power_loss(tmp_path, "pause")
     assert results.valid == "unknown"
+    assert results.claims["promised"].reasons == (Reason.NO_GUARANTEE,)
     assert results.why.startswith(
         "promised: the target guarantees nothing under pause faults (it says so)"
     )

@@ -12,6 +12,7 @@ import harness
 from harness import pipeline
 from harness.environments.protocol import Exit
 from harness.errors import UsageError
+from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
 from harness.history.recorded import Recorded
 from harness.history.sentences import describe_fault_action
@@ -157,6 +158,7 @@ def test_no_fault_restarts_a_removed_member(name: str, at_s: float, tmp_path: Pa
 def test_an_unconfirmed_change_makes_the_run_unknown(change: str, tmp_path: Path) -> None:
     results, _ = simulate(tmp_path, fault("membership", "n2"), options={"silent": change})
     assert results.valid == "unknown"
+    assert Reason.NOT_RECOVERED in results.claims["coverage"].reasons
     assert f"n2 did not rejoin the cluster: could not {change} the member" in results.why
     assert "the reply was lost" in results.why
 
@@ -169,7 +171,9 @@ def test_final_reads_avoid_a_node_that_stays_dead(
 
     monkeypatch.setattr(Group, "restart", restart)
     results, _ = simulate(tmp_path, fault("kill", "n1"))
+    assert Reason.NOT_RECOVERED in results.claims["coverage"].reasons
     assert "n1 exited" in results.why
+    assert Reason.NO_FINAL_READS not in results.claims["coverage"].reasons
     assert "no final read" not in results.claims["coverage"].why
 
 

@@ -9,6 +9,7 @@ import pytest
 from harness import pipeline
 from harness.environments.processes import ProcessManager
 from harness.environments.protocol import TAIL_BYTES, damaged_bit, newest_segment
+from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
 from harness.nemesis.files import BIT_POSITIONS
 from harness.pipeline import CheckedRun
@@ -19,6 +20,7 @@ from targets.memorydb_py.log import store
 from targets.memorydb_py.log.storage import segments
 from tests.support.exploration import seeds
 from tests.support.scripted_runs import fault, operation, simulate
+from tests.support.verdicts import violation_ids
 
 SHORT_LEASE = {"lease-ms": "200", "backoff-ms": "350"}
 
@@ -87,6 +89,7 @@ def test_stale_read_under_clock_freeze_gives_unknown_verdict(tmp_path: Path, see
     results = simulate(tmp_path, freeze, operations=script, time_limit_s=2.2, timeout_s=1, keys=0,
                        options=SHORT_LEASE, seed=seed).results  # fmt: skip
     assert results.valid == "unknown"
+    assert results.claims["promised"].reasons == (Reason.NO_GUARANTEE,)
     assert results.why.startswith("promised: the target guarantees nothing under clock-freeze")
     assert results.claims["linearizable"].valid is False
 
@@ -147,6 +150,7 @@ def test_unreported_corruption_is_a_violation(
     flip = fault("damage", 0.5, 1.0, number=1, place=BIT_POSITIONS // 2)
     claim = simulate(tmp_path, flip, time_limit_s=1.2, rate=100, keys=0).results.claims["damage"]
     assert claim.valid is False
+    assert violation_ids(claim) == {"undetected-corruption"}
     assert "did not detect" in claim.why
 
 

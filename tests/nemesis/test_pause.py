@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from harness.db import Features
 from harness.history import History, Op
 from harness.history.events import FaultBegan, FaultEnded, operations
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.nemesis.compound import PauseAndKill
 from harness.nemesis.process import Pause, PauseAtLease
@@ -61,6 +62,7 @@ def test_the_verdict_names_the_node_that_replied() -> None:
     run = replace(make_run_record(workload="register", nemesis="pause"), faults=["pause"])
     results = judge(history_with_pause((120, 121, "n1", "ok")), run)
     assert results.valid == "unknown"
+    assert Reason.INEFFECTIVE_FAULTS in results.claims["coverage"].reasons
     assert "pause had no effect (1 injected): n1 replied during the pause" in results.why
     assert "the pause fault at 0.0 s had no effect: n1 replied during the pause" in results.warnings
 

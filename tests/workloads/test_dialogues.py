@@ -32,6 +32,7 @@ from harness.spec import Spec
 from tests.simulation.worlds import world
 from tests.support.exploration import amount, seeds, soak
 from tests.support.scripted_runs import AZS, fault, operation, partition, simulate
+from tests.support.verdicts import violation_ids
 
 SIMULATED = {"target": "memorydb", "environment": "simulated", "time_limit_s": 3.0,
              "options": {"lease-ms": "200", "backoff-ms": "350"}}  # fmt: skip
@@ -167,6 +168,7 @@ def test_shifted_reply_to_role_is_a_violation_and_not_a_demotion(
         tmp_path, target="redis", binary=str(any_server), nodes=1, time_limit_s=1.0, seed=1
     )
     assert results.claims["replies"].valid is False
+    assert violation_ids(results.claims["replies"]) == {"wrong-reply-type"}
     assert "ROLE" in results.claims["replies"].why
 
 

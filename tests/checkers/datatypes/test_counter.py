@@ -9,6 +9,7 @@ import pytest
 from harness.checkers.datatypes import counter as claim
 from harness.checkers.datatypes.counter import CounterAccounting
 from harness.checkers.verdict import Verdict
+from harness.history.reasons import Reason
 from tests.support.history_builders import Row, overlapping, sequential_history
 
 
@@ -71,6 +72,7 @@ def test_amount_missing_from_the_final_sum_is_reported() -> None:
 
 def test_verdict_is_unknown_if_no_increment_was_acknowledged() -> None:
     verdict = check_counter(add(5, type="info"), final=5)
+    assert verdict.reasons == (Reason.TOO_FEW_OPERATIONS,)
     assert (verdict.valid, verdict.why) == (
         "unknown",
         "no increment was acknowledged, so there was nothing to check",

@@ -12,6 +12,7 @@ from harness.history.events import Primaries, operations
 from harness.workloads.base import WorkloadOptions
 from harness.workloads.set import Set
 from tests.support.history_builders import MS, Row, overlapping
+from tests.support.verdicts import violation_ids
 
 AcknowledgedWrite = tuple[int, str, int]  # (element, acknowledging node, time in ms)
 
@@ -65,6 +66,8 @@ def losses(verdict: Verdict) -> list[tuple]:
 def test_a_loss_lasts_until_the_next_primary_writes_and_the_old_one_stops() -> None:
     verdict = check_loss(SPLIT_BRAIN_WRITES, [1, 4, 5])
     assert losses(verdict) == [(3, "n1", "n2", 1.1)]
+    assert verdict.valid is False
+    assert violation_ids(verdict) == {"loss-window"}
     assert "3 of 6 acknowledged writes are lost, in a window of up to 1.100 s" in verdict.why
     assert losses(check_loss([w for w in SPLIT_BRAIN_WRITES if w[0] != 6], [1, 4, 5])) == [
         (2, "n1", "n2", 1.0)

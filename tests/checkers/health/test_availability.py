@@ -12,6 +12,7 @@ from harness.checkers.health.available_time import low_availability_warning
 from harness.checkers.verdict import UNKNOWN, Valid
 from harness.history.events import Ended, FaultBegan, SlotsSeen, operations
 from harness.history.operations import History
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.history.routine_failures import LOST_RACE, NOT_SENT, WATCH_ABORT
 from harness.judging.principal import summarize
@@ -154,6 +155,7 @@ def test_a_success_that_changed_nothing_does_not_end_an_outage() -> None:
     no_ops = [Row("cas", "ok", [0, 1], [0, 1], at, at + 1) for at in range(50, 3000, 200)]
     run = overlapping([write(0, 1), *failing(*range(200, 3000, 200)), *no_ops, write(3000, 3001)])
     verdict = Availability(1.0, wrote=lambda op: op.f == "write").check(run)
+    assert verdict.valid is False
     assert verdict.why.startswith("the longest write outage lasted 2.599 to 3.001 s, more than")
 
 
@@ -254,6 +256,7 @@ def test_failures_without_a_success_between_them_are_one_outage(
         Recorded(History([*history, *more]))
     )
     assert verdict.valid == (UNKNOWN if last == "ok" else False), verdict.why
+    assert verdict.reasons == ((Reason.INSUFFICIENT_EVIDENCE,) if last == "ok" else ())
     assert f"in s2 lasted {longest_s:.3f} to 22.00" in verdict.why
 
 

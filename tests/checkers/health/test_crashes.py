@@ -30,6 +30,7 @@ from harness.history.events import (
     ProcessEnded,
     operations,
 )
+from harness.history.reasons import Reason
 from harness.history.record import Promise, ResolvedSpec, Results
 from harness.history.recorded import Recorded
 from harness.host import Host
@@ -39,6 +40,7 @@ from targets.replicated.redis_model.target import RedisModel
 from tests.nemesis.consensus_model import Group
 from tests.support.history_builders import make_run_record
 from tests.support.runs.consensus_faults import fault, simulate
+from tests.support.verdicts import violation_ids
 
 SECOND_NS = 10**9
 TRUNCATED = "Fatal error: the truncated file is not the last file"
@@ -124,6 +126,7 @@ def test_a_fault_excuses_only_the_crashes_that_it_may_explain(
     )
     verdict = Crashes().check(recorded)
     assert verdict.valid == valid
+    assert verdict.reasons == ((Reason.SERVER_ERROR,) if valid == "unknown" else ())
     assert valid is False or kind in verdict.why
 
 
@@ -260,6 +263,7 @@ def test_crash_is_reported_despite_a_restart_and_can_be_listed_in_a_baseline(
 ) -> None:
     spec, results = run_simulation(tmp_path, "Failing", "slow")
     assert results.valid is False
+    assert violation_ids(results.claims["crashes"]) == {"assertion-failed"}
     assert results.why.startswith("crashes: 1 assertion failed: n3 failed an assertion at ")
     assert results.why.endswith("AssertionError: odd 1")
     assert results.headline.startswith("A failed assertion on n3: AssertionError at test_crashes")
@@ -310,6 +314,7 @@ def test_a_node_that_never_restarts_after_a_kill_is_a_violation(
 def test_a_crash_that_aborts_the_run_gets_a_verdict(tmp_path: Path) -> None:
     _, results = run_simulation(tmp_path, "FailingAtOnce")
     assert results.claims["crashes"].valid is False
+    assert Reason.UNEXPECTED_EVENT in results.claims["coverage"].reasons
     assert "the run was aborted" in results.claims["coverage"].why
 
 

@@ -18,6 +18,7 @@ from harness.history.elections import (
 from harness.history.events import FaultBegan, FaultEnded, Primaries, operations
 from harness.history.observations import ACCESS, BlindSpot, Stall, StallsSeen
 from harness.history.operations import History
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.running.execution.failover_watch import FailoverWatch
 from harness.spec import Spec
@@ -150,6 +151,7 @@ def test_only_an_outage_that_passes_is_excused():
 def test_overload_makes_a_missed_deadline_unknown():
     verdict = check(30, [(99, StallsSeen(stalls=[Stall(S, 9 * S)]))])
     assert verdict.valid == UNKNOWN
+    assert verdict.reasons == (Reason.OVERLOAD,)
     assert "overloaded" in verdict.why
 
 

@@ -9,6 +9,7 @@ from harness.checkers.verdict import UNKNOWN
 from harness.generators import seconds
 from harness.history.events import FaultBegan, FaultEnded, Healed, NodeRole, RolesSeen
 from harness.history.operations import DRIVER_TIMED_OUT
+from harness.history.reasons import Reason
 from harness.spec import Spec
 from tests.support.exploration import seeds
 from tests.support.timelines import record_with, stalls, timeline
@@ -74,4 +75,5 @@ def test_max_recovery_allows_only_a_hang_that_ends_by_itself_in_time():
         verdict, lasted = Responsive().check(recorded), end - 3
         expected = lasted < 5 or (lasted < limit and (ending == "by itself" or UNKNOWN))
         assert verdict.valid == expected, seed
+        assert verdict.reasons == ((Reason.INSUFFICIENT_EVIDENCE,) if expected == "unknown" else ())
         assert expected is True or (verdict.basis == "deadline" and "--max-recovery" in verdict.why)

@@ -19,6 +19,7 @@ from harness.history.events import (
     RolesSeen,
     Settled,
 )
+from harness.history.reasons import Reason
 from harness.history.redundancy import ReplicaCensus
 from harness.history.results import Results
 from harness.judging.impact import summarize_impact
@@ -111,6 +112,7 @@ def test_only_a_limit_waits_for_a_replacement(limit_s, valid, waited_s, text, mo
     assert provider.time_s == FAILED + waited_s
     assert seen.absent == ([] if valid is True else ["n1"])
     verdict = Redundancy(limit_s).check(failover((999, seen)))
+    assert verdict.reasons == ((Reason.INSUFFICIENT_EVIDENCE,) if valid == "unknown" else ())
     assert (verdict.valid, verdict.judged) == (valid, limit_s is not None)
     assert [each.text for each in recovery_results({"redundancy": verdict})] == [text]
     results = Results(valid=valid, why="", expect="valid", claims={"redundancy": verdict})

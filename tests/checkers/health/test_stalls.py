@@ -9,6 +9,7 @@ from harness.checkers.verdict import UNKNOWN
 from harness.generators import seconds
 from harness.history.events import Healed
 from harness.history.observations import ServiceExamined
+from harness.history.reasons import Reason
 from tests.support.exploration import amount, random_for
 from tests.support.timelines import stalls, timeline
 
@@ -33,6 +34,7 @@ def test_only_a_long_stall_during_the_wait_excuses_a_deadline(stall, valid):
     for checker in (Recovers(10), Performance(max_p99_s=3)):
         verdict = checker.check(recorded)
         assert verdict.valid == valid
+        assert verdict.reasons == ((Reason.OVERLOAD,) if valid == UNKNOWN else ())
         assert ("overloaded" in verdict.why) == (valid == UNKNOWN)
 
 

@@ -10,6 +10,7 @@ from harness.checkers.budget import BudgetExceeded
 from harness.checkers.history_files import model_matching
 from harness.checkers.history_files.check import HistoryFileOptions
 from harness.checkers.verdict import UNKNOWN, Verdict
+from harness.history.reasons import Reason
 from tests.support.histories.files import jsonl
 
 INVALID_QUEUE_HISTORY = jsonl((0, "ok", "enqueue", 1), (1, "ok", "dequeue", None, 2))
@@ -49,6 +50,7 @@ def test_one_undecided_model_makes_the_verdict_unknown(
     undecided = "unordered-queue", "at-least-once-queue"
     verdict = check_with_undecided_models(tmp_path, monkeypatch, *undecided)
     assert verdict.valid == UNKNOWN
+    assert verdict.reasons == (Reason.BUDGET,)
     assert verdict.why.endswith(
         f"; the history is not known to satisfy any of them; not decided: {', '.join(undecided)}"
     )

@@ -16,6 +16,7 @@ from harness.checkers.verdict import UNKNOWN
 from harness.checkers.witness import witnesses
 from harness.errors import UsageError
 from harness.history import History, Op, encode
+from harness.history.reasons import Reason
 from harness.models.base import CAS, INCONSISTENT, READ, WRITE
 from harness.models.register import CasRegister
 from tests.extensions.highest import Highest
@@ -198,6 +199,7 @@ def test_a_violation_that_the_budget_cannot_confirm_is_unknown() -> None:
     assert check(history, Declared()).valid is False
     verdict = check(history, Declared(), budget=Budget(configurations=10))
     assert verdict.valid == UNKNOWN
+    assert verdict.reasons == (Reason.BUDGET,)
     assert declared.UNCONFIRMED_REASON in verdict.why
 
 
@@ -209,6 +211,7 @@ def test_an_exhausted_search_suggests_the_declaration_only_for_a_register() -> N
     assert check(history, Declared(), budget=budget).valid is True
     verdict = check(history, Highest(), budget=budget)
     assert verdict.valid == UNKNOWN
+    assert verdict.reasons == (Reason.BUDGET,)
     assert "register_roles" not in verdict.why
     partial = Declared()
     partial.register_roles = {"read": READ}

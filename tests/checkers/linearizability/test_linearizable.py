@@ -16,6 +16,7 @@ from harness.checkers.linearizability.checker import (
     decide_entries,
 )
 from harness.history import History, Op
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.models.base import INCONSISTENT
 from harness.models.containers import PriorityQueue
@@ -241,6 +242,7 @@ def test_undecided_keys_are_described() -> None:
     assert hard["unknown"] == 1
     assert hard["spent"] == "configurations"
     assert 0 < hard["explained"] < 73
+    assert verdict.reasons == (Reason.BUDGET,)
     assert (
         "configurations budget; 74 operations, up to 70 concurrent, 1 with unknown outcome"
         in verdict.why
@@ -457,6 +459,7 @@ def test_a_violation_outranks_keys_that_were_not_decided() -> None:
     small = Budget(configurations=1)
     undecided = check(history(*hard), Register(), independent=True, budget=small)
     assert undecided.valid == "unknown"
+    assert undecided.reasons == (Reason.BUDGET,)
     assert "not decided for 1 of 1 key:" in undecided.why
     verdict = check(history(*hard, *easy), Register(), independent=True, budget=small)
     assert verdict.valid is False

@@ -21,6 +21,7 @@ from harness.checkers.linearizability.shrink import Core, shrink_to_core, with_i
 from harness.checkers.verdict import Verdict
 from harness.formats import FORMATS
 from harness.history import History, Op, Pair
+from harness.history.reasons import Reason
 from harness.models.base import INCONSISTENT, REMOVED, Model, Projectable
 from harness.models.counter import Counter
 from harness.models.list_append import ListAppend
@@ -34,6 +35,7 @@ from tests.support.brute_force import is_linearizable_by_brute_force as brute_fo
 from tests.support.brute_force import random_history
 from tests.support.exploration import amount, random_for
 from tests.support.model_cases import MODEL_CASES
+from tests.support.verdicts import violation_ids
 
 
 def with_pairs(entries: list[Entry]) -> list[Entry]:
@@ -167,6 +169,8 @@ def test_the_witness_of_a_lost_append_has_two_operations() -> None:
 
 def test_a_value_that_was_never_written_is_named() -> None:
     verdict = check(history(operation_events(0, "read", 9, 0, 10)), Register(), independent=True)
+    assert verdict.valid is False
+    assert violation_ids(verdict) == {"value-never-written"}
     assert verdict.why == "key k: client 0 read 9 at n1 at event 0, a value that was never written"
 
 
@@ -174,6 +178,7 @@ def test_a_failed_compare_and_set_is_explained() -> None:
     verdict = check(history(
         operation_events(0, "write", 1, 0, 10), operation_events(1, "cas", [5, 6, 4], 20, 30),
     ), CasRegister(), independent=True)  # fmt: skip
+    assert verdict.valid is False
     assert "client 1 compared with 5 and saw 4 at n1" in verdict.why
 
 
@@ -457,6 +462,7 @@ def test_a_verdict_survives_a_failure_to_extract_a_witness(monkeypatch, caplog) 
     caplog.set_level("DEBUG")
     verdict = check_sequential(Register(), ("write", 1), ("read", 2))
     assert verdict.valid is False
+    assert verdict.reasons == (Reason.NO_COUNTEREXAMPLE,)
     assert verdict.why == "not linearizable; no counterexample could be extracted"
     assert "TypeError: a broken model" in caplog.text
 

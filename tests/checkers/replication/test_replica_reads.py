@@ -25,6 +25,7 @@ from harness.spec import Spec
 from tests.support.histories.summaries import with_events
 from tests.support.history_builders import MS
 from tests.support.timelines import record_with
+from tests.support.verdicts import violation_ids
 
 Row = tuple[str, str | None, list[int], int, int]  # kind, node, value, call, ret
 
@@ -67,6 +68,7 @@ def test_growing_reads_of_each_node_are_valid_even_if_nodes_differ() -> None:
 def test_a_read_that_shrinks_is_a_violation_that_counts_the_lost_values() -> None:
     verdict = check_prefixes(read("n2", [1, 2, 3], 0), read("n2", [1], 5))
     assert verdict.valid is False
+    assert violation_ids(verdict) == {"replica-went-back"}
     assert "n2 went back in time: it returned a list of 3 values" in verdict.why
     assert "without 2 of the earlier values" in verdict.why
     (finding,) = verdict.evidence["findings"]
@@ -170,6 +172,7 @@ def test_nodes_that_disagree_on_the_order_of_two_values_are_detected() -> None:
     )
     reordered = check_read_values(*appends, read("n1", [1, 2, 3], 6), read("n2", [2, 1], 8))
     assert reordered.valid is False
+    assert violation_ids(reordered) == {"replica-reordered"}
     assert "n2 returned 2 before 1" in reordered.why
     assert "n1 returned 1 before 2" in reordered.why
 
@@ -294,6 +297,8 @@ def test_rounding_keeps_a_bound_true() -> None:
 
 def test_a_run_without_faults_does_not_mention_healing() -> None:
     differing = check_convergence(read("n1", [1], AFTER_BOUND_NS), read("n2", [2], AFTER_BOUND_NS))
+    assert differing.valid is False
+    assert violation_ids(differing) == {"replicas-not-converged"}
     assert "s after the workload ended, the nodes still" in differing.why
     equal = check_convergence(read("n1", [1], 101), read("n2", [1], 103))
     (result,) = summarize({"converged": "Replica reads"}, {"converged": equal})

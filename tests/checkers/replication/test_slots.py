@@ -9,6 +9,7 @@ import pytest
 from harness.checkers.replication.slots import SlotOwnership
 from harness.history import History
 from harness.history.events import SlotsRepaired, SlotsSeen, operations
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 
 AGREED_OWNERS = {"n1": "0-99=s1 100-16383=s2", "n2": "0-99=s1 100-16383=s2"}
@@ -51,6 +52,7 @@ def test_each_slot_assignment_gets_the_expected_verdict(
 ) -> None:
     verdict = SlotOwnership().check(Recorded(History(operations(SlotsSeen(**seen), None, 0, 0))))
     assert verdict.valid == valid
+    assert (Reason.NOT_RECOVERED in verdict.reasons) == (valid == "unknown" and "changes" in seen)
     assert why in verdict.why
 
 

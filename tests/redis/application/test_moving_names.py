@@ -16,6 +16,7 @@ from harness.redis.resp import encode
 from tests.redis.application.recording.recording_builder import MS
 from tests.support.application.shard import Primary, Shard
 from tests.support.exploration import SEED, amount
+from tests.support.verdicts import violation_ids
 
 
 class Endpoint(Shard):
@@ -72,6 +73,7 @@ def test_the_loss_window_ends_at_a_failover_behind_one_name(tmp_path, seconds, v
     shard.send("SET later 1")
     found = shard.check(max_loss_s=10)["kept-writes"]
     assert found.valid is valid
+    assert valid or violation_ids(found) == {"application-write-lost"}
     assert valid or "n1 led to a new primary" in found.why
 
 

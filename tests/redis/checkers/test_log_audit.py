@@ -22,6 +22,7 @@ from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE
 from harness.redis.checkers.log_audit import LogAudit
 from harness.violations import format_violation_count
 from tests.support.redis_plugin.log_audit import MATCHING_DIGESTS, SingleKeyWorkload, audit
+from tests.support.verdicts import violation_ids
 
 
 @pytest.mark.parametrize(
@@ -113,7 +114,9 @@ def test_the_verdict_names_a_key_that_differs(number: int, detail: str) -> None:
 
 def test_a_node_whose_keys_cannot_be_read_is_reported_with_the_reason() -> None:
     wrong = {"nodes": {"n1": "other"}, "hidden": {"n1": "does not show its keys: LOADING"}}
-    assert audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | wrong).why == (
+    verdict = audit([("set", "ok", 1)], ["1"], MATCHING_DIGESTS | wrong)
+    assert (verdict.valid, violation_ids(verdict)) == (False, {"state-differs-from-log"})
+    assert verdict.why == (
         "n1 has digest other, but a replay of the log has d, and does not show its keys: LOADING"
     )
 

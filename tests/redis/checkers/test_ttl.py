@@ -12,6 +12,7 @@ from harness.history.recorded import Recorded
 from harness.redis.checkers import ttl as claim
 from harness.redis.checkers.ttl import MIN_EXPIRED_KEYS, ExpiryTimes, LinearizableExpiry
 from tests.support.history_builders import MS, Row, overlapping
+from tests.support.verdicts import violation_ids
 
 TTL_MS = 100
 
@@ -170,6 +171,7 @@ def test_the_verdict_is_unknown_if_the_clock_error_is_as_large_as_the_ttl() -> N
 def test_a_run_that_saw_no_value_or_no_expiry_is_unknown() -> None:
     assert ExpiryTimes().check(history(set_with_ttl(), read(True, 20))).valid == "unknown"
     never_found = history(set_with_ttl(), read(False, 150))
+    assert ExpiryTimes().check(never_found).valid == "unknown"
     assert (
         ExpiryTimes().check(never_found).why.startswith("no read found a key before it expired, so")
     )
@@ -204,6 +206,7 @@ def test_late_expiries_on_redis_6_get_a_note_on_relative_ttls(
     target = replace(run.record.target, version=version)
     verdict = ExpiryTimes().check(Recorded(run.history, replace(run.record, target=target)))
     assert verdict.valid is False
+    assert violation_ids(verdict) == {"key-expired-late"}
     assert verdict.why.startswith("before Redis 7.0, replicas receive a relative TTL") is known
 
 

@@ -21,6 +21,7 @@ from harness.redis.workloads.server_info import model_of
 from tests.support.exploration import seeds
 from tests.support.history_builders import Row, make_run_record, overlapping
 from tests.support.redis_plugin.scenarios import scenario_operations
+from tests.support.verdicts import violation_ids
 
 MODEL = model_of("Valkey 9.1.0")
 NO_REPLY = object()
@@ -65,6 +66,7 @@ def test_an_unexplained_reply_is_reported_and_makes_the_run_unknown(
     assert "could not be checked" in linearizable.why
     assert linearizable.as_required().valid == UNKNOWN
     assert (unexplained.valid, unexplained.judged) == (UNKNOWN, True)
+    assert violation_ids(unexplained) == {"unexplained-reply"}
     assert steps[0][0] in unexplained.why
 
 
@@ -168,6 +170,7 @@ def test_an_unexplained_reply_does_not_make_a_scenario_invalid(text: str) -> Non
     assert explained.valid is not False, explained.why
     assert explained.as_required().valid == UNKNOWN
     assert (unexplained.valid, unexplained.judged) == (UNKNOWN, True)
+    assert violation_ids(unexplained) == {"dialogue-unexplained-reply"}
     assert "SET k 2 NOSUCH" in unexplained.why
 
 
@@ -183,4 +186,5 @@ def test_an_unexplained_reply_does_not_make_a_scenario_invalid(text: str) -> Non
 def test_other_violations_in_a_scenario_are_still_found(text: str, expected: str) -> None:
     explained, _ = check_scenario(SCENARIO_PREFIX + text)
     assert explained.valid is False
+    assert violation_ids(explained) == {"dialogue-contradiction"}
     assert expected in explained.why

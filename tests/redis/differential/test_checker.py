@@ -82,6 +82,7 @@ def test_a_mismatch_violates_exactly_one_check(comparison: str, reproduced: int)
     (failed,) = [each for each in verdicts if each.valid is not True]
     (finding,) = failed.evidence["findings"]
     assert finding["reproduction"] == (["SPOP k"] if reproduced else [])
+    assert failed.valid is False
     assert ("9 of 10" if reproduced else "not reproduced") in failed.why
 
 

@@ -11,6 +11,7 @@ import pytest
 from harness import pipeline
 from harness.errors import EnvironmentFailed
 from harness.history.events import Evicted
+from harness.history.reasons import Reason
 from harness.pipeline import execute
 from harness.results import plan_run
 from harness.spec import Spec
@@ -67,4 +68,7 @@ def test_possibly_evicted_key_is_not_a_violation(
     results = pipeline.judge(run).results
     assert results.valid == valid, results.why
     message = "linearizable: n1 evicted 7 keys under maxmemory-policy allkeys-lru"
+    assert any(Reason.EVICTION in c.reasons for c in results.claims.values()) == (
+        valid == "unknown"
+    )
     assert (message in results.why) == (valid == "unknown")

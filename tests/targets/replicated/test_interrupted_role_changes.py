@@ -12,6 +12,7 @@ import pytest
 from harness import pipeline
 from harness.history import read_history
 from harness.history.events import Primaries
+from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
 from harness.pipeline import execute
@@ -69,6 +70,7 @@ def test_unhealable_fault_causes_no_false_positive(tmp_path: Path) -> None:
     execute(spec, planned_run)
     results = pipeline.judge(planned_run).results
     assert results.valid == "unknown", results.why
+    assert results.claims["recovers"].reasons == (Reason.HARNESS_PROBLEM,)
     assert "Stuck could not be healed, and " in results.claims["recovers"].why
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.errors import LoginRefused
+from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
 from harness.running.execution.redaction import Redactor
 from tests.conftest import require_server_binary
@@ -37,6 +38,7 @@ def test_run_is_valid_only_if_every_sentinel_accepts_the_login(
         monkeypatch.setenv("HARNESS_SENTINEL_PASSWORD", "own-word")
         results, _ = run_and_check(nothing_left, **spec)
         assert results.valid == "unknown"
+        assert any(Reason.BLIND_SPOT in check.reasons for check in results.claims.values())
         assert "could not observe or disturb 1 Sentinel" in results.why
         send_command(ports[2], *create_user)
         results, run = run_and_check(nothing_left, **spec)

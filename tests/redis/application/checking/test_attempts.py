@@ -22,6 +22,7 @@ from harness.history.client_activity import (
 )
 from harness.history.observations import Stall, StallsSeen
 from harness.history.operations import History, Op
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.judging.blind_spots import apply_blind_spots
 from harness.redis.application.checking.attempts import application_attempts, blocking_time_ns
@@ -223,6 +224,7 @@ def test_stalls_can_explain_or_hide_an_outage(slow, stalled_ms, valid, steady):
     sent = [Sent(0, 1), *(Sent(time, time + 6000) for time in slow), Sent(20_000, 20_001)]
     stalls = StallsSeen(stalls=[Stall(2000 * MS, (2000 + stalled_ms) * MS)])
     verdict = check(sent, noted=[(30_000, stalls)], steady=steady)
+    assert verdict.reasons == ((Reason.OVERLOAD,) if valid == "unknown" else ())
     assert (verdict.valid, "overloaded" in verdict.why) == (valid, valid == "unknown")
 
 

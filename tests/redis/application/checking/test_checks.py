@@ -35,6 +35,7 @@ from tests.support.application.histories import (
 )
 from tests.support.exploration import amount
 from tests.support.server_histories import ServerWithClients
+from tests.support.verdicts import violation_ids
 
 INCREMENT = ["EXEC", ["1"], [["INCR", "a"], ["GET", "a"]]]
 
@@ -158,6 +159,7 @@ def test_exactly_the_writes_lost_in_a_failover_are_reported(seed: int, count: in
     assert not found.wrong
     verdict = application().claims()["kept-writes"].check(recorded)
     assert verdict.valid is False
+    assert violation_ids(verdict) == {"application-write-lost"}
     assert ", but its effect was missing at " in verdict.why
     assert " was acknowledged by n1 at " in verdict.why
     reported = accumulate(verdict.evidence["lost_writes"])

@@ -20,6 +20,7 @@ from tests.support.application.timed_commands import (
     TimedCommand,
     check_commands,
 )
+from tests.support.verdicts import violation_ids
 
 SHA = "628bd136a573a06b346879695681af12ccef300f"
 PICKLE = "!\x80\x05\x95… (254 bytes, sha256 2a365061c5a2a365)"
@@ -40,6 +41,8 @@ def test_a_loss_is_described_by_its_effect_with_long_lived_keys_first() -> None:
             commands += [(9500 + ms, lost.format(key), "OK" if lost.startswith("SET") else 1)]
             commands += [(20_000 + ms, read.format(key), reply)]
     verdict = check_commands(commands, FAILOVER)["kept-writes"]
+    assert verdict.valid is False
+    assert violation_ids(verdict) == {"application-write-lost"}
     assert verdict.why.startswith(
         "12 acknowledged writes are lost: 2 deleted cart:* keys came back, 4 session:* keys "
         "reverted, and 6 other keys lost writes; for example, DEL cart:0 was acknowledged by n1"
@@ -148,4 +151,6 @@ def test_a_contradiction_shows_the_expected_reply_and_why(commands: Any, text: s
     recorded = command_history(*commands)
     for op in recorded.history:
         op.f = "read" if op.value[1][0][0] in ("GET", "KEYS") else op.f
-    assert text in application().claims()["linearizable"].check(recorded).why
+    verdict = application().claims()["linearizable"].check(recorded)
+    assert (verdict.valid, violation_ids(verdict)) == (False, {"application-wrong-reply"})
+    assert text in verdict.why

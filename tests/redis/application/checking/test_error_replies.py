@@ -121,6 +121,7 @@ def test_polls_and_flushes_do_not_count_as_accepted_writes(run):
     for number in range(5):
         run.call(6 + number, client, f"MSET a{number} 1 b{number} 1", CROSSSLOT)
     run.call(12, client, "FLUSHDB")
+    assert check(run).valid == UNKNOWN
     assert "refused 5 of 5 writes" in check(run).why
 
 

@@ -13,6 +13,7 @@ from targets.engine.models.recorded import RecordedCommands
 from tests.redis.application.recording.recording_builder import MS
 from tests.support.application.shard import Shard
 from tests.support.exploration import seeds
+from tests.support.verdicts import violation_ids
 
 
 class Cache(Shard):
@@ -154,6 +155,7 @@ def test_a_key_that_vanishes_after_the_last_sample_is_undetermined(tmp_path, opt
 def test_an_evicted_key_of_must_keep_fails_with_its_cause(tmp_path):
     found = cache(tmp_path, "SET a 1; SET b 1; evict a b").check(must_keep=("a",))
     assert (found["kept-writes"].valid, found["linearizable"].valid) == (False, True)
+    assert violation_ids(found["kept-writes"]) == {"application-write-lost"}
     assert "missing because of eviction" in found["kept-writes"].why
     assert "allkeys-lru evicted 1 key that --must-keep protects" in found["kept-writes"].why
 

@@ -12,6 +12,7 @@ import pytest
 from harness import pipeline
 from harness.history.application_events import Replayed, TrafficSeen
 from harness.history.operations import Op, Pair
+from harness.history.reasons import Reason
 from harness.history.recorded_commands import RecordedCommand
 from harness.history.script_events import ScriptCall, encoded_call
 from harness.redis.application.checking.operations import AppOperation
@@ -85,6 +86,7 @@ def test_a_wrong_model_is_detected(target: str, tmp_path: Path) -> None:
     results = run_application(tmp_path / "run", target)
     assert results.valid == "unknown"
     assert not results.violations
+    assert any(Reason.HARNESS_PROBLEM in check.reasons for check in results.claims.values())
     assert "model of the server is wrong about 1 reply: STRLEN" in results.why
     assert pipeline.recheck_run(Run(tmp_path / "run")).results.why == results.why
     assert stored_outcomes(tmp_path / "run") == {"model-defect"}

@@ -4,6 +4,7 @@ import pytest
 
 from tests.redis.application.recording.recording_builder import Tape, bulk
 from tests.support.application.recordings import QUEUED, check_recording
+from tests.support.verdicts import violation_ids
 
 LONG = "é" * 200
 ONE = b":1\r\n"
@@ -52,6 +53,7 @@ def test_a_stale_value_is_valid_but_an_unwritten_value_is_not(
     tape.exchange(read, wrong, 2)
     verdict = check_replica_values(tape)
     assert verdict.valid is False
+    assert violation_ids(verdict) == {"application-value-never-written"}
     assert "at n2" in verdict.why
     assert "no recorded command had written that value" in verdict.why
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.environments.fault_proxy import HANGING
+from harness.history.reasons import Reason
 from harness.spec import Spec
 from tests.redis.application.checking.symptoms.scenario import (
     READONLY,
@@ -81,4 +82,5 @@ def test_unanswered_attempts(run, process, timeout, until, expected, text):
         run.refuse([time], f"{process}{HANGING}{ns((time - 2) % timeout)}")
     verdict = stuck_verdict(run, until, 30)
     assert outcome(verdict) == expected
+    assert verdict.reasons == ((Reason.BLIND_SPOT,) if verdict.valid == "unknown" else ())
     assert text in verdict.why

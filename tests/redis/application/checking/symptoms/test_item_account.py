@@ -9,6 +9,7 @@ from collections import Counter
 
 import pytest
 
+from harness.history.reasons import Reason
 from harness.redis.application.checking.checks import Analyzer
 from harness.redis.application.checking.symptoms.item_account import ItemAccount
 from harness.redis.application.checking.symptoms.recovery import Recovery
@@ -191,6 +192,7 @@ def test_an_imbalance_makes_the_checks_unknown(tmp_path, monkeypatch):
     verdicts = run.verdicts(9)
     for name in "lost-items", "stalled", "duplicate-deliveries":
         assert outcome(verdicts[name]) == "unknown"
+        assert verdicts[name].reasons == (Reason.INSUFFICIENT_EVIDENCE,)
         assert "accounted for 0 of 1 items of q" in verdicts[name].why
 
 

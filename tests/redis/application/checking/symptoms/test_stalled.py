@@ -309,5 +309,7 @@ def test_a_pipeline_of_pops_measures_the_backlog_once(tmp_path, monkeypatch, pop
         run.call(9, worker, "LPOP q", None)
         run.frame(9.1, frames.REPLY, worker, JOB)
     run.frame(9.2, frames.DELIVERED, worker)
-    assert "(51 items)" in run.verdicts(10)["stalled"].why
+    verdict = run.verdicts(10)["stalled"]
+    assert outcome(verdict) == "failed"
+    assert "(51 items)" in verdict.why
     assert times.count(ns(9)) == 1

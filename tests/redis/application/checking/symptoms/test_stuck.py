@@ -109,7 +109,9 @@ def test_one_stuck_connection_is_found_among_working_connections(tmp_path):
     run, connection = after_failover(tmp_path)
     run.calls(every(0.1, 2.1, 8), connection, "SET a 1", READONLY)
     run.calls(every(0.1, 2.15, 8), run.connect(2.1, "n2"), "SET a 1")
-    assert "59 times on one connection to n1" in run.verdicts(8)["stuck"].why
+    verdict = run.verdicts(8)["stuck"]
+    assert outcome(verdict) == "failed"
+    assert "59 times on one connection to n1" in verdict.why
 
 
 def test_a_pool_that_discards_each_old_connection_is_not_proven_stuck(tmp_path):
