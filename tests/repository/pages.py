@@ -143,7 +143,7 @@ def missing_line(sample: str, output: str, varies: str = "") -> str | None:
             continue
         shown = " ".join(line.split())
         if varies == "wording varies":
-            shown = re.sub(r"[\d:].*", "…", shown)
+            shown = re.sub(r"(\w*\d|:).*", "…", shown)
         pattern = ".*".join(re.escape(part) for part in re.split(" ?… ?", shown))
         if varies:
             pattern = re.sub(r"\d+(?:,\d{3}(?!\d))*(\\\.\d+)*", _number_pattern, pattern)

@@ -543,6 +543,7 @@ def test_sample_output_is_compared_line_by_line() -> None:
     assert missing_line("  lost 9 orders at n1\n", output, "numbers vary") is None
     assert missing_line("  lost 9 orders\n", "  lost 0 orders\n", "numbers vary")
     assert missing_line("  lost 9 keys\n", output, "wording varies") is None
+    assert missing_line("reads  p50 2 ms\n", "reads  -  p50 9 ms\n", "wording varies") is None
     assert missing_line("  lost 9 orders at n2\n", output) == "  lost 9 orders at n2"
     assert missing_line("valid  run 7\n", output) == "valid  run 7"
     assert missing_line("report\ninvalid …\n", output) == "invalid …"
