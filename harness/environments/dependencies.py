@@ -29,6 +29,8 @@ _SKIPPED_STDLIB_FOLDERS = frozenset(
         "dist-packages",
     }
 )
+# Static libraries, and the bytecode for `python -O`.
+_UNUSED_SUFFIXES = (".a", ".opt-1.pyc", ".opt-2.pyc")
 Files = dict[str, Path]  # destination path -> local file
 
 
@@ -85,7 +87,7 @@ def _walk_files(root: Path, skipped: frozenset[str] = _SKIPPED_STDLIB_FOLDERS) -
         if path.is_dir():
             if path.name not in skipped:
                 yield from _walk_files(path, skipped)
-        elif path.is_file():
+        elif path.is_file() and not path.name.endswith(_UNUSED_SUFFIXES):
             yield path
 
 

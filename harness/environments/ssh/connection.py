@@ -29,6 +29,7 @@ from harness.inputs.deployment_options import Place
 
 CONNECT_TIMEOUT_S = 8.0
 UPLOAD_TIMEOUT_S = 60.0  # without any progress
+UPLOAD_CHUNK_BYTES = 256 * 1024
 KEEPALIVE_S = 5
 SPARE_SHELLS = 6  # OpenSSH allows 10 channels on a connection by default
 PASSWORD = "HARNESS_SSH_PASSWORD"
@@ -182,7 +183,9 @@ class HostConnection:
         try:
             channel = self.channel(f"cat > {shlex.quote(destination)}")
             channel.settimeout(UPLOAD_TIMEOUT_S)
-            channel.sendall(content)
+            # `sendall` copies its remaining bytes after each packet, which takes quadratic time.
+            for start in range(0, len(content), UPLOAD_CHUNK_BYTES):
+                channel.sendall(content[start : start + UPLOAD_CHUNK_BYTES])
             channel.shutdown_write()
             error = channel.makefile_stderr("rb").read().decode(errors="replace").strip()
             if channel.recv_exit_status() != 0:
