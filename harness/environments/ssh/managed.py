@@ -174,6 +174,12 @@ class SshEnvironment(OnRealNetwork, Preloading):
 
     # --- processes
 
+    async def _needs_supervisor(self, spec: ProcessSpec) -> bool:
+        for local, launcher in self._uploads.items():
+            if launcher == spec.argv[0]:  # a script, which hides the kind of binary
+                return self.supervises(str(local))
+        return await super()._needs_supervisor(spec)
+
     def shell_of(self, process: str) -> Shell:
         return self._hosts.user_shell(self.processes[process])
 
