@@ -5,6 +5,8 @@ import asyncio
 import pytest
 
 import harness
+from harness.environments.simulated import SimulatedEnvironment
+from harness.errors import EnvironmentFailed
 from tests.support.scripted_runs import fault, simulate
 
 pytestmark = pytest.mark.system
@@ -202,3 +204,15 @@ def test_a_refused_duplicate_is_not_retried_until_the_users_deadline(tmp_path, m
     results = run_refusing(tmp_path, Store, refuses, max_recovery_s=600)
     assert results.valid is True, results.why
     assert max(refused_at_s) < 30
+
+
+def test_a_node_that_vanished_from_its_environment_makes_the_run_unknown(tmp_path, monkeypatch):
+    async def state(env, process):
+        if Store.has_ended:
+            raise EnvironmentFailed("no such container")
+        return "running"
+
+    monkeypatch.setattr(SimulatedEnvironment, "state", state)
+    results = run_refusing(tmp_path, Store, lambda op, node: False)
+    assert results.claims["coverage"].valid == results.valid == "unknown"
+    assert results.why.count("no such container") == 1

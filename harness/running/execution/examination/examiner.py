@@ -7,8 +7,10 @@ import contextlib
 from collections.abc import AsyncIterator, Hashable, Mapping
 from typing import Final
 
+from harness.errors import EnvironmentFailed
 from harness.formats.run_history import read_run_history
 from harness.generators import seconds
+from harness.history.events import Doubt
 from harness.history.keyed_values import key_of
 from harness.history.observations import RECOVERY, BlindSpot, Service, ServiceExamined
 from harness.history.operations import Op, is_client_error
@@ -30,7 +32,11 @@ async def can_examine(run: RunContext) -> bool:
     await exclude_stopped_nodes(run)
     if run.spec.is_recorded or run.recovery_failed or not run.recorder.any_succeeded:
         return False
-    return "dead" not in [await run.env.state(node) for node in run.target.current_members]
+    try:
+        return "dead" not in [await run.env.state(node) for node in run.target.current_members]
+    except EnvironmentFailed as e:  # for example, a container was removed
+        run.note(Doubt(what=f"the nodes could not be examined: {e}"))
+        return False
 
 
 def all_nodes_serve(run: RunContext) -> bool:
