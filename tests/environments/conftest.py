@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import subprocess
@@ -18,8 +19,13 @@ from harness.errors import UsageError
 from tests.conftest import skip_unless_available
 from tests.support import dockerd, hosts
 from tests.support.conditions import PROGRESS
+from tests.support.environments.deployments import KUBERNETES, Deployment
+from tests.support.environments.deployments import deployment as deployment
+from tests.support.environments.replicated_redis import servers as servers
+from tests.support.environments.ssh_services import services as services
 from tests.support.kubernetes.cluster import Cluster, Namespace, kubernetes_cluster
 
+NO_STARTUP_WAIT = "-P", str(Path(__file__).with_name("no_startup_wait.py"))
 WHOLE_PLAN = str(Path(__file__).with_name("whole_plan.py"))
 
 
@@ -42,6 +48,11 @@ class RunResult:
         """Return the lines of stderr, except for the progress lines that a slow start prints."""
         return [line for line in self.err.splitlines() if not PROGRESS.match(line)]
 
+    def reasons(self) -> set[str]:
+        """Return the reason codes of all checks."""
+        checks = self.results["claims"].values()
+        return {reason for check in checks for reason in check.get("reasons", ())}
+
     def effects(self, fault: str) -> int:
         """Return how many injections of the fault had an effect."""
         counts = self.results["claims"]["coverage"]["evidence"]["faults"]
@@ -50,15 +61,17 @@ class RunResult:
 
 def harness(
     folder: Path, *options: str, prefix: Sequence[str] = (), env: dict[str, str] | None = None,
-    command: str = "run", timeout: float = 250,
+    command: str = "run", timeout: float = 250, program: Sequence[str] = (),
 ) -> RunResult:  # fmt: skip
     """Run a harness command in a subprocess, with its results stored below `folder`.
 
     Args:
         prefix: A command that wraps the subprocess, e.g. to enter a network namespace.
         env: Additional environment variables.
+        program: The interpreter's arguments that start a modified harness.
     """
-    program = ("-P", WHOLE_PLAN) if "--plan" in options else ("-m", "harness")
+    if not program:
+        program = ("-P", WHOLE_PLAN) if "--plan" in options else ("-m", "harness")
     argv = [*prefix, sys.executable, *program, command, *options]
     if command == "run":
         argv += ["--results", str(folder)]
@@ -72,6 +85,12 @@ def harness(
         result.folder = (folder / report).parent
         result.results = json.loads((result.folder / "results.json").read_text())
     return result
+
+
+def run_in(deployment: Deployment, folder: Path, *options: str, **arguments) -> RunResult:
+    """Call `harness` in an environment."""
+    where = {"prefix": deployment.prefix, "env": deployment.env}
+    return harness(folder, *options, *deployment.options, **where, **arguments)
 
 
 Refused = Callable[..., tuple[int, str]]
@@ -129,10 +148,34 @@ def ssh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[hosts.SshHosts]:
         yield started
 
 
-@pytest.fixture(scope="module")  # an idle cluster would use CPU time until the session ends
-def running_kubernetes() -> Iterator[Cluster]:
-    with kubernetes_cluster() as cluster:
-        yield cluster
+class SharedKubernetes(contextlib.ExitStack):
+    """One cluster for consecutive test modules.
+
+    A cluster in a session fixture would use CPU time until all other tests have finished.
+    """
+
+    cluster: Cluster | None = None
+    is_needed_next = False
+
+
+_shared = SharedKubernetes()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_teardown(nextitem: pytest.Item | None) -> None:
+    groups = nextitem.iter_markers("xdist_group") if nextitem else ()
+    _shared.is_needed_next = any(KUBERNETES in group.args for group in groups)
+
+
+@pytest.fixture(scope="module")
+def running_kubernetes(pytestconfig: pytest.Config) -> Iterator[Cluster]:
+    if _shared.cluster is None:
+        _shared.cluster = _shared.enter_context(kubernetes_cluster())
+        pytestconfig.add_cleanup(_shared.close)  # the session may stop before the next test
+    yield _shared.cluster
+    if not _shared.is_needed_next:
+        _shared.cluster = None
+        _shared.close()
 
 
 @pytest.fixture

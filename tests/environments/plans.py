@@ -10,6 +10,8 @@ import json
 from pathlib import Path
 from typing import Any
 
+# A run that a busy machine has slowed down continues until it has tested enough.
+OVERTIME = "--overtime", "90"
 PRIMARY = {"victim": "primary"}
 AZS, REPLICAS = ["az1", "az2", "az3"], ["replica 1", "replica 2"]
 
@@ -24,6 +26,8 @@ def partition_arguments(kind: str, one: str, others: list[str]) -> dict[str, obj
 ARGUMENTS = {
     **dict.fromkeys(("kill", "pause", "power", "full-disk", "half-open", "disconnect", "reset",
                      "client-pause"), PRIMARY),
+    "move-replica": {"replica": "replica 1 of s3", "to": "primary of s1"},  # s3 has the first key
+    "evict": {"victim": "replica 1"},
     "slow": {**PRIMARY, "delay_ms": 20},
     "lossy": {**PRIMARY, "percent": 50},
     "garble": {**PRIMARY, "percent": 50},
@@ -45,9 +49,7 @@ def plan_options(folder: Path, plan: list[dict[str, Any]], limit_s: float) -> tu
     return "--plan", str(file), "--time-limit", f"{limit_s:.1f}", "--rate", "200", "--seed", "1"
 
 
-def sequential_fault_options(
-    folder: Path, *faults: str, length_s: float = LENGTH_S
-) -> tuple[str, ...]:
+def sequential_plan(folder: Path, *faults: str, length_s: float = LENGTH_S) -> tuple[str, ...]:
     """Return the options of a run that injects and heals each fault once, one after another."""
     plan: list[dict[str, Any]] = []
     for i, fault in enumerate(faults):
@@ -55,8 +57,14 @@ def sequential_fault_options(
         arguments = {"arguments": ARGUMENTS[fault]} if fault in ARGUMENTS else {}
         plan.append({"at_s": at_s, "until_s": at_s + length_s, "fault": fault, **arguments})
     limit_s = FIRST_S + len(faults) * (length_s + GAP_S) + LAST_S
-    # Of all workloads, `set` needs the fewest operations for a verdict.
-    return "--workload", "set", *plan_options(folder, plan, limit_s)
+    return plan_options(folder, plan, limit_s)
+
+
+def sequential_fault_options(
+    folder: Path, *faults: str, length_s: float = LENGTH_S
+) -> tuple[str, ...]:
+    """Return `sequential_plan` with `set`, the workload that needs the fewest operations."""
+    return "--workload", "set", *sequential_plan(folder, *faults, length_s=length_s)
 
 
 def lossy_failover(
@@ -74,3 +82,8 @@ def lossy_failover(
         {**times, "at_s": at_s + 1.5, "fault": "failover", "arguments": {"to": "replica 1"}},
     ]
     return plan_options(folder, plan, at_s + 3.5)
+
+
+def application_failover(folder: Path, replicas: list[str] = REPLICAS) -> tuple[str, ...]:
+    """Return `lossy_failover` for an application, which has its own rate and duration."""
+    return lossy_failover(folder, replicas, at_s=0.5)[:2]

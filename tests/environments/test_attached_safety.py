@@ -80,7 +80,6 @@ def test_no_workload_sends_a_forbidden_command(
     assert received(ports) >= {"xadd", "publish", "eval", "exec"}
 
 
-@pytest.mark.soak
 def test_a_hunt_sends_no_forbidden_command(ports: list[int], tmp_path: Path) -> None:
     fixed = {"environment": "external", "addresses": addresses(ports)}
     find_unsupported(Spec(**fixed), WORKLOADS, names("harness.faults"))

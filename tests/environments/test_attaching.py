@@ -16,10 +16,14 @@ from harness.environments.docker import image
 from harness.environments.docker.containers import addresses_of
 from tests.conftest import skip_unless_available
 from tests.environments.conftest import RunResult, harness
-from tests.environments.plans import plan_options
+from tests.environments.plans import (
+    OVERTIME,
+    plan_options,
+)
 from tests.support.conditions import wait_until
 from tests.support.daemon import Daemon
 from tests.support.dockerd import Engine
+from tests.support.exploration import soak
 from tests.support.hosts import SshHosts
 
 PORT, SENTINEL_PORT = 7400, 27400
@@ -29,7 +33,10 @@ TARGETS = {
     "cluster": ["--target", "cluster"],
     "etcd": [str(Path(__file__).resolve().parents[2] / "examples/etcd.toml")],
 }
-pytestmark = [pytest.mark.soak, pytest.mark.parametrize("kind", TARGETS)]
+
+
+def each_kind(in_ci: str):
+    return pytest.mark.parametrize("kind", [k if k == in_ci else soak(k) for k in TARGETS])
 
 
 def commands(kind: str, host: str, hosts: Sequence[str]) -> dict[str, list[str]]:
@@ -106,7 +113,7 @@ def options_with_faults(kind: str, folder: Path) -> list[str]:
     workload = ["--workload", "set", "--concurrency", "3"]
     if kind == "cluster":  # every shard needs data before the faults
         workload = ["--workload", "register", "--concurrency", "3"]
-    return [*TARGETS[kind], *workload, *plan_options(folder, plan, 8)]
+    return [*TARGETS[kind], *workload, *plan_options(folder, plan, 5), *OVERTIME]
 
 
 def assert_valid_under_faults(result: RunResult) -> None:
@@ -115,17 +122,19 @@ def assert_valid_under_faults(result: RunResult) -> None:
     assert result.effects("kill") == 1
 
 
+@each_kind(in_ci="sentinel")
 def test_addresses_and_ssh_services(kind: str, ssh: SshHosts, tmp_path: Path) -> None:
     port = SENTINEL_PORT if kind == "sentinel" else PORT
     nodes = ",".join(f"{address}:{port}" for address in ssh.addresses)
     with runit_services(ssh, kind):
-        short = ("--workload", "set", "--time-limit", "8", "--rate", "100", "--concurrency", "3")
-        result = harness(tmp_path, *TARGETS[kind], "--nodes", nodes, *short)
+        short = ("--workload", "set", "--time-limit", "1", "--rate", "100", "--concurrency", "3")
+        result = harness(tmp_path, *TARGETS[kind], "--nodes", nodes, *short, *OVERTIME)
         assert result.code == 0, result.out + result.err
         options = options_with_faults(kind, tmp_path)
         assert_valid_under_faults(harness(tmp_path, *options, *ssh.options, "--service", "db"))
 
 
+@each_kind(in_ci="etcd")
 def test_compose(kind: str, engine: Engine, tmp_path: Path) -> None:
     hosts = ["db1", "db2", "db3"]
     services = {

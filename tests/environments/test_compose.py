@@ -27,12 +27,18 @@ from harness.redis import discovery
 from harness.redis.binaries import find_server
 from tests.conftest import skip_unless_available
 from tests.environments.conftest import RunResult, harness
+from tests.environments.plans import (
+    OVERTIME,
+    application_failover,
+)
 from tests.support.application.shop import SHOP_TEST_COMMAND
+from tests.support.conditions import wait_until
 from tests.support.dockerd import Engine
 from tests.support.environments.compose import (
     server_command,
     start_sentinel_project,
 )
+from tests.support.exploration import soak
 from tests.support.external_servers import certificate
 from tests.support.leftovers import differences, snapshot
 from tests.support.manual_examples import documented_commands
@@ -67,7 +73,6 @@ def run_outside_engine_network(
     return RunResult(done.returncode, done.stdout, done.stderr)
 
 
-@pytest.mark.soak
 def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     engine: Engine, tmp_path: Path
 ) -> None:
@@ -84,6 +89,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
         "6",
         "--plan",
         "plan.json",
+        *OVERTIME,
     )
     result = harness(tmp_path, *options, prefix=engine.prefix, env=engine.env)
     assert result.code in (0, 1), result.out + result.err  # unreplicated writes may be lost
@@ -101,8 +107,7 @@ def test_the_sentinels_replace_a_killed_primary_and_demote_it(
     assert "no Sentinel is running in the selected members" in result.err
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
+@pytest.mark.parametrize("tls", [soak(False), True], ids=["plain", "tls"])
 def test_a_failover_of_a_compose_project_loses_orders_of_an_application(
     engine: Engine, tmp_path: Path, tls: bool
 ) -> None:
@@ -122,14 +127,21 @@ def test_a_failover_of_a_compose_project_loses_orders_of_an_application(
     primary = server_command(binary, "--requirepass", "word", "--masterauth", "word", *server_tls)
     services = {"redis": primary, "replica": [*primary, "--replicaof", "redis", "6379"]}
     engine.compose(image.build_if_missing(engine.client(), files), "shop", services)
+    replica = engine.client().containers.get("shop-replica-1")
+    wait_until(lambda: b"Finished with success" in replica.logs(), 0.2)
     *_, (_, _, *options) = documented_commands("Your application and your docker-compose.yml")
-    assert options[-2:] == ["--application", "pytest tests/shop"]
+    assert options[-4:] == [
+        "--nemesis",
+        "partition-primary,failover",
+        "--application",
+        "pytest tests/shop",
+    ]
     result = harness(
         tmp_path,
-        *options[:-1],
+        *options[:-4],
+        *application_failover(tmp_path, ["replica 1"]),
+        "--application",
         SHOP_TEST_COMMAND,
-        "--seed",
-        "1",
         *client_tls,
         prefix=engine.prefix,
         env={**engine.env, "HARNESS_PASSWORD": "word", "SHOP_DAY_S": "6"},

@@ -13,11 +13,13 @@ import pytest
 from harness.environments.dependencies import server_files
 from harness.environments.docker import image
 from harness.environments.docker.containers import COMPOSE_PROJECT, COMPOSE_SERVICE, addresses_of
+from harness.history.reasons import Reason
 from harness.redis.binaries import find_server
-from tests.environments.conftest import Refused, RunResult, harness
+from tests.environments.conftest import NO_STARTUP_WAIT, Refused, RunResult, harness
 from tests.support.conditions import wait_until
 from tests.support.dockerd import Engine
 from tests.support.environments.compose import server_command, start_sentinel_project
+from tests.support.exploration import soak
 
 # One connection, whose loss ends the program with exit code 1.
 WRITER = "$CLI -h redis -r -1 -i 0.02 incr orders"
@@ -64,9 +66,8 @@ def run(
 ) -> RunResult:
     (folder / "plan.json").write_text(json.dumps([{"at_s": 0.5, "until_s": 1.5, **fault}]))
     options = ("--compose-project", project, "--for", str(seconds), "--plan", "plan.json")
-    result = harness(
-        folder, *SERVICE, *options, "--target", target, prefix=engine.prefix, env=engine.env
-    )
+    where = {"prefix": engine.prefix, "env": engine.env, "program": NO_STARTUP_WAIT}
+    result = harness(folder, *SERVICE, *options, "--target", target, **where)
     print(result.out, result.err)
     return result
 
@@ -82,8 +83,7 @@ def writes_directly(engine: Engine, container) -> bool:
     return container.status == "running" and is_connected
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("durable", [False, True], ids=["volatile", "durable"])
+@pytest.mark.parametrize("durable", [False, soak(True)], ids=["volatile", "durable"])
 def test_a_scaled_service_that_restarts_loses_writes_unless_the_server_is_durable(
     engine: Engine, tmp_path: Path, durable: bool
 ) -> None:
@@ -97,17 +97,16 @@ def test_a_scaled_service_that_restarts_loses_writes_unless_the_server_is_durabl
     wait_until(lambda: all(writes_directly(engine, each) for each in containers), 0.2)
 
 
-@pytest.mark.soak
 def test_a_service_follows_the_sentinels(engine: Engine, tmp_path: Path) -> None:
     start_sentinel_project(engine, tmp_path)
     discover = "set -- $($CLI -h sentinel-1 -p 26379 sentinel get-master-addr-by-name shop)"
     script = f"while :; do {discover}; $CLI -h $1 -p $2 -r 10 -i 0.05 incr orders; done"
     start_service(engine, script, "watched")
-    result = run(engine, tmp_path, 8, {"fault": "partition-primary", "until_s": 6}, "watched")
+    # The partition outlasts a split vote, after which the Sentinels pause for 12 s.
+    result = run(engine, tmp_path, 20, {"fault": "partition-primary", "until_s": 18}, "watched")
     assert result.results["claims"]["kept-writes"]["valid"] is False
 
 
-@pytest.mark.soak
 def test_a_service_follows_cluster_redirections_and_suffers_command_faults(
     engine: Engine, tmp_path: Path
 ) -> None:
@@ -131,13 +130,12 @@ def test_a_service_follows_cluster_redirections_and_suffers_command_faults(
     assert (result.code, result.effects("command")) == (0, 1)
 
 
-@pytest.mark.soak
 def test_the_service_connects_directly_after_the_harness_is_killed(
     engine: Engine, tmp_path: Path
 ) -> None:
     start_servers(engine)
     container = start_service(engine, WRITER)
-    argv = [*engine.prefix, sys.executable, "-m", "harness", "run", "--compose-project", "shop"]
+    argv = [*engine.prefix, sys.executable, *NO_STARTUP_WAIT, "run", "--compose-project", "shop"]
 
     def is_recorded() -> bool:
         before = query(engine, "shop-redis-1", "get", "orders")
@@ -154,7 +152,6 @@ def test_the_service_connects_directly_after_the_harness_is_killed(
     wait_until(lambda: not is_diverted(engine) and writes_directly(engine, container), 0.2)
 
 
-@pytest.mark.soak
 def test_rare_writes_through_a_published_port_are_a_blind_spot(
     engine: Engine, tmp_path: Path
 ) -> None:
@@ -164,6 +161,7 @@ def test_rare_writes_through_a_published_port_are_a_blind_spot(
     start_service(engine, f"$CLI -h {subnet['Gateway']} -p 7400 -r -1 -i 1 incr visits")
     result = run(engine, tmp_path, 2, {"fault": "pause"})
     assert result.code == 2
+    assert Reason.BLIND_SPOT in result.reasons()
     assert "these unchecked writes may be the application's" in result.out
 
 

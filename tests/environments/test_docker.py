@@ -15,9 +15,14 @@ import pytest
 
 from harness.environments.dependencies import PACKAGES, package_files, server_files
 from harness.environments.docker import image
+from harness.history.reasons import Reason
 from harness.redis.binaries import find_server
-from tests.environments.conftest import Refused, RunResult, harness
-from tests.environments.plans import lossy_failover, sequential_fault_options
+from tests.environments.conftest import NO_STARTUP_WAIT, Refused, RunResult, harness
+from tests.environments.plans import (
+    OVERTIME,
+    lossy_failover,
+    sequential_fault_options,
+)
 from tests.fault_matrix import SECRETS, memorydb_commands
 from tests.support.conditions import read_history_bytes, wait_until
 from tests.support.dockerd import Engine
@@ -43,32 +48,6 @@ def clean(engine: Engine, tmp_path: Path) -> Iterator[None]:
     assert differences(before, snapshot(client=engine.client(), folders=[tmp_path])) == {}
 
 
-@pytest.mark.soak
-@pytest.mark.usefixtures("clean")
-def test_memorydb_stays_linearizable_in_containers(engine: Engine, tmp_path: Path) -> None:
-    result = run_in_docker(
-        engine,
-        tmp_path,
-        "--target",
-        "memorydb",
-        *sequential_fault_options(tmp_path, "partition-log", "kill"),
-    )
-    assert result.code == 0, result.out + result.err
-    assert result.effects("partition-log") >= 1
-    assert result.effects("kill") >= 1
-    assert result.results["claims"]["log-audit"]["valid"] is True
-    assert (result.folder / "logs" / "az1.log").exists()
-
-
-@pytest.mark.soak
-@pytest.mark.usefixtures("clean")
-def test_redis_loses_what_wait_confirmed(engine: Engine, tmp_path: Path) -> None:
-    result = run_in_docker(engine, tmp_path, "--workload", "wait", *lossy_failover(tmp_path))
-    assert result.code == 1, result.out + result.err
-    assert result.results["claims"]["linearizable"]["valid"] is False
-
-
-@pytest.mark.soak
 @pytest.mark.usefixtures("clean")
 def test_an_image_may_be_a_tar_file_and_containers_lose_their_network(
     engine: Engine, tmp_path: Path
@@ -87,6 +66,8 @@ def test_an_image_may_be_a_tar_file_and_containers_lose_their_network(
         "valkey",
         "--image",
         str(tmp_path / "valkey.tar"),
+        "--nodes=2",
+        *OVERTIME,
         *sequential_fault_options(tmp_path, "disconnect"),
     )
     assert result.code == 0, result.out + result.err
@@ -142,16 +123,17 @@ def test_a_compose_project_is_tested_without_changing_it(engine: Engine, tmp_pat
     assert role.stdout.startswith("master"), role.stdout
 
 
-@pytest.mark.soak
 def test_a_replica_that_rejects_the_login_is_an_error(engine: Engine, tmp_path: Path) -> None:
     """Skipping the replica would silently test less than the user asked for."""
     binary = find_server("redis")
-    server = [str(binary), "--protected-mode", "no"]
+    server = [str(binary), "--protected-mode", "no", "--repl-diskless-sync-delay", "0"]
     replica_command = [*server, "--replicaof", "redis", "6379", "--requirepass", "a"]
     cache = [*server, "--requirepass", "b"]
     engine.compose(image.build_if_missing(engine.client(), server_files(binary)), "locked",
-                   {"redis": server, "replica": replica_command, "cache": cache})  # fmt: skip
-    result = run_in_docker(engine, tmp_path, "--compose-project", "locked")
+                   {"cache": cache, "redis": server, "replica": replica_command})  # fmt: skip
+    engine.until_replicated("locked-redis-1", replicas=1)
+    where = {"prefix": engine.prefix, "env": engine.env, "program": NO_STARTUP_WAIT}
+    result = harness(tmp_path, "--compose-project", "locked", **where)
     assert result.code == 254
     assert "locked-replica-1 rejects the credentials that locked-redis-1 accepts" in result.err
 
@@ -193,17 +175,17 @@ def test_a_run_whose_containers_are_removed_ends_with_a_verdict(
     binary = find_server("redis")
     image_name = image.build_if_missing(client, server_files(binary))
     names = engine.compose(image_name, "gone", {"redis": [str(binary), "--protected-mode", "no"]})
-    options = ("--compose-project", "gone", "--max-recovery", "5", "--time-limit", "6")
+    options = ("--compose-project", "gone", "--time-limit=6", "--keys=1", "--timeout=0.2")
     with ThreadPoolExecutor() as pool:
         running = pool.submit(run_in_docker, engine, tmp_path, *options)
         wait_until(lambda: b'"ok"' in read_history_bytes(tmp_path))
         client.containers.get(names[0]).remove(force=True)
     result = running.result()
     assert result.code == 2, result.out + result.err
+    assert Reason.UNEXPECTED_EVENT in result.reasons()
     assert "the log file of n1 was deleted" in result.out
 
 
-@pytest.mark.soak
 def test_the_log_of_memorydb_in_existing_containers_is_audited(
     engine: Engine, tmp_path: Path
 ) -> None:
@@ -222,6 +204,7 @@ def test_the_log_of_memorydb_in_existing_containers_is_audited(
             "--compose-project",
             "memorydb",
             *sequential_fault_options(tmp_path, fault),
+            *OVERTIME,
             env=SECRETS,
         )
         assert result.code == 0, result.out + result.err

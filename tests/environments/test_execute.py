@@ -180,7 +180,6 @@ def test_programs_in_namespaces(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.soak
 def test_programs_in_containers(tmp_path: Path, engine) -> None:
     argv = [*engine.prefix, *python_running("docker", tmp_path)]
     subprocess.run(argv, env=os.environ | engine.env, cwd=ROOT, check=True)

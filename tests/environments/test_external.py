@@ -14,10 +14,12 @@ from harness.errors import UsageError
 from harness.results.listing import entries
 from harness.spec import Place, Spec
 from tests.environments.conftest import Refused, harness
-from tests.environments.plans import sequential_fault_options
+from tests.environments.plans import (
+    OVERTIME,
+    sequential_fault_options,
+)
 from tests.support.conditions import closed_port
 from tests.support.environments.replicated_redis import Servers
-from tests.support.environments.replicated_redis import servers as servers
 from tests.support.exploration import soak
 
 
@@ -25,15 +27,19 @@ from tests.support.exploration import soak
 @pytest.mark.parametrize(
     "fault",
     [
-        "partition-client",
+        "client-pause",
         "config-set",
-        *map(soak, ["reset", "server-failover", "client-pause", "debug-sleep"]),
+        *map(soak, ["reset", "server-failover", "partition-client", "debug-sleep"]),
     ],
 )
 def test_fault_has_an_effect_and_is_undone(fault: str, servers: Servers, tmp_path: Path) -> None:
     settings = [client.config_get("*") for client in servers.clients]
     result = harness(
-        tmp_path, "--nodes", servers.nodes, *sequential_fault_options(tmp_path, fault, length_s=1.5)
+        tmp_path,
+        "--nodes",
+        servers.nodes,
+        *sequential_fault_options(tmp_path, fault, length_s=1.5),
+        *OVERTIME,
     )
     assert result.code == 0, result.out + result.err
     assert result.effects(fault) >= 1

@@ -1,15 +1,13 @@
 """Each fault that `harness list faults` lists for an environment has a measured effect there.
 
-By default, a sample of disk, clock and packet faults runs in sequence from a plan. The soak test
-does this for all faults of a target; a fault that had no effect then gets a run of its own, with
-random arguments. Environments that attach to running servers get a Redis primary with two replicas.
+A sample of the faults runs in sequence from a plan. Another test does this for all faults of a
+target; a fault that had no effect then gets a run of its own, with random arguments.
 """
 
 from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
@@ -21,17 +19,16 @@ from harness.environments.preload.control import library_path
 from harness.nemesis import catalogue
 from harness.nemesis.availability import needs_application
 from harness.redis.binaries import find_server
-from tests.conftest import MACHINE
-from tests.environments.conftest import harness
-from tests.environments.plans import sequential_fault_options
+from tests.environments.conftest import harness, run_in
+from tests.environments.plans import (
+    OVERTIME,
+    lossy_failover,
+    sequential_fault_options,
+)
 from tests.support.dockerd import Engine
-from tests.support.environments.compose import DURABLE, start_preloaded_project
-from tests.support.environments.replicated_redis import servers  # noqa: F401
-from tests.support.environments.ssh_services import services  # noqa: F401
+from tests.support.environments.compose import DURABLE
+from tests.support.environments.deployments import Deployment, case
 
-pytestmark = pytest.mark.real
-EXCLUSIVE_MACHINE = pytest.mark.xdist_group(MACHINE)
-NIGHTLY = EXCLUSIVE_MACHINE, pytest.mark.soak
 TARGET_OPTIONS = {
     "redis": ("--target", "redis", *DURABLE),
     "cluster": ("--target", "cluster", *DURABLE),
@@ -47,72 +44,34 @@ EXTRA_OPTIONS_ON_THREE_HOSTS = {
 }
 COMBINED_FAULTS = {"ambush": "ambush,failover"}
 MACHINE_FAULTS = ("slow-disk", "clock-jump", "slow", "garble", "half-open", "full-disk", "power")
+ATTACHED = ("docker-attached", "ssh-service", "external")
 SECONDS_PER_FAULT = 2.0
 SEEDED = ("--rate", "100", "--seed", "1")
 
 
-@dataclass
-class Deployment:
-    """An environment, and how to run the harness in it.
-
-    Attributes:
-        options: The command-line options that select the environment.
-        targets: The command-line options of each target that is tested there.
-        prefix: A command that wraps the harness, e.g. to enter a network namespace.
-        env: Additional environment variables.
-    """
-
-    name: str
-    options: Sequence[str]
-    targets: dict[str, Sequence[str]] = field(default_factory=lambda: TARGET_OPTIONS)
-    prefix: Sequence[str] = ()
-    env: dict[str, str] | None = None
-
-    def run_for_effective_faults(self, folder: Path, *options: str) -> set[str]:
-        """Run the harness, and return the faults that had an effect."""
-        result = harness(folder, *self.options, *options, prefix=self.prefix,
-                      env=self.env, timeout=600)  # fmt: skip
-        assert result.results, result.out + result.err
-        assert (
-            "could not discard unsynced writes" not in result.results["claims"]["coverage"]["why"]
-        )
-        return {
-            kind
-            for kind, counts in result.results["tested"]["faults"].items()
-            if counts.get("effective")
-        }
+def targets_of(deployment: Deployment) -> dict[str, Sequence[str]]:
+    """Return the command-line options of each target that is tested in an environment."""
+    if deployment.name == "simulated":
+        return {"memorydb": TARGET_OPTIONS["memorydb"]}
+    if deployment.name in ATTACHED:
+        return {"redis": ("--target", "redis")}
+    return TARGET_OPTIONS
 
 
-def deployment_for(name: str, request: pytest.FixtureRequest) -> Deployment:
-    fixture, running = request.getfixturevalue, {"redis": ("--target", "redis")}
-    if name == "simulated":
-        return Deployment(name, ("--env", name), {"memorydb": TARGET_OPTIONS["memorydb"]})
-    if name == "external":
-        return Deployment(name, ("--nodes", fixture("servers").nodes), running)
-    if name == "ssh":
-        return Deployment(name, ("--env", name, *fixture("ssh").options))
-    if name == "ssh-service":
-        fixture("services")
-        return Deployment(
-            name, ("--env", "ssh", *fixture("ssh").options, "--service", "redis"), running
-        )
-    if name == "netns":
-        fixture("namespaces")
-    if not name.startswith("docker"):
-        return Deployment(name, ("--env", name))
-    engine = fixture("engine")
-    if name == "docker":
-        return Deployment(name, ("--env", name), TARGET_OPTIONS, engine.prefix, engine.env)
-    start_preloaded_project(engine, "effects")
-    options = ("--env", "docker", "--compose-project", "effects")
-    return Deployment(name, options, running, engine.prefix, engine.env)
+def effective_faults(deployment: Deployment, folder: Path, *options: str) -> set[str]:
+    """Run the harness, and return the faults that had an effect."""
+    result = run_in(deployment, folder, *options, timeout=600)
+    print(result.out, result.err)  # shown if the test fails
+    assert "could not discard unsynced writes" not in result.results["claims"]["coverage"]["why"]
+    faults = result.results["tested"]["faults"]
+    return {kind for kind, counts in faults.items() if counts.get("effective")}
 
 
 def available_faults(deployment: Deployment) -> dict[str, str]:
     """Map each fault that a workload can use in the environment to a target that supports it."""
     found, _ = find_deployments()
     target_by_fault = {}
-    for name in reversed(deployment.targets):
+    for name in reversed(targets_of(deployment)):
         for target, env in found[name]:
             faults = catalogue.all_faults() if env.name == deployment.name else ()
             target_by_fault |= {
@@ -137,7 +96,7 @@ def faults_without_effect(
         for name, fault_target in faults.items()
         if extra_options.get(name, ()) is not None
     }
-    for target, options in deployment.targets.items():
+    for target, options in targets_of(deployment).items():
         names = [
             n
             for n, fault_target in remaining.items()
@@ -154,59 +113,68 @@ def faults_without_effect(
         if plan:
             (folder / "plan.json").write_text(json.dumps(plan))
             limit = ("--time-limit", str(SECONDS_PER_FAULT * len(plan) + 2), *SEEDED)
-            for name in deployment.run_for_effective_faults(
-                folder, *options, "--plan", "plan.json", *limit
+            for name in effective_faults(
+                deployment, folder, *options, "--plan", "plan.json", *limit
             ):
                 del remaining[name]
     for name, target in list(remaining.items()):
         needs = extra_options.get(name, ()) if target != "cluster" else ()
         options = (
-            *deployment.targets[target],
+            *targets_of(deployment)[target],
             *needs,
             "--nemesis",
             COMBINED_FAULTS.get(name, name),
         )
-        if name in deployment.run_for_effective_faults(
-            folder, *options, "--time-limit", "20", *SEEDED
-        ):
+        if name in effective_faults(deployment, folder, *options, "--time-limit", "20", *SEEDED):
             del remaining[name]
     return list(remaining)
 
 
 # Faults that restart a node come last, as they delay the faults after them.
 @pytest.mark.parametrize(
-    ("name", "sample"),
+    ("environment", "sample"),
     [
-        ("local", "slow-disk,clock-jump,slow,half-open,full-disk,power"),
-        pytest.param("netns", "half-open,garble", marks=EXCLUSIVE_MACHINE),
-        pytest.param("docker", "slow-disk,power", marks=EXCLUSIVE_MACHINE),
-        pytest.param("docker-attached", "clock-jump,slow,full-disk", marks=NIGHTLY),
-        pytest.param("ssh", "slow-disk,slow,power", marks=NIGHTLY),
+        case("local", "slow-disk,clock-jump,slow,half-open,full-disk,power"),
+        case("local", "rewrite,resync,throttle,clock-freeze,stalled-disk,unreadable-disk"),
+        case("netns", "pause,lossy,half-open,garble"),
+        case("docker", "slow-disk,power"),
+        case("docker-attached", "slow-disk,garble,full-disk", soak=True),
+        case("ssh", "clock-jump,half-open,full-disk", soak=True),
     ],
 )
 def test_disks_clocks_and_packets_have_an_effect(
-    name: str, sample: str, request, tmp_path: Path
+    deployment: Deployment, sample: str, tmp_path: Path
 ) -> None:
-    deployment, faults = deployment_for(name, request), sample.split(",")
-    assert available_faults(deployment).keys() >= {*MACHINE_FAULTS} - (
-        {"garble"} if name == "local" else set()
-    )
-    options = (*deployment.targets["redis"], *sequential_fault_options(tmp_path, *faults))
-    assert deployment.run_for_effective_faults(tmp_path, *options) == {*faults}
+    faults, absent = sample.split(","), {"garble"} if deployment.name == "local" else set()
+    assert available_faults(deployment).keys() >= {*MACHINE_FAULTS} - absent
+    options = (*targets_of(deployment)["redis"], *sequential_fault_options(tmp_path, *faults))
+    assert effective_faults(deployment, tmp_path, *options, *OVERTIME) == {*faults}
 
 
-@EXCLUSIVE_MACHINE
-@pytest.mark.soak
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
-    "name",
-    ["simulated", "local", "netns", "docker", "ssh", "docker-attached", "ssh-service", "external"],
+    "environment",
+    [
+        case(name, soak=name != "external")
+        for name in ("simulated", "local", "netns", "docker", "ssh", *ATTACHED)
+    ],
 )
-def test_each_fault_that_is_listed_has_an_effect(name: str, request, tmp_path: Path) -> None:
-    deployment = deployment_for(name, request)
+def test_each_fault_that_is_listed_has_an_effect(deployment: Deployment, tmp_path: Path) -> None:
     faults = available_faults(deployment)
-    print(f"{name}: {', '.join(faults)}")
+    assert faults
     assert faults_without_effect(deployment, faults, tmp_path) == []
+
+
+@pytest.mark.parametrize(
+    "environment", [case("netns"), case("docker", soak=True), case("ssh", soak=True)]
+)
+def test_redis_loses_writes_when_a_partitioned_replica_is_promoted_despite_wait(
+    deployment: Deployment, tmp_path: Path
+) -> None:
+    result = run_in(deployment, tmp_path, "--workload", "wait", *lossy_failover(tmp_path))
+    assert result.code == 1, result.out + result.err
+    assert result.results["claims"]["linearizable"]["valid"] is False
+    assert result.effects("failover") >= 1
 
 
 def test_the_error_for_a_missing_preload_library_explains_how_to_add_it(

@@ -16,11 +16,13 @@ from harness.history.recorded import Recorded
 from harness.running.building.assembly import assemble
 from harness.spec import Spec
 from targets.postgres.servers import find_programs
-from tests.conftest import MACHINE, skip_unless_available
+from tests.conftest import skip_unless_available
 from tests.environments.conftest import harness
+from tests.environments.plans import (
+    OVERTIME,
+)
 from tests.support.environments.compose import DURABLE
-
-SOAK = [pytest.mark.soak, pytest.mark.xdist_group(MACHINE)]
+from tests.support.environments.deployments import Deployment, case
 
 
 def planned(nemesis: str, target: str = "etcd", **fields):
@@ -72,9 +74,11 @@ def repairs(
     (folder / "plan.json").write_text(json.dumps(plan))
     run = harness(
         folder,
-        "--plan=plan.json",
-        "--time-limit=6",
-        "--overtime=30",
+        "--plan",
+        "plan.json",
+        "--time-limit=3",
+        "--seed=1",
+        *OVERTIME,
         "--rate=100",
         *options,
         **where,
@@ -84,25 +88,16 @@ def repairs(
     return [ended.what.effect.get("repair") for _, ended in events.faults() if ended][:2]
 
 
-@pytest.mark.real
 @pytest.mark.parametrize(
-    "name", ["local", *(pytest.param(each, marks=SOAK) for each in ("netns", "docker", "ssh"))]
+    "environment", [case("local", soak=True), case("netns", soak=True), case("docker"), case("ssh")]
 )
-def test_redis_in_each_environment(name: str, request, tmp_path: Path) -> None:
-    options, where = ["--target=redis", f"--env={name}", *DURABLE], {}
-    if name == "netns":
-        request.getfixturevalue("namespaces")
-    elif name == "ssh":
-        options += request.getfixturevalue("ssh").options
-    elif name == "docker":
-        engine = request.getfixturevalue("engine")
-        where = {"prefix": engine.prefix, "env": engine.env}
-    found = repairs(tmp_path, "n3", "*.manifest", *options, **where)
-    assert found == ["undone", "replaced"]
+def test_redis_in_each_environment(deployment: Deployment, tmp_path: Path) -> None:
+    options = "--target=redis", "--workload=set", *deployment.options, *DURABLE
+    where = {"prefix": deployment.prefix, "env": deployment.env}
+    assert repairs(tmp_path, "n3", "*.manifest", *options, **where) == ["undone", "replaced"]
 
 
 @pytest.mark.real
-@pytest.mark.soak
 @pytest.mark.parametrize(("target", "replicas"), [("redis", 2), ("sentinel", 2), ("cluster", 1)])
 def test_a_wiped_redis_primary_rejoins(tmp_path: Path, target: str, replicas: int) -> None:
     options = f"--target={target}", "--workload=set", f"--write-concern=wait={replicas}", *DURABLE
@@ -112,7 +107,6 @@ def test_a_wiped_redis_primary_rejoins(tmp_path: Path, target: str, replicas: in
 
 
 @pytest.mark.real
-@pytest.mark.soak
 def test_a_wiped_postgres_primary_rejoins(tmp_path: Path) -> None:
     skip_unless_available(find_programs() is not None, "PostgreSQL is not installed")
     options = "--target=postgres", "--nodes=3", "--workload=list-append", "--beyond-tolerance"
@@ -120,7 +114,6 @@ def test_a_wiped_postgres_primary_rejoins(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.soak
 def test_etcd_members_are_replaced(tmp_path: Path) -> None:
     skip_unless_available(shutil.which("etcd") is not None, "etcd is not on PATH")
     assert repairs(tmp_path, "primary", "*.wal", "--target=etcd") == ["replaced", "replaced"]

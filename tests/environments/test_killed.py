@@ -26,8 +26,8 @@ from tests.support.environments.killed_runs import (
     KillScenario,
     wait_until_restored,
 )
-from tests.support.environments.replicated_redis import Servers, servers  # noqa: F401
-from tests.support.environments.ssh_services import hosts_snapshot, services, settled_snapshot  # noqa: F401
+from tests.support.environments.replicated_redis import Servers
+from tests.support.environments.ssh_services import hosts_snapshot, settled_snapshot
 from tests.support.exploration import seeds, soak
 from tests.support.hosts import SshHosts
 from tests.support.leftovers import snapshot
@@ -121,14 +121,11 @@ def _ensure_compose_project(engine: Engine) -> None:
     engine.until_replicated("killed-a-1", replicas=2)
 
 
-def test_killed_harness_leaves_no_resources(quick: KillScenario, tmp_path: Path) -> None:
-    kill_during_startup(quick, tmp_path)
-    kill_during_first_fault(quick, tmp_path)
-
-
-@pytest.mark.soak
-def test_nothing_is_left_after_random_kills(quick: KillScenario, tmp_path: Path) -> None:
-    kill_at_random(quick, tmp_path)
+@pytest.mark.parametrize(
+    "kill", [kill_during_startup, kill_during_first_fault, soak(kill_at_random)]
+)
+def test_killed_harness_leaves_no_resources(quick: KillScenario, kill, tmp_path: Path) -> None:
+    kill(quick, tmp_path)
 
 
 @pytest.fixture(params=["ssh-service", soak("ssh")])
@@ -142,13 +139,9 @@ def hosts(request: pytest.FixtureRequest, ssh: SshHosts) -> KillScenario:
     return KillScenario(options, lambda: hosts_snapshot(ssh))
 
 
-def test_nothing_is_left_on_hosts(hosts: KillScenario, tmp_path: Path) -> None:
-    kill_during_first_fault(hosts, tmp_path)
-
-
-@pytest.mark.soak
-def test_nothing_is_left_on_hosts_after_random_kills(hosts: KillScenario, tmp_path: Path) -> None:
-    kill_at_random(hosts, tmp_path)
+@pytest.mark.parametrize("kill", [kill_during_first_fault, soak(kill_at_random)])
+def test_nothing_is_left_on_hosts(hosts: KillScenario, kill, tmp_path: Path) -> None:
+    kill(hosts, tmp_path)
 
 
 def test_next_run_cleans_up_after_a_killed_guard(tmp_path: Path) -> None:

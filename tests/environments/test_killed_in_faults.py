@@ -20,9 +20,10 @@ from tests.conftest import MACHINE
 from tests.environments import short_watchdog
 from tests.support.dockerd import Engine
 from tests.support.environments.compose import DURABLE, start_preloaded_project
+from tests.support.environments.deployments import Deployment
 from tests.support.environments.killed_runs import KillScenario, wait_until_restored
 from tests.support.environments.ssh_services import hosts_snapshot, settled_snapshot
-from tests.support.exploration import random_for
+from tests.support.exploration import random_for, soak
 from tests.support.hosts import SshHosts
 from tests.support.leftovers import snapshot
 
@@ -34,7 +35,10 @@ LOCAL_FAULTS = ("power", "power-all", "slow-disk", "stalled-disk", "failing-sync
 
 
 def kill_during(
-    case: KillScenario, faults: Sequence[str], folder: Path, later_s: float | None = None
+    case: KillScenario | Deployment,
+    faults: Sequence[str],
+    folder: Path,
+    later_s: float | None = None,
 ) -> None:
     """Kill a run once its last fault is injected, and wait until everything is restored.
 
@@ -71,16 +75,22 @@ def scenario_for_fault(fault: str, folder: Path) -> KillScenario:
 
 
 @pytest.mark.usefixtures("namespaces")
-@pytest.mark.parametrize("fault", ["garble", "clock-freeze"])
-def test_kill_during_a_fault_leaves_no_resources(fault: str, tmp_path: Path) -> None:
-    kill_during(scenario_for_fault(fault, tmp_path), [fault], tmp_path)
+@pytest.mark.parametrize(
+    ("fault", "moment"),
+    [
+        ("garble", "injected"),
+        ("clock-freeze", "injected"),
+        *(soak(fault, "random") for fault in (*LOCAL_FAULTS, *NETNS_FAULTS)),
+    ],
+)
+def test_kill_during_a_fault_leaves_no_resources(fault: str, moment: str, tmp_path: Path) -> None:
+    later_s = random_for(fault).random() if moment == "random" else None
+    kill_during(scenario_for_fault(fault, tmp_path), [fault], tmp_path, later_s)
 
 
-@pytest.mark.soak
-@pytest.mark.usefixtures("namespaces")
-@pytest.mark.parametrize("fault", [*LOCAL_FAULTS, *NETNS_FAULTS])
-def test_nothing_is_left_after_a_kill_at_a_random_moment(fault: str, tmp_path: Path) -> None:
-    kill_during(scenario_for_fault(fault, tmp_path), [fault], tmp_path, random_for(fault).random())
+@pytest.mark.parametrize("environment", ["docker-attached"])
+def test_a_killed_container_is_started_again(deployment: Deployment, tmp_path: Path) -> None:
+    kill_during(deployment, ["partition-primary", "kill"], tmp_path)
 
 
 def test_disks_clocks_and_links_of_containers_are_restored(engine: Engine, tmp_path: Path) -> None:
@@ -100,7 +110,6 @@ def test_disks_clocks_and_links_of_containers_are_restored(engine: Engine, tmp_p
     kill_during(KillScenario(options, observe, engine.prefix, engine.env), faults, tmp_path)
 
 
-@pytest.mark.soak
 def test_the_delay_line_and_preload_library_are_removed_from_hosts(
     ssh: SshHosts, tmp_path: Path
 ) -> None:

@@ -16,13 +16,15 @@ from pathlib import Path
 
 import pytest
 
+from harness.history.reasons import Reason
 from harness.report.advice import advice
 from harness.results import Run
 from tests.conftest import ROOT
 from tests.environments.conftest import RunResult, harness
-from tests.environments.plans import sequential_fault_options
+from tests.environments.plans import OVERTIME, sequential_fault_options
 from tests.repository import pages
 from tests.support import outside_writer
+from tests.support.exploration import soak
 from tests.support.kubernetes.cluster import Namespace
 
 pytestmark = pytest.mark.timeout(900)
@@ -111,20 +113,20 @@ def run(scenario: Scenario, kubernetes: Namespace, folder: Path) -> RunResult:
     (folder / "plan.json").write_text(json.dumps(plan))
     result = harness(
         folder, *target, "--workload", "set", "--plan", "plan.json", "--rate", "50",
-        "--time-limit", str(4 * len(plan) + 6), "--seed", "1", "--max-recovery", "40s",
+        "--time-limit", str(4 * len(plan) + 6), "--seed", "1", "--max-recovery", "40s", *OVERTIME,
         prefix=[*network, "env", f"KUBECONFIG={kubeconfig}"], timeout=400,
     )  # fmt: skip
     print(result.out, result.err)  # shown if the test fails
     assert result.results
     assert result.effects(scenario.fault) == len(plan)
-    if f"{scenario.check}: the machine was too busy" in result.out:
+    if Reason.OVERLOAD in result.results["claims"][scenario.check].get("reasons", ()):
         pytest.skip("the machine was too busy to check a deadline")
     return result
 
 
 @pytest.mark.parametrize(
     "name",
-    [name if name == IN_CI else pytest.param(name, marks=pytest.mark.soak) for name in SCENARIOS],
+    [name if name == IN_CI else soak(name) for name in SCENARIOS],
 )
 def test_a_defective_deployment_is_invalid(
     name: str, kubernetes: Namespace, tmp_path: Path
@@ -138,8 +140,9 @@ def test_a_defective_deployment_is_invalid(
     assert re.search(rf"invalid +{scenario.check}: .*{scenario.explanation}", result.out)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("name", [name for name in SCENARIOS if name != SHARES_A_TWIN])
+@pytest.mark.parametrize(
+    "name", [name if name == IN_CI else soak(name) for name in SCENARIOS if name != SHARES_A_TWIN]
+)
 def test_the_corrected_deployment_is_valid(
     name: str, kubernetes: Namespace, tmp_path: Path
 ) -> None:
@@ -189,7 +192,6 @@ def test_the_primary_service_works_after_a_failover(kubernetes: Namespace, tmp_p
     assert "discovery missed a member: redis-2.peers:6379, a replica of n1" in result.err
 
 
-@pytest.mark.soak
 def test_the_repair_commands_need_only_kubectl(kubernetes: Namespace, tmp_path: Path) -> None:
     kubernetes.deploy("replication")
     replicas, laptop = ("redis-1.peers", "redis-2.peers"), kubernetes.cluster.laptop_prefix

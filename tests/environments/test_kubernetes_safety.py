@@ -14,10 +14,13 @@ import pytest
 from harness.environments.kubernetes.network import LEASE_S
 from harness.environments.kubernetes.permissions import PERMISSIONS
 from harness.environments.kubernetes.tracker import MAX_INTERRUPTION_S
+from harness.history.reasons import Reason
 from tests.environments.conftest import harness
+from tests.environments.plans import OVERTIME, sequential_fault_options
+from tests.support.exploration import soak
 from tests.support.kubernetes.cluster import HERE, IMAGE
 
-pytestmark = [pytest.mark.real, pytest.mark.soak]
+pytestmark = pytest.mark.real
 PASSWORD = "from-a-secret"
 LOAD = "--workload", "set", "--rate", "30", "--concurrency", "3"
 SECRET = "--password-secret", "login:password"
@@ -145,10 +148,10 @@ def untouchable(namespace):
     "fault",
     [
         "partition-primary",
-        "delete-pod:victim=primary",
-        "evict",
-        "rolling-restart",
-        "delete-pod:victim=all:grace_s=2",
+        soak("delete-pod:victim=primary"),
+        soak("evict"),
+        soak("rolling-restart"),
+        soak("delete-pod:victim=all:grace_s=2"),
     ],
 )
 def test_the_cluster_recovers_from_a_harness_that_is_killed_in_a_fault(replicated, tmp_path, fault):
@@ -186,18 +189,11 @@ def test_the_cluster_recovers_from_a_harness_that_is_killed_in_a_fault(replicate
 
 
 def test_runs_share_one_ephemeral_container_and_remove_their_rules(replicated, tmp_path):
-    options = *replicated.options(), *LOAD, "--image", IMAGE, "--nemesis", "partition-one"
+    plan = sequential_fault_options(tmp_path, "partition-primary")
+    options = *replicated.options(), "--image", IMAGE, *plan, *OVERTIME
     for _ in range(2):
-        result = harness(
-            tmp_path,
-            *options,
-            "--time-limit",
-            "6",
-            "--interval",
-            "2",
-            prefix=replicated.cluster.prefix,
-        )
-        assert result.effects("partition-one"), result.out
+        result = harness(tmp_path, *options, prefix=replicated.cluster.prefix)
+        assert result.effects("partition-primary"), result.out + result.err
     for pod in items(replicated, "pods", "--selector=app=redis"):
         (container,) = pod["spec"]["ephemeralContainers"]
         where = pod["metadata"]["name"], "--container", container["name"]
@@ -255,6 +251,7 @@ def test_policies_are_respected_and_quoted(single, tmp_path):
         prefix=prefix,
     )
     assert result.results["valid"] == "unknown"
+    assert Reason.INEFFECTIVE_FAULTS in result.reasons()
     assert "disruption budget keep-one" in result.results["why"]
     assert items(single, "pods") == before
 
@@ -275,10 +272,11 @@ def test_a_broken_port_forward_reopens_and_is_not_an_outage_of_the_database(sing
     checks = results_in(tmp_path)["claims"]
     assert checks["set"]["valid"] is True
     assert checks["availability"]["valid"] == "unknown"
+    assert Reason.BLIND_SPOT in checks["availability"]["reasons"]
     assert "the port-forward to redis-" in checks["availability"]["why"]
 
 
-@pytest.mark.parametrize("returns", [True, False])
+@pytest.mark.parametrize("returns", [True, soak(False)])
 def test_losing_the_api_server_is_unknown_or_an_error(single, tmp_path, returns):
     config = kubeconfig_of(single)
     cluster = config["clusters"][0]["cluster"]

@@ -29,6 +29,7 @@ from harness.errors import UsageError
 from harness.inputs.deployment_options import Place
 from tests.environments import relay
 from tests.extensions.environment import InProcess
+from tests.support.environments.deployments import Deployment, case
 from tests.support.environments.unstarted import make
 
 PORTS = ("client", "peer")
@@ -120,33 +121,32 @@ def test_named_ports_work_in_the_local_environment(tmp_path: Path, announce: boo
     check_links(make("local", tmp_path), announce=announce)
 
 
-@pytest.mark.real
-@pytest.mark.usefixtures("namespaces")
-def test_ports_in_namespaces(tmp_path: Path) -> None:
-    check_links(make("netns", tmp_path), announce=True)
-
-
-@pytest.mark.real
-@pytest.mark.soak
-def test_named_ports_work_in_containers(tmp_path: Path, engine) -> None:
-    """The check runs in the Docker engine's network namespace, where containers are reachable."""
+# In CI, etcd's peer port covers Docker and SSH without an upload of Python.
+@pytest.mark.parametrize(
+    "environment", [case("netns"), case("docker", soak=True), case("ssh", soak=True)]
+)
+def test_named_ports_work_on_a_real_network(
+    deployment: Deployment, request, tmp_path: Path
+) -> None:
+    """The check is a process, because containers are reachable only in the engine's namespace."""
+    place = {}
+    if deployment.name == "ssh":
+        ssh = request.getfixturevalue("ssh")
+        place = {
+            "hosts": ",".join(f"root@{address}" for address in ssh.addresses[:2]),
+            "identity": str(ssh.identity),
+            "known_hosts": str(ssh.known_hosts),
+        }
     script = (
-        f"from {__name__} import Path, check_links, make\n"
-        f"check_links(make('docker', Path({str(tmp_path)!r})), announce=True)"
+        f"from {__name__} import check_environment\n"
+        f"check_environment({deployment.name!r}, {str(tmp_path)!r}, {place!r})"
     )
-    argv = [*engine.prefix, sys.executable, "-c", script]
-    subprocess.run(argv, env=os.environ | engine.env, cwd=Path(__file__).parents[2], check=True)
+    argv = [*deployment.prefix, sys.executable, "-c", script]
+    subprocess.run(argv, env=os.environ | deployment.env, cwd=Path(__file__).parents[2], check=True)
 
 
-@pytest.mark.real
-@pytest.mark.soak
-def test_named_ports_work_on_ssh_hosts(tmp_path: Path, ssh) -> None:
-    place = Place(
-        hosts=",".join(f"root@{address}" for address in ssh.addresses[:2]),
-        identity=str(ssh.identity),
-        known_hosts=str(ssh.known_hosts),
-    )
-    check_links(make("ssh", tmp_path, place=place), announce=True)
+def check_environment(name: str, folder: str, place: dict[str, str]) -> None:
+    check_links(make(name, Path(folder), place=Place(**place)), announce=True)
 
 
 def test_an_environment_with_one_port_refuses_a_second(tmp_path: Path) -> None:

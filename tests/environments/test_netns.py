@@ -13,62 +13,19 @@ from harness.environments.netns import NetnsEnvironment
 from harness.environments.protocol import EnvironmentOptions
 from harness.errors import UsageError
 from tests.environments.conftest import Refused, harness
-from tests.environments.plans import lossy_failover, sequential_fault_options
 from tests.support.application.shop import SHOP_TEST_COMMAND
-from tests.support.leftovers import differences, snapshot
+from tests.support.exploration import soak
 
 pytestmark = [pytest.mark.real, pytest.mark.usefixtures("namespaces")]
 NETNS = ("--env", "netns")
 
 
-@pytest.mark.soak
-def test_memorydb_stays_linearizable_under_kernel_partitions(tmp_path: Path) -> None:
-    before = snapshot()
-    result = harness(
-        tmp_path,
-        "--target",
-        "memorydb",
-        *NETNS,
-        *sequential_fault_options(tmp_path, "partition-az", "partition-log"),
-    )
-    assert result.code == 0, result.out + result.err
-    assert result.effects("partition-log") >= 1
-    assert result.effects("partition-az") >= 1
-    assert differences(before, snapshot()) == {}
-
-
-@pytest.mark.soak
-def test_an_application_logs_in_to_nodes_in_namespaces(tmp_path: Path) -> None:
+@pytest.mark.parametrize("target", ["redis", soak("memorydb")])
+def test_an_application_logs_in_to_nodes_in_namespaces(tmp_path: Path, target: str) -> None:
     """The nodes require a password, because other processes can reach them."""
-    result = harness(tmp_path, *NETNS, "--target", "memorydb", "--nemesis", "kill", "--seed", "1",
-                  "--application", SHOP_TEST_COMMAND, env={"SHOP_DAY_S": "5"})  # fmt: skip
+    result = harness(tmp_path, *NETNS, "--target", target, "--application", SHOP_TEST_COMMAND)
     assert result.code == 0, result.out + result.err
-    assert result.effects("kill") >= 1
-    assert result.results["claims"]["judged-keys"]["evidence"]["written_keys"] > 50
-
-
-def test_redis_loses_writes_when_a_partitioned_replica_is_promoted_despite_wait(
-    tmp_path: Path,
-) -> None:
-    result = harness(tmp_path, "--workload", "wait", *NETNS, *lossy_failover(tmp_path))
-    assert result.code == 1, result.out + result.err
-    assert result.results["claims"]["linearizable"]["valid"] is False
-    assert result.effects("failover") >= 1
-
-
-def test_loss_kill_and_pause_have_an_effect(tmp_path: Path) -> None:
-    result = harness(
-        tmp_path,
-        *NETNS,
-        "--option",
-        "appendonly=yes",
-        "--option",
-        "appendfsync=always",
-        *sequential_fault_options(tmp_path, "pause", "lossy", "kill"),
-    )
-    assert result.code == 0, result.out + result.err
-    for fault in ("lossy", "kill", "pause"):
-        assert result.effects(fault) >= 1
+    assert result.results["claims"]["judged-keys"]["evidence"]["written_keys"] > 10
 
 
 def test_control_path_survives_all_partitions(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""etcd survives faults in every environment, as a bundled target and as a described cluster."""
+"""Described databases under `harness up`, and in images. See also `test_valid_runs.py`."""
 
 from __future__ import annotations
 
@@ -16,15 +16,12 @@ from harness.environments.docker import image
 from tests.conftest import skip_unless_available
 from tests.environments.conftest import harness
 from tests.support.conditions import wait_until
+from tests.support.environments.deployments import Deployment, case
 
 pytestmark = pytest.mark.real
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
-FAULTS = ("partition", "kill", "pause", "membership")
 DESCRIBED = (str(EXAMPLES / "etcd.toml"), "--driver", f"node {EXAMPLES / 'etcd.mjs'}")
-both_forms = pytest.mark.parametrize(
-    "etcd", [DESCRIBED, ("--target", "etcd")], ids=["described", "bundled"]
-)
 
 
 @pytest.fixture(autouse=True)
@@ -33,53 +30,20 @@ def programs() -> None:
         skip_unless_available(shutil.which(name) is not None, f"{name} is not on PATH")
 
 
-def check_valid(folder: Path, *options: str, **where) -> None:
-    run = harness(
-        folder, *options, "--nemesis", ",".join(FAULTS), "--time-limit", "30", "--rate", "100",
-        "--seed", "1", **where,
-    )  # fmt: skip
-    assert run.code == 0, run.out + run.err
-    assert all(run.effects(fault) for fault in FAULTS)
-
-
-@pytest.mark.soak
-@both_forms
-def test_as_local_processes(tmp_path: Path, etcd) -> None:
-    check_valid(tmp_path, *etcd)
-
-
-@pytest.mark.soak
-@both_forms
-@pytest.mark.usefixtures("namespaces")
-def test_in_namespaces(tmp_path: Path, etcd) -> None:
-    check_valid(tmp_path, *etcd, "--env", "netns")
-
-
-@pytest.mark.soak
-@both_forms
-def test_in_containers(tmp_path: Path, etcd, engine) -> None:
-    check_valid(tmp_path, *etcd, "--env", "docker", prefix=engine.prefix, env=engine.env)
-
-
-@pytest.mark.soak
-@both_forms
-@pytest.mark.parametrize("upload", [(), ("--upload",)], ids=["installed", "uploaded"])
-def test_on_ssh_hosts(tmp_path: Path, etcd, ssh, upload) -> None:
-    check_valid(tmp_path, *etcd, *ssh.options, *upload)
-
-
-def check_up(folder: Path, *options: str, prefix=(), env=None) -> None:
+@pytest.mark.parametrize(
+    "environment", [case("netns", soak=True), case("docker"), case("ssh", soak=True)]
+)
+def test_up_serves_writes_during_faults(deployment: Deployment, tmp_path: Path) -> None:
     """Write through `harness up` after a fault, while a program polls for the leader."""
     leader = (
         """leader = { run = "etcdctl --endpoints {listen} endpoint status", match = 'B, true' }"""
     )
     text, count = re.subn(r"(?m)^leader = .*", leader, (EXAMPLES / "etcd.toml").read_text())
     assert count == 1
-    (folder / "etcd.toml").write_text(text)
-    call = partial(
-        harness, folder, prefix=prefix, env={**(env or {}), "XDG_STATE_HOME": str(folder)}
-    )
-    up = call("etcd.toml", "--json", *options, command="up")
+    (tmp_path / "etcd.toml").write_text(text)
+    prefix, env = deployment.prefix, {**deployment.env, "XDG_STATE_HOME": str(tmp_path)}
+    call = partial(harness, tmp_path, prefix=prefix, env=env)
+    up = call("etcd.toml", "--json", *deployment.options, command="up")
     assert up.code == 0, up.err
     try:
         endpoint = "{DATABASE_HOST}:{DATABASE_PORT}".format(**json.loads(up.out)["variables"])
@@ -94,23 +58,6 @@ def check_up(folder: Path, *options: str, prefix=(), env=None) -> None:
     assert [down.results["claims"][name]["valid"] for name in ("crashes", "recovers")] == [True] * 2
 
 
-@pytest.mark.soak
-@pytest.mark.usefixtures("namespaces")
-def test_up_in_namespaces(tmp_path: Path) -> None:
-    check_up(tmp_path, "--env", "netns")
-
-
-@pytest.mark.soak
-def test_up_in_containers(tmp_path: Path, engine) -> None:
-    check_up(tmp_path, "--env", "docker", prefix=engine.prefix, env=engine.env)
-
-
-@pytest.mark.soak
-def test_up_on_ssh_hosts(tmp_path: Path, ssh) -> None:
-    check_up(tmp_path, *ssh.options)
-
-
-@pytest.mark.soak
 def test_an_image_runs_whatever_its_entry_point(tmp_path: Path, engine) -> None:
     files = {}
     for program in map(Path, map(shutil.which, ("etcd", "etcdctl"))):
@@ -119,13 +66,12 @@ def test_an_image_runs_whatever_its_entry_point(tmp_path: Path, engine) -> None:
     changes = ['ENTRYPOINT ["/absent"]', 'CMD ["--absent"]', "USER absent", "ENV PATH=/own"]
     name = image.build_if_missing(engine.client(), files, changes)
     run = harness(
-        tmp_path, *DESCRIBED, "--image", name, "--workload", "set", "--time-limit", "3",
-        "--overtime", "30", prefix=engine.prefix, env=engine.env,
+        tmp_path, *DESCRIBED, "--image", name, "--workload", "set", "--time-limit", "1",
+        "--nodes=1", "--concurrency=2", "--overtime", "30", prefix=engine.prefix, env=engine.env,
     )  # fmt: skip
     assert run.code == 0, run.out + run.err
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
     ("start", "message"),
     [("no-such-server {port}", "pass --image"), ("sleep --port {port}", "unrecognized option")],

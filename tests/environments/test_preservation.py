@@ -80,7 +80,7 @@ def test_existing_keys_survive_a_kill_or_the_run_warns(servers, tmp_path, option
         assert "2 → 0" in (tmp_path / "run" / "report.html").read_text()
 
 
-@pytest.mark.soak
+@pytest.mark.real
 @pytest.mark.parametrize(("target", "replicas"), [("sentinel", 8), ("cluster", 3)])
 def test_an_empty_deployment_is_compared_without_warnings(tmp_path, redis_server, target, replicas):
     deploy = external_servers.cluster if target == "cluster" else external_servers.sentinels
@@ -92,7 +92,7 @@ def test_an_empty_deployment_is_compared_without_warnings(tmp_path, redis_server
 
 @pytest.mark.real
 @pytest.mark.skipif(sys.platform != "linux", reason="needs setsid")
-@pytest.mark.parametrize("dialogue", ["run n", soak("run y"), soak("hunt n")])
+@pytest.mark.parametrize("dialogue", ["run n", soak("run y"), "hunt n"])
 def test_a_terminal_is_asked_once_before_any_fault(servers, tmp_path, dialogue) -> None:
     (command, answer), port = dialogue.split(), servers.ports.take()
     servers.start(port)
@@ -147,7 +147,6 @@ def test_free_addresses_exclude_reserved_and_used_ones(pool: dict, free: int) ->
     assert count_free_below(network, "10.0.0.10") == free
 
 
-@pytest.mark.soak
 def test_containers_return_to_their_addresses(engine: Engine) -> None:
     client, tail = engine.client(), "/usr/bin/tail"
     # Another test may have cached the placeholders' image, which is removed with them.

@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -16,26 +15,19 @@ import pytest
 
 from tests.environments import short_watchdog
 from tests.environments.conftest import Refused, harness
-from tests.environments.plans import lossy_failover, sequential_fault_options
+from tests.environments.plans import (
+    application_failover,
+)
 from tests.support.application.shop import SHOP_TEST_COMMAND
 from tests.support.conditions import closed_port, read_history_bytes, wait_until
 from tests.support.environments.ssh_services import (
     hosts_snapshot,
     settled_snapshot,
 )
-from tests.support.environments.ssh_services import services as services
 from tests.support.hosts import DEVICE, SshHosts
 from tests.support.leftovers import differences
 
 SSH = ("--env", "ssh")
-
-
-@pytest.fixture
-def clean(ssh: SshHosts) -> Iterator[None]:
-    """Assert that the test leaves the hosts unchanged."""
-    before = settled_snapshot(ssh)
-    yield
-    wait_until_restored(ssh, before, 30)
 
 
 def wait_until_restored(ssh: SshHosts, before: dict[str, object], seconds: float) -> float:
@@ -47,82 +39,12 @@ def wait_until_restored(ssh: SshHosts, before: dict[str, object], seconds: float
     return time.monotonic() - began
 
 
-@pytest.mark.soak  # takes minutes; `test_docker.py` runs the reference on separate hosts in CI
-@pytest.mark.usefixtures("clean")
-def test_memorydb_stays_linearizable_on_hosts(ssh: SshHosts, tmp_path: Path) -> None:
-    """Partitions must distinguish the processes of one host.
-
-    One fault isolates a node from the transaction log, and another isolates one AZ.
-    """
-    result = harness(
-        tmp_path,
-        "--target",
-        "memorydb",
-        *SSH,
-        *ssh.options,
-        *sequential_fault_options(tmp_path, "partition-az", "partition-log", "kill"),
-    )
-    assert result.code == 0, result.out + result.err
-    for fault in ("partition-az", "partition-log", "kill"):
-        assert result.effects(fault) >= 1
-    assert result.results["claims"]["log-audit"]["valid"] is True
-
-
-@pytest.mark.soak
-@pytest.mark.usefixtures("clean")
-def test_redis_loses_what_wait_confirmed(ssh: SshHosts, tmp_path: Path) -> None:
-    result = harness(tmp_path, "--workload", "wait", *SSH, *ssh.options, *lossy_failover(tmp_path))
-    assert result.code == 1, result.out + result.err
-    assert result.results["claims"]["linearizable"]["valid"] is False
-
-
-@pytest.mark.soak
-@pytest.mark.usefixtures("clean")
-def test_a_server_may_be_uploaded_with_its_libraries_and_accepts_debug(
-    ssh: SshHosts, tmp_path: Path
-) -> None:
-    result = harness(
-        tmp_path,
-        "--target",
-        "valkey",
-        "--upload",
-        "--port",
-        "7000",
-        *SSH,
-        *ssh.options,
-        *sequential_fault_options(tmp_path, "debug-sleep", "pause"),
-    )
-    assert result.code == 0, result.out + result.err
-    assert result.effects("debug-sleep") >= 1
-    assert result.effects("pause") >= 1
-    assert f"{ssh.addresses[0]}:7000" in (result.folder / "test.json").read_text()
-
-
-@pytest.mark.usefixtures("services")
-def test_servers_under_a_supervisor_are_stopped_and_given_back(
-    ssh: SshHosts, tmp_path: Path
-) -> None:
-    before = settled_snapshot(ssh)
-    options = (*SSH, *ssh.options, "--service", "redis")
-    result = harness(
-        tmp_path,
-        *options,
-        *sequential_fault_options(tmp_path, "partition-one-way", "pause", "kill"),
-    )
-    assert result.code == 0, result.out + result.err
-    for fault in ("partition-one-way", "kill", "pause"):
-        assert result.effects(fault) >= 1
-    wait_until_restored(ssh, before, 30)
-
-
-@pytest.mark.soak
 @pytest.mark.usefixtures("services")
 def test_a_failover_of_services_loses_orders_of_an_application(
     ssh: SshHosts, tmp_path: Path
 ) -> None:
-    result = harness(tmp_path, *ssh.options, "--service", "redis", "--seed", "1", "--nemesis",
-                  "partition-primary,failover", "--application", SHOP_TEST_COMMAND,
-                  env={"SHOP_DAY_S": "6"})  # fmt: skip
+    result = harness(tmp_path, *ssh.options, "--service", "redis", *application_failover(tmp_path),
+                     "--application", SHOP_TEST_COMMAND, env={"SHOP_DAY_S": "6"})  # fmt: skip
     assert result.code == 1, result.out + result.err
     assert result.results["claims"]["kept-writes"]["valid"] is False
     assert (

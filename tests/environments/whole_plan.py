@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from harness.__main__ import main
 from harness.running.execution import driving
+from harness.running.execution.overtime import Overtime
 
 drive = driving._drive_until_recovered
 
@@ -48,9 +49,15 @@ class PlanClockFaults:
 
 async def drive_whole_plan(run, clients, faults, planned):
     """Exclude the injection and healing of faults from the clients' time limit."""
-    faults = PlanClockFaults(faults)
-    longer = replace(planned, is_overtime=lambda time: faults.plan_time(time) < planned.limit)
-    await drive(run, clients, faults, longer)
+    if isinstance(faults, Overtime):  # it schedules further faults by the real clock
+        plan = faults.planned = PlanClockFaults(faults.planned)
+    else:
+        plan = faults = PlanClockFaults(faults)
+
+    def is_overtime(time):
+        return plan.plan_time(time) < planned.limit or time in planned
+
+    await drive(run, clients, faults, replace(planned, is_overtime=is_overtime))
 
 
 if __name__ == "__main__":

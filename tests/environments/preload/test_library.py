@@ -201,7 +201,6 @@ def test_a_server_that_syncs_directly_is_never_invalid(tmp_path: Path, how: str,
     ) == bool(code)
 
 
-@pytest.mark.soak
 @pytest.mark.real
 @pytest.mark.parametrize("name", ["redis-7.0", "valkey-9.1"])
 def test_a_monotonic_clock_that_faults_cannot_affect_causes_a_warning(

@@ -9,6 +9,7 @@ from harness.environments.dependencies import server_files
 from harness.environments.docker import image
 from harness.environments.preload.control import library_path
 from harness.redis.binaries import find_server
+from tests.support.conditions import wait_until
 from tests.support.dockerd import Engine
 
 MONITOR_COMMANDS = """SENTINEL MONITOR shop {host} 6379 2
@@ -53,10 +54,10 @@ def start_sentinel_project(engine: Engine, folder: Path) -> None:
     services |= dict.fromkeys(sentinels, tuple(sentinel))
     engine.compose(image.build_if_missing(engine.client(), files), "watched", services)
 
-    def send_commands(service: str, commands: str, port: int = 6379) -> None:
+    def send_commands(service: str, commands: str, port: int = 6379) -> str:
         cli = [*engine.prefix, str(binary).replace("redis-server", "redis-cli")]
         argv = [*cli, "-h", addresses[service], "-p", str(port)]
-        subprocess.run(argv, input=commands, text=True, check=True, capture_output=True)
+        return subprocess.check_output(argv, input=commands, text=True)
 
     addresses = {}
     for service in services:
@@ -69,3 +70,8 @@ def start_sentinel_project(engine: Engine, folder: Path) -> None:
     send_commands("redis", "SET ready 1\nWAIT 2 10000\n")
     for service in sentinels:
         send_commands(service, MONITOR_COMMANDS.format(host=addresses["redis"]), 26379)
+    # A failover needs Sentinels that know each other.
+    wait_until(
+        lambda: all("slaves=2,sentinels=3" in send_commands(s, "INFO\n", 26379) for s in sentinels),
+        0.2,
+    )

@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from tests.support.environments.deployments import Deployment
 from tests.support.leftovers import differences
 
 CLEANUP_TIMEOUT_S = 60.0
@@ -28,7 +29,7 @@ class KillScenario:
     env: dict[str, str] = field(default_factory=dict)
 
 
-def wait_until_restored(case: KillScenario, before: dict[str, object]) -> None:
+def wait_until_restored(case: KillScenario | Deployment, before: dict[str, object]) -> None:
     began = time.monotonic()
     while found := differences(before, case.observe()):
         assert time.monotonic() - began < CLEANUP_TIMEOUT_S, found

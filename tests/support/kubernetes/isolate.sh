@@ -55,6 +55,8 @@ while IFS=: read -r _ controllers path; do
   mkdir "$group" || { echo "cannot create a cgroup"; exit 77; }
   groups+=("$group")
   [ "$controllers" != cpuset ] || for f in cpus mems; do cat "$group/../cpuset.$f" > "$group/cpuset.$f"; done
+  # By default, the whole cluster would get the CPU share of one process of a concurrent test.
+  [ ! -e "$group/cpu.shares" ] || echo 4096 > "$group/cpu.shares"
 done < /proc/self/cgroup
 (
   for group in "${groups[@]}"; do echo $BASHPID > "$group/cgroup.procs" || exit 77; done
