@@ -1,8 +1,13 @@
-// Usage: node clients.js LIBRARY HOST PORT SECONDS
+// Usage: node clients.js LIBRARY HOST PORT
 //
 // Runs cluster clients while the calling test migrates slots. Each worker increments its own keys
-// and reads them back. Prints the number of operations and the errors as JSON.
-const [library, host, port, seconds] = process.argv.slice(2);
+// and reads them back until stdin closes. Prints the number of operations and the errors as JSON.
+const [library, host, port] = process.argv.slice(2);
+const KEYS = 50; // of each worker, which uses each key at least twice
+let stopped = false;
+process.stdin.resume().on("end", () => {
+  stopped = true;
+});
 
 async function connect() {
   if (library === "ioredis") {
@@ -16,10 +21,10 @@ async function connect() {
   return client;
 }
 
-async function work(client, number, until, results) {
+async function work(client, number, results) {
   const counts = new Map();
-  for (let i = 0; Date.now() < until; i++) {
-    const key = `{${number}-${i % 50}}${library}`;
+  for (let i = 0; !stopped || i < 2 * KEYS; i++) {
+    const key = `{${number}-${i % KEYS}}${library}`;
     try {
       const count = Number(await client.incr(key));
       const read = Number(await client.get(key));
@@ -37,9 +42,10 @@ async function work(client, number, until, results) {
 
 async function main() {
   const client = await connect();
-  const until = Date.now() + 1000 * Number(seconds);
+  await client.get("ready");
+  console.log("connected");
   const results = { operations: 0, errors: [] };
-  await Promise.all([...Array(10).keys()].map((n) => work(client, n, until, results)));
+  await Promise.all([...Array(10).keys()].map((n) => work(client, n, results)));
   console.log(
     JSON.stringify({ operations: results.operations, errors: results.errors.slice(0, 20) }),
   );

@@ -19,10 +19,9 @@ from harness.host import Address
 from harness.nemesis.move_slots import MoveSlots, RepeatingMigration
 from harness.nemesis.system import System
 from targets.memorydb_py.target import MemoryDB
+from tests.conftest import ROOT, skip_unless_available
 from tests.support.exploration import amount, soak
 from tests.targets.memorydb_py.shards import LONG
-
-NODEJS_DURATION_S = 20
 
 
 def run_during_slot_migrations(
@@ -76,28 +75,32 @@ def test_redis_py_works_during_slot_migration(nothing_left: Path, moves: int) ->
 
 
 @pytest.mark.real
-@pytest.mark.soak
-@pytest.mark.parametrize("library", ["ioredis", "redis"])
+@pytest.mark.parametrize(
+    ("library", "moves"), [("ioredis", 4), ("redis", 4), soak("ioredis", 60), soak("redis", 60)]
+)
 def test_nodejs_clients_work_during_slot_migration(
-    nothing_left: Path, tmp_path: Path, library: str
+    nothing_left: Path, library: str, moves: int
 ) -> None:
-    npm = shutil.which("npm")
-    if npm is None:
-        pytest.skip("npm is not installed")
-    shutil.copy(Path(__file__).with_name("clients.js"), tmp_path)
+    skip_unless_available(
+        shutil.which("node") and (ROOT / "node_modules" / library).is_dir(),
+        f"{library} is not installed: make node_modules/installed",
+    )
 
-    async def use(address: Address, _: RepeatingMigration) -> None:
-        install = await asyncio.create_subprocess_exec(
-            npm, "install", "--silent", "--no-audit", "--no-fund", library, cwd=tmp_path
-        )
-        assert await install.wait() == 0
+    async def use(address: Address, migration: RepeatingMigration) -> None:
         node = await asyncio.create_subprocess_exec(
-            "node", "clients.js", library, address[0], str(address[1]), str(NODEJS_DURATION_S),
-            cwd=tmp_path, stdout=asyncio.subprocess.PIPE,
+            "node", Path(__file__).with_name("clients.js"), library, *map(str, address),
+            stdin=asyncio.subprocess.PIPE, stdout=asyncio.subprocess.PIPE,
         )  # fmt: skip
-        report = json.loads((await node.communicate())[0])
-        print(library, report)
+        try:
+            assert await node.stdout.readline() == b"connected\n"
+            wanted = migration._moves + moves
+            while migration._moves < wanted:
+                await asyncio.sleep(0.05)
+        finally:
+            node.stdin.close()
+            output, _ = await node.communicate()
+        report = json.loads(output)
         assert report["errors"] == []
-        assert report["operations"] > 1000
+        assert report["operations"] >= 2000
 
-    assert run_during_slot_migrations(nothing_left, use) > NODEJS_DURATION_S
+    assert run_during_slot_migrations(nothing_left, use) >= moves
