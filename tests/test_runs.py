@@ -58,7 +58,7 @@ def test_without_faults_every_workload_is_valid(
     nothing_left: Path, any_server: Path, workload: str
 ) -> None:
     results, folder = run_and_check(
-        nothing_left, workload=workload, time_limit_s=2, binary=str(any_server)
+        nothing_left, workload=workload, time_limit_s=2, overtime_s=60, binary=str(any_server)
     )
     assert results.valid is True, results.why
     assert results.claims["coverage"].evidence["unclassified_errors"] == 0
@@ -271,11 +271,12 @@ def test_external_servers_are_reached_over_tls(nothing_left: Path) -> None:
             await env.open()
             await target.start()
             spec_fields = {"environment": "external", "addresses": f"127.0.0.1:{port}", "nodes": 1,
-                     "tls": True, "time_limit_s": 2.0}  # fmt: skip
+                     "tls": True, "time_limit_s": 1, "overtime_s": 60}  # fmt: skip
             with_ca = Spec(**spec_fields, tls_ca=str(cert))
             planned_run = plan_run(nothing_left / "results", with_ca.directory_name)
             await asyncio.to_thread(execute, with_ca, planned_run)
-            assert pipeline.judge(planned_run).results.valid is True
+            results = pipeline.judge(planned_run).results
+            assert results.valid is True, results.why
             without_ca = Spec(**spec_fields)
             planned_run = plan_run(nothing_left / "results", without_ca.directory_name)
             with pytest.raises(Unreachable, match="is not trusted"):

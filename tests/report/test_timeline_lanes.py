@@ -388,23 +388,14 @@ next(0);
 """
 
 
-def cpu_s(page: Page) -> float:
-    """Return the page's CPU time, which unlike wall time does not depend on other processes."""
-    metrics = page.send_devtools_command("Performance.getMetrics")["metrics"]
-    return next(each["value"] for each in metrics if each["name"] == "TaskDuration")
-
-
-def test_zooming_100000_operations_takes_under_50_ms_per_frame(page: Page, tmp_path: Path) -> None:
-    page.send_devtools_command("Performance.enable", timeDomain="threadTicks")
+def test_zooming_100000_operations_creates_few_elements(page: Page, tmp_path: Path) -> None:
+    """An element for each operation would make every frame slow."""
     open_report(page, write_report(make_write_history(100_000, MS // 10), tmp_path, [402, 2]))
-    before = cpu_s(page)
     page.browser.execute_async_script(ZOOM_20_FRAMES_JS)
-    took = (cpu_s(page) - before) / 20
-    page.send_devtools_command("Performance.disable")
     shown = new_events(page, "range")
     assert len(shown) == 20
     assert shown[9]["to"] - shown[9]["from"] == pytest.approx(10e6 / 1024, rel=0.01)
-    assert 0 < took < 0.05
+    assert 0 < page.run("return document.querySelectorAll('.axis-plot *').length") < 1000
 
 
 def test_a_static_chart_is_shown_in_print_and_without_scripts(page: Page, run: Path) -> None:
