@@ -13,6 +13,7 @@ import pytest
 
 from benchmarks.bug_reports import PROGRAMS, Outcome, load_reports, run_report
 from tests.conftest import ROOT, skip_unless_available
+from tests.support.exploration import soak
 
 REPORTS = load_reports()
 
@@ -38,9 +39,8 @@ def test_only_a_finding_about_the_symptom_counts(
     assert REPORTS["ioredis-144"].is_named_by(Outcome(code, failed, "")) is is_named
 
 
-@pytest.mark.soak
 @pytest.mark.real
-@pytest.mark.parametrize("name", ["redis-py-1210", "ioredis-144", "ioredis-1314"])
+@pytest.mark.parametrize("name", ["ioredis-144", soak("redis-py-1210"), soak("ioredis-1314")])
 def test_the_bug_is_named_and_its_fix_passes(name: str, nothing_left: Path) -> None:
     report = REPORTS[name]
     if not report.is_python:

@@ -22,7 +22,6 @@ from harness.errors import UsageError
 from harness.history.record import Plan, PlannedFault, Results
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.variables import DATABASE_VARIABLES
-from harness.redis.checkers.client_cache import STALE_CACHE_VALUE
 from harness.redis.checkers.driver import APPLIED_TWICE, REPLY_INVENTED
 from harness.redis.drivers import BUILT_IN
 from harness.redis.drivers.calls import COMMANDS
@@ -32,6 +31,7 @@ from harness.spec import Spec
 from tests.conftest import ROOT, skip_unless_available
 from tests.support.external_servers import send_command
 from tests.support.live_redis import redis_server
+from tests.support.runs.sentinel import one_failover as one_failover
 
 CARELESS_DRIVER = shlex.join(
     [sys.executable, str(Path(__file__).parent / "drivers" / "careless.py")]
@@ -136,46 +136,20 @@ def test_external_servers_keep_only_their_original_data(nothing_left: Path) -> N
         assert send_command(port, "KEYS", "*") == ["theirs"]
 
 
-@pytest.mark.soak
 @pytest.mark.real
-def test_driver_finds_the_new_primary_after_a_failover(nothing_left: Path) -> None:
-    kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=8.0)
+def test_driver_finds_the_new_primary_after_a_failover(
+    nothing_left: Path, one_failover: dict
+) -> None:
+    kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=6)
     results = run_with_driver(
-        nothing_left, "redis-py", target="sentinel", plan=Plan(faults=(kill,))
-    )
+        nothing_left, "redis-py", target="sentinel", plan=Plan(faults=(kill,)), rate=50,
+        options=one_failover,
+    )  # fmt: skip
     evidence = results.claims["callers"].evidence
     assert evidence["never"] == []
     assert evidence["client"].startswith("Sentinel(sentinels, socket_timeout=0.1)")
-    assert 1 < evidence["longest_s"] < 8, "calls must resume before the old primary restarts"
-
-
-NEVER_RECONNECTS = """
-import json, os, sys, redis
-connection = redis.Redis.from_url(os.environ["REDIS_URL"]).connection_pool.make_connection()
-result = {}
-for line in sys.stdin:
-    call = json.loads(line)
-    try:
-        if "error" not in result:
-            connection.send_command(*call["command"])
-            result = {"value": connection.read_response()}
-    except redis.RedisError as e:
-        result = {"error": str(e)}
-    print(json.dumps({"id": call["id"], **result}), flush=True)
-"""
-
-
-@pytest.mark.real
-@pytest.mark.soak
-def test_driver_that_never_reconnects_fails(nothing_left: Path) -> None:
-    kill = PlannedFault(at_s=0.5, fault="kill", arguments={"victim": "primary"}, until_s=1.5)
-    results = run_with_driver(
-        nothing_left, shlex.join([sys.executable, "-c", NEVER_RECONNECTS]),
-        plan=Plan(faults=(kill,)), nodes=1, rate=20, max_unavailable_s=5,
-    )  # fmt: skip
-    assert results.claims["callers"].evidence["stuck"] == list(range(10))
-    assert results.application.result == "failed"
-    assert results.claims["availability"].valid is False
+    history, _ = harness.read_history(harness.Run(nothing_left / "driver" / "latest").history)
+    assert len({op.node for op in history if op.type == "ok" and op.f == "write"}) == 2
 
 
 @pytest.mark.real
@@ -281,29 +255,19 @@ def test_printed_command_includes_the_driver() -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize(("how", "valid"), [("heeds", True), ("ignores", False)])
-def test_a_cache_that_ignores_invalidations_is_stale(how, valid, nothing_left):
-    caching = CARELESS_DRIVER.replace("careless", "caching")
-    claim = run_with_driver(nothing_left, f"{caching} {how}", workload="cache").claims[
-        "fresh-cache"
-    ]
-    assert claim.valid is valid, claim.why
-    assert valid or list(claim.evidence["violations"]) == [STALE_CACHE_VALUE]
-
-
-@pytest.mark.real
 def test_cache_workload_is_unknown_for_a_driver_without_a_cache(nothing_left):
     results = run_with_driver(nothing_left, "redis-py", workload="cache")
     assert results.valid == "unknown"
     assert "enable client-side caching" in results.claims["fresh-cache"].why
 
 
-@pytest.mark.soak
 @pytest.mark.real
 def test_node_redis_cache_stays_fresh_while_the_reference_fails_over(nothing_left, monkeypatch):
     skip_unless_available((ROOT / "node_modules" / "redis").is_dir(), "no node-redis: npm install")
     monkeypatch.chdir(ROOT)
-    spec = Spec(target="memorydb", driver="node-redis", workload="cache", time_limit_s=8, seed=1,
-                nemesis="failover,partition-primary")  # fmt: skip
-    claim = harness.run(spec, harness.plan_run(nothing_left, "driver")).claims["fresh-cache"]
+    plan = Plan(faults=(PlannedFault(at_s=0.5, fault="failover", until_s=1),))
+    results = run_with_driver(
+        nothing_left, "node-redis", target="memorydb", workload="cache", plan=plan
+    )
+    claim = results.claims["fresh-cache"]
     assert claim.valid is True, claim.why

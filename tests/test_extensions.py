@@ -354,7 +354,6 @@ def test_reference_is_valid_on_a_custom_log(tmp_path: Path, nemesis: str) -> Non
     assert run_command(["replay", str(run.path)]) == 0
 
 
-@pytest.mark.soak
 @pytest.mark.real
 def test_reference_is_valid_with_an_engine_in_another_process(
     nothing_left: Path, monkeypatch: pytest.MonkeyPatch
@@ -367,7 +366,7 @@ def test_reference_is_valid_with_an_engine_in_another_process(
         ["run", "--target", "tests.extensions.remote_engine:RemoteEngineDB",
          "--workload", "tests.extensions.remote_engine:GetAndSet", "--option", "snapshots=0",
          "--plan", plan_file(nothing_left, kill), "--time-limit", "6", "--rate", "100",
-         "--results", str(nothing_left)]
+         "--overtime", "60", "--results", str(nothing_left)]
     )  # fmt: skip
     checked = pipeline.judge(Run(nothing_left / "latest"))
     assert code == 0, checked.results.why

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from tests.support.exploration import soak
 from tests.support.managed.service import Failover, managed_service
 from tests.support.runs.command_line import HARNESS
 
@@ -52,10 +53,7 @@ NIGHTLY_CASES = [
 
 @pytest.mark.parametrize(
     ("kind", "failover", "missing"),
-    [
-        ("reader", "lossy", "nothing"),
-        *(pytest.param(*case, marks=pytest.mark.soak) for case in NIGHTLY_CASES),
-    ],
+    [("reader", "lossy", "nothing"), *(soak(*case) for case in NIGHTLY_CASES)],
 )
 def test_the_failover_and_its_lost_writes_are_counted(tmp_path, kind, failover, missing):
     (tmp_path / "app.py").write_text(APPLICATION)

@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from tests.repository.pages import blocks
+from tests.support.exploration import soak
 from tests.support.managed.service import REFUSAL, Failover, Service, managed_service
 from tests.support.runs.command_line import HARNESS
 
@@ -26,10 +27,6 @@ NO_LOSS = f"{ASYNCHRONOUS} --max-loss 0s"
 # The run outlasts its time limit until the failover is over, and enough operations have succeeded.
 SHORT_RUN = ("--seed", "1", "--time-limit", "5", "--overtime", "60", "--concurrency", "5")
 REPLICATION_FIELDS = ("role", "run_id", "master_", "slave", "second_repl", "connected_slaves")
-
-
-def nightly(*values: object) -> object:
-    return pytest.param(*values, marks=pytest.mark.soak)
 
 
 @dataclass(repr=False)
@@ -95,12 +92,12 @@ def run_guide(
         ("memorydb", MEMORYDB, "crash"),
         ("primary", NO_LOSS, "crash"),
         ("reader", SYNCHRONOUS, "planned"),
-        nightly("cluster", SYNCHRONOUS, "crash"),
-        nightly("reader", SYNCHRONOUS, "crash"),
-        nightly("nodes", SYNCHRONOUS, "crash"),
-        nightly("memorydb", MEMORYDB, "planned"),
-        nightly("cluster", SYNCHRONOUS, "planned"),
-        nightly("primary", NO_LOSS, "planned"),
+        soak("cluster", SYNCHRONOUS, "crash"),
+        soak("reader", SYNCHRONOUS, "crash"),
+        soak("nodes", SYNCHRONOUS, "crash"),
+        soak("memorydb", MEMORYDB, "planned"),
+        soak("cluster", SYNCHRONOUS, "planned"),
+        soak("primary", NO_LOSS, "planned"),
     ],
 )
 def test_a_lossless_failover_is_valid_and_counted_once(kind, file, failover, tmp_path):
@@ -115,10 +112,10 @@ def test_a_lossless_failover_is_valid_and_counted_once(kind, file, failover, tmp
     ("kind", "file"),
     [
         ("primary", NO_LOSS),
-        nightly("reader", SYNCHRONOUS),
-        nightly("nodes", SYNCHRONOUS),
-        nightly("cluster", SYNCHRONOUS),
-        nightly("cluster", MEMORYDB),
+        soak("reader", SYNCHRONOUS),
+        soak("nodes", SYNCHRONOUS),
+        soak("cluster", SYNCHRONOUS),
+        soak("cluster", MEMORYDB),
     ],
 )
 def test_a_lossy_failover_is_invalid_with_the_right_count(kind, file, tmp_path):
@@ -132,8 +129,8 @@ def test_a_lossy_failover_is_invalid_with_the_right_count(kind, file, tmp_path):
     ("kind", "loss_s", "code"),
     [
         ("cluster", 12, 1),
-        *(nightly(kind, 12, 1) for kind in ("primary", "reader")),
-        *(nightly(kind, 8, 0) for kind in ("cluster", "primary", "reader")),
+        *(soak(kind, 12, 1) for kind in ("primary", "reader")),
+        *(soak(kind, 8, 0) for kind in ("cluster", "primary", "reader")),
     ],
 )
 def test_asynchronous_durability_may_lose_ten_seconds(kind, loss_s, code, tmp_path):
@@ -143,7 +140,7 @@ def test_asynchronous_durability_may_lose_ten_seconds(kind, loss_s, code, tmp_pa
     assert outcome.results["claims"]["loss"]["valid"] is (code == 0)
 
 
-@pytest.mark.parametrize("kind", ["reader", *map(nightly, ("primary", "cluster", "memorydb"))])
+@pytest.mark.parametrize("kind", ["reader", *map(soak, ("primary", "cluster", "memorydb"))])
 def test_a_failover_that_never_happens_is_unknown(kind, tmp_path):
     arguments = f"{ASYNCHRONOUS} --nemesis provider:timeout=5s --rest 1"
     outcome = run_guide(tmp_path, kind, arguments, Failover("never"))
@@ -158,14 +155,12 @@ def test_a_refusal_is_quoted_and_not_retried(tmp_path):
     assert REFUSAL in outcome.output
 
 
-@pytest.mark.soak
 def test_a_trial_run_requests_no_failover(tmp_path):
     outcome = run_guide(tmp_path, "memorydb", f"{MEMORYDB} --nemesis none", Failover())
     outcome.expect(code=0, requests=0, failovers=0)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize(("kind", "loss_s", "code"), [("memorydb", 0, 0), ("cluster", 2, 1)])
+@pytest.mark.parametrize(("kind", "loss_s", "code"), [soak("memorydb", 0, 0), ("cluster", 2, 1)])
 def test_the_verdict_stands_without_undocumented_replies(kind, loss_s, code, tmp_path):
     without = ("ROLE", "WAIT", *REPLICATION_FIELDS)
     outcome = run_guide(tmp_path, kind, MEMORYDB, Failover(loss_s=loss_s), without)
@@ -174,13 +169,13 @@ def test_the_verdict_stands_without_undocumented_replies(kind, loss_s, code, tmp
     assert "ROLE" in outcome.output
 
 
-@pytest.mark.soak
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize(
     ("kind", "delay_s", "replacement_s"),
     [
-        *((kind, 1, 15) for kind in ("memorydb", "cluster", "reader")),
-        pytest.param("cluster", 63, 701, id="published"),
+        ("cluster", 1, 15),
+        *(soak(kind, 1, 15) for kind in ("memorydb", "reader")),
+        soak("cluster", 63, 701, id="published"),
     ],
 )
 def test_both_recovery_times_are_reported(kind, delay_s, replacement_s, tmp_path):

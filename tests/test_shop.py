@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import subprocess
+import shutil
 from pathlib import Path
 
 import pytest
 
 import harness
 from harness import pipeline
-from harness.checkers.verdict import Verdict
 from harness.history import events, read_history
 from harness.history.application_events import TrafficSeen
 from harness.history.record import Plan, PlannedFault, Results
@@ -24,8 +23,9 @@ from harness.running.context import RunContext
 from harness.running.phases import recording_phases
 from harness.spec import Spec
 from harness.testing.controller import FaultController
-from tests.conftest import skip_unless_available
+from tests.conftest import ROOT, skip_unless_available
 from tests.support.application.shop import SHOP, SHOP_TEST_COMMAND
+from tests.support.exploration import soak
 
 pytestmark = pytest.mark.real
 
@@ -68,15 +68,6 @@ async def lose_all_orders(run: RunContext) -> None:
         database.save_fault_plan()
 
 
-def check_run_with_lost_orders(folder: Path, monkeypatch, shop: str = SHOP_TEST_COMMAND) -> Verdict:
-    """Run the shop, lose all of its orders afterwards, and return the `kept-writes` verdict."""
-    phases = recording_phases(lose_all_orders)
-    results, _ = run_shop(
-        folder, monkeypatch, 1, application=shop, target="sentinel", plan=Plan(), phases=phases
-    )
-    return results.claims["kept-writes"]
-
-
 def test_all_shop_commands_are_checked_and_valid(tmp_path: Path, monkeypatch) -> None:
     results, run = run_shop(tmp_path, monkeypatch, 1, seed=1)
     assert results.valid is True, results.why
@@ -89,16 +80,28 @@ def test_all_shop_commands_are_checked_and_valid(tmp_path: Path, monkeypatch) ->
     assert results.tested.operations["exec"] > 50
 
 
-@pytest.mark.soak
-def test_sentinel_loses_orders_and_the_verdict_names_them(tmp_path: Path, monkeypatch) -> None:
-    verdict = check_run_with_lost_orders(tmp_path, monkeypatch)
-    assert verdict.valid is False, verdict.why
-    assert any("HSET order:{" in each["sentence"] for each in verdict.evidence["findings"]), (
-        verdict.why
+@pytest.mark.parametrize(("library", "hset"), [("redis-py", "HSET"), soak("ioredis", "hset")])
+def test_sentinel_loses_orders_and_the_verdict_names_them(
+    tmp_path: Path, monkeypatch, library: str, hset: str
+) -> None:
+    """Each library sends different commands of its own accord."""
+    shop = SHOP_TEST_COMMAND
+    if library == "ioredis":
+        skip_unless_available(
+            shutil.which("node") and (ROOT / "node_modules" / library).is_dir(),
+            "ioredis is not installed: make node_modules/installed",
+        )
+        shop = f"node {SHOP / 'shop.cjs'}"
+    phases = recording_phases(lose_all_orders)
+    results, _ = run_shop(
+        tmp_path, monkeypatch, 1, application=shop, target="sentinel", plan=Plan(), phases=phases
     )
+    verdict = results.claims["kept-writes"]
+    assert verdict.valid is False, verdict.why
+    findings = verdict.evidence["findings"]
+    assert any(f"{hset} order:{{" in each["sentence"] for each in findings), verdict.why
 
 
-@pytest.mark.soak
 def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
     """The shop itself may fail by selling an item twice.
 
@@ -112,18 +115,3 @@ def test_memorydb_keeps_every_order(tmp_path: Path, monkeypatch) -> None:
     assert results.valid is True, results.why
     evidence = results.claims["application"].evidence
     assert evidence["code"] == 0 or "confirmed, sold" in str(evidence["output"]), evidence
-
-
-@pytest.mark.soak
-def test_sentinel_loses_orders_of_a_shop_in_javascript(tmp_path: Path, monkeypatch) -> None:
-    """ioredis sends other commands of its own accord than redis-py does."""
-    found = subprocess.run(["sh", "-c", "cd tests/shop && node -e 'require(\"ioredis\")'"],
-                           cwd=SHOP.parents[1], capture_output=True)  # fmt: skip
-    skip_unless_available(
-        found.returncode == 0, "no node or ioredis: apt install nodejs npm; npm install ioredis"
-    )
-    verdict = check_run_with_lost_orders(tmp_path, monkeypatch, f"node {SHOP / 'shop.cjs'}")
-    assert verdict.valid is False, verdict.why
-    assert any("hset order:{" in each["sentence"] for each in verdict.evidence["findings"]), (
-        verdict.why
-    )

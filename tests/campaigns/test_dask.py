@@ -21,11 +21,12 @@ from harness.results.listing import entries
 from tests.conftest import skip_unless_available
 from tests.support.daemon import Daemon
 
-pytestmark = pytest.mark.real
+# The tests share one cluster, and the later tests kill its processes.
+pytestmark = [pytest.mark.real, pytest.mark.xdist_group("dask")]
 
 LOOPBACK_FLAGS = ("--host", LOOPBACK, "--dashboard-address", f"{LOOPBACK}:0", "--no-dashboard")
 HUNT = ("hunt", "--target", "memorydb", "--bug", "reply-before-commit", "--workload", "set",
-        "--nemesis", "cut-and-kill", "--time-limit", "2", "--runs", "6", "--seed", "1",
+        "--nemesis", "cut-and-kill", "--time-limit", "2", "--rate", "100", "--seed", "1",
         "--no-shrink")  # fmt: skip
 
 
@@ -82,13 +83,13 @@ def test_a_matrix_and_a_selftest_run_on_dask(
     assert [*tmp_path.glob("selftest-memorydb-1/reply-before-commit/*/*/report.html")]
 
 
-@pytest.mark.soak
 def test_hunt_on_dask_matches_a_local_hunt_even_if_a_worker_is_killed(
     cluster: DaskCluster, tmp_path: Path
 ) -> None:
-    assert run_command([*HUNT, "--at-once", "1", "--results", str(tmp_path / "here")]) == 1
+    hunt = (*HUNT, "--runs", "3")
+    assert run_command([*hunt, "--at-once", "1", "--results", str(tmp_path / "here")]) == 1
     dask_hunt = Daemon(
-        python_command("harness", *HUNT, "--scheduler", cluster.address, "--results",
+        python_command("harness", *hunt, "--scheduler", cluster.address, "--results",
                        str(tmp_path / "there"))
     )  # fmt: skip
     dask_hunt.until(lambda: read_finished_runs(tmp_path / "there"), "no run has ended", 120)
@@ -96,19 +97,19 @@ def test_hunt_on_dask_matches_a_local_hunt_even_if_a_worker_is_killed(
     assert dask_hunt.process.wait(240) == 1, dask_hunt.full_output()
     dask_hunt.stop()
     assert read_finished_runs(tmp_path / "there") == read_finished_runs(tmp_path / "here")
-    assert len(read_finished_runs(tmp_path / "there")) == 6
+    assert len(read_finished_runs(tmp_path / "there")) == 3
     assert read_failure_groups(tmp_path / "there") == read_failure_groups(tmp_path / "here") != []
     (report,) = (tmp_path / "there").glob("hunt/*/*/found/report.html")
     assert "reply-before-commit" in report.read_text()
 
 
-@pytest.mark.soak
 def test_hunt_reports_a_dead_scheduler_and_can_be_resumed(
     cluster: DaskCluster, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """This test must be the last in the module, because it kills the shared scheduler."""
+    hunt = (*HUNT, "--runs", "1000")  # it cannot finish before the kill
     dask_hunt = Daemon(
-        python_command("harness", *HUNT, "--scheduler", cluster.address, "--results", str(tmp_path))
+        python_command("harness", *hunt, "--scheduler", cluster.address, "--results", str(tmp_path))
     )
     dask_hunt.until(lambda: read_finished_runs(tmp_path), "no run has ended", 120)
     cluster.daemons[0].process.kill()
@@ -119,8 +120,9 @@ def test_hunt_reports_a_dead_scheduler_and_can_be_resumed(
     )
     dask_hunt.stop()
     before = read_finished_runs(tmp_path)
-    assert run_command(["hunt", "--resume", "--runs", "3", "--results", str(tmp_path)]) == 1
-    assert len(read_finished_runs(tmp_path)) >= 3
+    runs = max(3, len(before) + 1)
+    assert run_command(["hunt", "--resume", f"--runs={runs}", "--results", str(tmp_path)]) == 1
+    assert len(read_finished_runs(tmp_path)) >= runs
     assert read_finished_runs(tmp_path).items() >= before.items()
 
 

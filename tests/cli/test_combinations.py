@@ -99,7 +99,9 @@ class System:
     @property
     def limits(self) -> tuple[str, ...]:
         """The time and rate limits; none for an application, which exits when it is done."""
-        return ONE_SECOND if self.workload else ()
+        if self.arguments[0] == "--driver":  # does not support overtime
+            return ONE_SECOND
+        return (*ONE_SECOND, "--overtime", "60") if self.workload else ()
 
 
 @pytest.fixture
@@ -194,9 +196,8 @@ def test_shrink_works_on_a_simulated_target(harness: Harness) -> None:
     assert "\ninvalid  redis-model set" in output
 
 
-@pytest.mark.soak
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_with_outcome("hunt", WORKS))
+@pytest.mark.parametrize("option", working_options("hunt", "--nodes", "--application"))
 def test_hunt_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     """The hunt has no faults, because a random fault may have no effect within a second."""
     code, output = harness(
@@ -209,7 +210,7 @@ def test_hunt_uses_the_selected_system(option: str, system: System, harness: Har
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", working_options("hunt", "--command"))
+@pytest.mark.parametrize("option", working_options("hunt", "--command", "--driver"))
 def test_a_hunt_generates_runs_that_suit_the_system(
     option: str, system: System, harness: Harness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -233,9 +234,10 @@ def test_a_hunt_generates_runs_that_suit_the_system(
         assert len({spec.workload for spec in specs}) > 1
 
 
-@pytest.mark.soak
 @pytest.mark.real
-@pytest.mark.parametrize("option", options_with_outcome("matrix", WORKS))
+@pytest.mark.parametrize(
+    "option", working_options("matrix", "--command", "--nodes", "--application", "--driver")
+)
 def test_matrix_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     code, output = harness("matrix", *system.arguments, *system.workload, *system.limits)
     assert (code, output.split()[0]) == (0, "valid"), output
@@ -243,7 +245,7 @@ def test_matrix_uses_the_selected_system(option: str, system: System, harness: H
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("option", working_options("up", "--nodes"))
+@pytest.mark.parametrize("option", working_options("up", "--nodes", "--command"))
 def test_up_uses_the_selected_system(option: str, system: System, harness: Harness) -> None:
     # `up` needs its own process, because it exits and leaves the database running.
     up = [sys.executable, "-m", "harness", "up", *system.arguments, "--json"]

@@ -144,12 +144,12 @@ def test_demo_shows_both_systems_and_exits_0(nothing_left: Path, harness: Harnes
         assert harness("check", folder)[0] == 0
 
 
-@pytest.mark.soak
 @pytest.mark.real
 def test_runs_and_the_demo_say_when_valkey_stands_in_for_redis(nothing_left, harness, monkeypatch):
     valkey = require_server_binary("valkey-9.1")
     monkeypatch.setattr("harness.redis.binaries.installed_servers", lambda product: [valkey])
-    for command in (("run", "--target", "cluster", "--nodes", "3", "--time-limit", "2"), ("demo",)):
+    run = "run --target cluster --nodes 3 --workload set --time-limit 0.5 --overtime 60"
+    for command in (run.split(), ["demo"]):
         code, out, err = harness(*command)
         assert code == 0, out + err
         assert "stands in for Redis" in out + err

@@ -10,6 +10,8 @@ from harness.cli import run_command
 from harness.results import Run
 from tests.conftest import require_server_binary
 from tests.stored.command_lines import resolve_command_line
+from tests.support.exploration import soak
+from tests.support.runs.real import DURABLE
 
 FSYNC, MIN_REPLICAS = "appendfsync always", "min-replicas-to-write 1"
 VARIANTS = ("as it is", FSYNC, MIN_REPLICAS, "WAIT 1", "WAIT 2", "all remedies", "MemoryDB")
@@ -37,6 +39,8 @@ def test_each_variant_meets_each_fault_on_the_same_schedule(capsys):
     assert sorted(cells) == sorted(itertools.product(VARIANTS, FAULTS))
     assert {(each["hold_s"], each["rest_s"], each["seed"]) for each in specs} == {(18, 4, 1)}
     assert {each["variant"] for each in specs if not each.get("config")} == {"MemoryDB"}
+    synced = {e["variant"] for e in specs if e.get("options", {}).items() >= DURABLE.items()}
+    assert synced == {FSYNC, "all remedies"}
 
 
 @pytest.mark.parametrize(
@@ -110,28 +114,32 @@ def test_a_run_with_held_faults_can_be_minimized():
     assert run_command(["shrink", "results/latest"]) == 0
 
 
-def assert_known_losses(results: Path) -> None:
-    runs = (Run(path) for path in {p.parent.resolve() for p in results.glob("**/results.json")})
-    durable = {}
-    for run in runs:
-        spec = run.read_record().spec
-        durable[spec.nemesis, spec.variant] = run.read_results().claims["loss"].valid
-    assert durable.keys() == set(itertools.product(FAULTS, VARIANTS))
-    # A crash is omitted, because it loses a write only if replication happens to lag.
-    for fault, remedies in {
-        "partition-primary": {"WAIT 1", "WAIT 2"},
-        "partition": {"WAIT 2"},
-        "power-all": {FSYNC},
-    }.items():
-        expected = {name: name in {*remedies, "all remedies", "MemoryDB"} for name in VARIANTS}
-        assert {name: durable[fault, name] for name in VARIANTS} == expected, fault
+# A crash is omitted, because it loses a write only if replication happens to lag.
+REMEDIES = {
+    "partition-primary": {"WAIT 1", "WAIT 2"},
+    "partition": {"WAIT 2"},
+    "power-all": {FSYNC},
+}
 
 
 @pytest.mark.real
-@pytest.mark.soak
 @pytest.mark.timeout(1800)
-def test_the_table_shows_which_remedy_prevents_which_loss():
+@pytest.mark.parametrize(
+    ("faults", "variants"),
+    [(["partition"], ["WAIT 1", "WAIT 2"]), soak(FAULTS, VARIANTS)],
+    ids=["sample", "whole"],
+)
+def test_the_table_shows_which_remedy_prevents_which_loss(faults, variants):
     require_server_binary("redis-7.0")
-    init()
-    assert run_command(["matrix", "test.toml", "--seed", "1"]) == 1
-    assert_known_losses(Path("results"))
+    columns = [each["nemesis"] for each in init()["matrix"]["nemesis"]]
+    options = [f"--nemesis={each}" for each in columns if each.partition(":")[0] in faults]
+    options += [f"--variant={name}" for name in variants]
+    assert run_command(["matrix", "test.toml", "--seed", "1", *options]) == 1
+    durable = {}
+    for run in map(Run, {path.parent.resolve() for path in Path("results").rglob("results.json")}):
+        spec = run.read_record().spec
+        durable[spec.nemesis, spec.variant] = run.read_results().claims["loss"].valid
+    assert durable.keys() == set(itertools.product(faults, variants))
+    for fault, name in itertools.product(REMEDIES.keys() & faults, variants):
+        expected = name in {*REMEDIES[fault], "all remedies", "MemoryDB"}
+        assert durable[fault, name] is expected, (fault, name)

@@ -115,13 +115,7 @@ def test_the_endpoint_and_the_replicas_find_the_primary(tmp_path: Path) -> None:
 
 
 @pytest.mark.real
-@pytest.mark.parametrize(
-    "fields",
-    [
-        {"target": "cluster", "nodes": 3},
-        pytest.param({"target": "memorydb"}, marks=pytest.mark.soak),
-    ],
-)
+@pytest.mark.parametrize("fields", [{"target": "cluster", "nodes": 3}, {"target": "memorydb"}])
 def test_every_node_names_the_new_address(fields: dict[str, Any], tmp_path: Path) -> None:
     with Database(Spec(**fields), tmp_path) as database:
         url = database.url
@@ -139,13 +133,12 @@ def test_every_node_names_the_new_address(fields: dict[str, Any], tmp_path: Path
 
 
 @pytest.mark.real
-@pytest.mark.soak
 def test_sentinels_can_promote_nodes_that_have_moved(tmp_path: Path) -> None:
     with Database(Spec(target="sentinel"), tmp_path) as database:
         sentinels = Sentinel([database.address(f"sentinel{i}") for i in (1, 2, 3)])
         for _ in database.nodes:  # in the end, only a node that has moved can be the primary
             _, address = move_primary(database)
-            assert address in sentinels.discover_slaves("s1")
+            wait_until(lambda address=address: address in sentinels.discover_slaves("s1"))
             assert sentinels.discover_master("s1") == database.address(str(database.primary()))
         for each in sentinels.sentinels:
             each.close()

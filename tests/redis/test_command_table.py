@@ -47,7 +47,6 @@ def test_the_fallback_agrees_with_the_installed_servers(any_server):
 
 
 @pytest.mark.real
-@pytest.mark.soak
 def test_the_fallback_agrees_with_redis_8():
     skip_unless_available("REDIS_8" in os.environ, "set REDIS_8 to a redis-server 8.8")
     assert_fallback_agrees(os.environ["REDIS_8"])

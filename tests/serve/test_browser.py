@@ -82,14 +82,14 @@ def test_ticked_runs_are_compared(browser: webdriver.Chrome, address: str) -> No
     assert "1 invalid; set now fails" in wait_for_rows(browser, 2)[1]
 
 
-@pytest.mark.soak
 def test_the_list_updates_while_a_run_is_in_progress(
     browser: webdriver.Chrome, address: str, results: Path
 ) -> None:
     """The page shows new operations, and then the verdict, without a manual reload."""
     run = subprocess.Popen(
         [sys.executable, "-m", "harness", "run", "--target", "redis-model", "--workload", "set",
-         "--time-limit", "60", "--results", str(results)], stdout=subprocess.DEVNULL,
+         "--nodes", "1", "--rate", "20", "--time-limit", "600", "--results", str(results)],
+        stdout=subprocess.DEVNULL,
     )  # fmt: skip
 
     def displayed_seconds(_: object) -> str | None:
@@ -98,10 +98,8 @@ def test_the_list_updates_while_a_run_is_in_progress(
 
     wait = WebDriverWait(browser, 40, 0.2)
     try:
-        while not displayed_seconds(browser):
-            browser.get(address)  # the run may not have begun
-            assert run.poll() is None
-        first = displayed_seconds(browser)
+        # Reload until the run has begun.
+        first = wait.until(lambda _: browser.get(address) or displayed_seconds(browser))
         wait.until(lambda _: displayed_seconds(browser) not in (first, None))
         run.terminate()  # an interrupted run is still checked
         run.wait(60)

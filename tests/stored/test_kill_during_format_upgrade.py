@@ -43,6 +43,7 @@ class Writer(threading.Thread):
                         number += 1
                         client.execute_command("RPUSH", "written", number)
                         self.acknowledged.append(number)
+                        time.sleep(0.01)  # leaves the CPUs to the AZs that are starting
                 except rx.RedisError:
                     time.sleep(0.02)
 
@@ -68,8 +69,7 @@ def kill_az_during_startup(cluster: Cluster, az: str, rng: random.Random) -> str
     return "both" if len(kinds) == 2 else "new" if True in kinds else "old"
 
 
-@pytest.mark.timeout(60 + 90 * len(ROUNDS))
-@pytest.mark.soak
+@pytest.mark.timeout(210 + 90 * len(ROUNDS))
 def test_killing_azs_while_they_open_old_data_loses_nothing(tmp_path: Path) -> None:
     kills_by_format = {"old": 0, "new": 0, "both": 0}
     acknowledged = 0

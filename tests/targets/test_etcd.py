@@ -22,8 +22,10 @@ from targets.etcd.target import Etcd
 from tests.conftest import ROOT, skip_unless_available
 from tests.environments.conftest import RunResult, harness
 from tests.environments.plans import PRIMARY, REPLICAS, partition_arguments, plan_options
+from tests.support.exploration import soak
 
 ISOLATE_LEADER = "partition-primary", partition_arguments("primary", "primary", REPLICAS)
+OVERTIME = "--overtime=60"  # the speed of the disk decides how many operations succeed
 
 
 @pytest.fixture
@@ -136,16 +138,16 @@ class TestCluster:
         [
             ("list-append", ("membership", PRIMARY)),
             ("lock", ISOLATE_LEADER),
-            pytest.param("register", ISOLATE_LEADER, marks=pytest.mark.soak),
-            pytest.param("register", ("compact", PRIMARY), marks=pytest.mark.soak),
-            pytest.param("log", ("compact", PRIMARY), marks=pytest.mark.soak),
-            pytest.param("set", ("power-all", {}), marks=pytest.mark.soak),
-            pytest.param("set", ("failing-sync", PRIMARY), marks=pytest.mark.soak),
-            pytest.param("rw-register", ("failover", {}), marks=pytest.mark.soak),
+            ("log", ("compact", PRIMARY)),
+            soak("set", ("power-all", {})),
+            ("rw-register", ("failover", {})),
+            soak("register", ISOLATE_LEADER),
+            soak("register", ("compact", PRIMARY)),
+            soak("set", ("failing-sync", PRIMARY)),
         ],
     )
     def test_linearizable_reads_are_valid(self, tmp_path: Path, workload: str, fault: Any) -> None:
-        result = run(tmp_path, workload, fault)
+        result = run(tmp_path, workload, fault, OVERTIME)
         assert result.code == 0, result.out + result.err
         assert result.effects(fault[0]) == 1
         assert result.results["claims"]["copies"]["valid"] is True
@@ -162,17 +164,15 @@ class TestCluster:
         monkeypatch.setenv("PATH", str(tmp_path))
         assert run_command(["check", str(result.folder)]) == result.code == 1
 
-    @pytest.mark.soak
     def test_defragmentation_releases_compacted_revisions(self, tmp_path: Path) -> None:
         steps = [
             {"at_s": 3, "until_s": 3.1, "fault": "compact"},
             {"at_s": 4, "until_s": 4.1, "fault": "defragment"},
         ]
-        result = harness(tmp_path, "--target", "etcd", *plan_options(tmp_path, steps, 5))
+        result = harness(tmp_path, "--target", "etcd", OVERTIME, *plan_options(tmp_path, steps, 5))
         assert result.code == 0, result.out + result.err
         assert result.effects("defragment") == 1
 
-    @pytest.mark.soak
     def test_a_fault_command_receives_its_victim(self, tmp_path: Path) -> None:
         (tmp_path / "own.toml").write_text("""
             target = "etcd"
@@ -185,7 +185,8 @@ class TestCluster:
                 echo "$HARNESS_NODES" | grep "n2=$HARNESS_VICTIM_ADDRESS " &&
                 echo "$HARNESS_NODES" | grep -v "$HARNESS_VICTIM_ADDRESS_PEER" '''
         """)
-        result = harness(tmp_path, str(tmp_path / "own.toml"), "--time-limit=3", "--interval=0.7")
+        options = "--workload=set", "--rate=50", "--time-limit=2", "--interval=0.7", OVERTIME
+        result = harness(tmp_path, str(tmp_path / "own.toml"), *options)
         assert result.code == 0, result.out + result.err
         assert result.effects("own") >= 1
 

@@ -8,6 +8,7 @@ import json
 import subprocess
 import sys
 from collections import Counter
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -23,6 +24,7 @@ from tests.environments import whole_plan
 from tests.environments.plans import PRIMARY, partition_arguments, plan_options
 from tests.support.exploration import soak
 
+SAMPLE = {("bank", "read-committed"), ("list-append", "repeatable-read")}
 WAITING = "FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
 WITHOUT_PSYCOPG = (
     "import sys; sys.modules['psycopg'] = None; import harness.__main__ as m; m.main()"
@@ -45,7 +47,7 @@ def run(folder, plan, limit_s, options):
     """Run a fault plan, and return the results."""
     done = python(
         whole_plan.__file__, "run", "--target", "postgres", "--results", folder, "--timeout", "2",
-        *plan_options(folder, plan, limit_s), *options.split(),
+        *plan_options(folder, plan, limit_s), "--overtime", "120", *options.split(),
     )  # fmt: skip
     assert done.returncode in (0, 1), done.stdout + done.stderr
     return json.loads((folder / "latest" / "results.json").read_text())
@@ -81,17 +83,19 @@ def test_a_run_says_how_to_install_what_is_missing(tmp_path):
 
 
 @pytest.mark.real
-@pytest.mark.soak
-@pytest.mark.parametrize("isolation", CLAIMS)
-@pytest.mark.parametrize("workload", Postgres.clients)
+@pytest.mark.parametrize(
+    ("workload", "isolation"),
+    [case if case in SAMPLE else soak(*case) for case in product(Postgres.clients, CLAIMS)],
+)
 def test_each_level_holds_and_the_next_does_not(installed, tmp_path, workload, isolation):
-    results = run(
-        tmp_path, [], 15, f"--nodes 1 --workload {workload} --option isolation={isolation}"
-    )
+    # Without a rate limit, transactions overlap on a machine of any speed.
+    options = f"--nodes 1 --workload {workload} --option isolation={isolation} --rate 0"
+    results = run(tmp_path, [], 1, f"{options} --require-ok 1000")
     assert results["headline"].startswith(f"No violations of {CLAIMS[isolation]} ")
     if workload == "bank":
         assert results["claims"]["transfers"]["valid"] is (isolation != "read-committed")
     elif isolation != "serializable":
+        assert results["claims"]["isolation"]["evidence"]["broken"]
         expected = "not serializable (G2" if isolation == "repeatable-read" else "not snapshot"
         assert expected in results["claims"]["isolation"]["why"]
 
@@ -113,14 +117,13 @@ def test_promoting_a_synchronous_standby_loses_nothing(installed, tmp_path, node
     assert results["tested"]["faults"]["failover"]["effective"] == 2
 
 
-@pytest.mark.soak
 @pytest.mark.real
 def test_commits_survive_process_faults_and_a_pause_stops_all_backends(installed, tmp_path):
     plan = [
         {"at_s": at_s, "until_s": at_s + 0.8, "fault": fault, "arguments": PRIMARY}
-        for at_s, fault in ((3, "pause"), (4.5, "power"), (6, "kill"))
+        for at_s, fault in ((1, "pause"), (2.5, "power"), (4, "kill"))
     ]
-    results = run(tmp_path, plan, 7, "--workload bank --nodes 1 --option isolation=repeatable-read")
+    results = run(tmp_path, plan, 5, "--workload bank --nodes 1 --option isolation=repeatable-read")
     assert results["valid"] is True, results["why"]
     recorded = harness.Recorded(harness.read_history(next(tmp_path.glob("latest/history.*")))[0])
     paused, resumed = next(iter(recorded.events.faults()))

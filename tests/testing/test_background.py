@@ -30,7 +30,7 @@ from harness.testing.state_file import DatabaseState, StateFile, boot_id, find_d
 from tests.conftest import processes_using_folder
 from tests.support.conditions import wait_until
 from tests.support.exploration import amount
-from tests.support.manual_examples import application_examples
+from tests.support.manual_examples import documented_file
 from tests.support.runs.background import Harness, start_database
 from tests.support.runs.background import harness as harness
 
@@ -64,14 +64,15 @@ def test_killed_primary_restarts_empty_and_the_lost_write_is_reported(harness: H
     assert "no database is running" in harness("down").stderr
 
 
-@pytest.mark.soak
 @pytest.mark.real
 def test_documented_example_that_kills_a_primary_passes(
     harness: Harness, nothing_left: Path
 ) -> None:
-    example = application_examples().with_harness_up
+    example = documented_file("docs/guides/my-application.md", "orders_test.py")
     (nothing_left / "shop" / "test_shop.py").write_text(example)
-    variables = start_database(harness, "--target", "sentinel")["variables"]
+    # If the Sentinels are slow, the primary restarts before a failover, and must have its data.
+    options = "--target", "sentinel", "--option", "appendonly=yes"
+    variables = start_database(harness, *options)["variables"]
     state = str(nothing_left / "state")
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     result = subprocess.run(
@@ -166,7 +167,6 @@ def test_concurrent_commands_share_the_startup(harness: Harness) -> None:
     assert len({up.stdout for up in ups}) == 1
 
 
-@pytest.mark.soak
 @pytest.mark.real
 def test_up_names_the_results_of_a_database_that_stopped_without_down(
     harness: Harness, nothing_left: Path

@@ -14,10 +14,12 @@ import redis
 
 from harness import ProcessSpec, db
 from harness.errors import UsageError
+from harness.results import Run
 from harness.testing.database import Database
 from harness.testing.options import spec_from_options
-from tests.conftest import skip_unless_available
+from tests.conftest import ROOT, skip_unless_available
 from tests.support.conditions import wait_until
+from tests.support.exploration import soak
 from tests.support.runs.background import Harness, start_database
 from tests.support.runs.background import harness as harness
 
@@ -80,7 +82,6 @@ def test_an_unrecorded_database_is_never_valid(harness: Harness, echo_file: Path
     assert harness("check", "results/latest").returncode == 2
 
 
-@pytest.mark.soak
 def test_a_crash_of_an_unrecorded_database_is_invalid(harness: Harness, echo_file: Path) -> None:
     echo(start_database(harness, str(echo_file))["nodes"]["n2"]["address"], b"crash")
     down = harness("down")
@@ -88,7 +89,7 @@ def test_a_crash_of_an_unrecorded_database_is_invalid(harness: Harness, echo_fil
     assert "invalid   crashes" in down.stdout
 
 
-@pytest.mark.parametrize("described", [True, pytest.param(False, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("described", [True, False])
 def test_the_fixture_forwards_any_protocol_unchanged(
     tmp_path: Path, echo_file: Path, described: bool
 ) -> None:
@@ -102,7 +103,7 @@ def test_the_fixture_forwards_any_protocol_unchanged(
             pass
 
 
-@pytest.mark.parametrize("loses", [False, pytest.param(True, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("loses", [False, True])
 def test_a_described_redis_server_with_few_commands_is_checked(
     harness: Harness, tmp_path: Path, loses: bool
 ) -> None:
@@ -121,7 +122,6 @@ def test_a_described_redis_server_with_few_commands_is_checked(
     assert "TYPE" in down.stdout
 
 
-@pytest.mark.soak
 def test_a_stale_read_is_a_violation_if_no_node_is_a_replica(
     harness: Harness, tmp_path: Path
 ) -> None:
@@ -133,13 +133,19 @@ def test_a_stale_read_is_a_violation_if_no_node_is_a_replica(
         assert writer.set("stock", 7)
     with redis.Redis.from_url(f"redis://{nodes['n2']['address']}") as reader:
         assert reader.get("stock") is None
+        assert reader.set("stock", 7)  # the final reads agree, so only the GET can be at fault
     down = harness("down")
     assert down.returncode == 1, down.stdout + down.stderr
+    results = Run(tmp_path / "shop" / "results" / "latest").read_results()
+    assert results.claims["kept-writes"].evidence["violations_by_id"] == {
+        "application-write-lost": 1
+    }
 
 
-@pytest.mark.soak
 @pytest.mark.parametrize(
-    "etcd", ["--target=etcd", str(Path(__file__).parents[2] / "examples" / "etcd.toml")]
+    "etcd",
+    [soak("--target=etcd"), str(ROOT / "examples" / "etcd.toml")],
+    ids=["built-in", "described"],
 )
 def test_the_address_of_etcd_follows_its_leader(harness: Harness, etcd: str) -> None:
     skip_unless_available(shutil.which("etcdctl") is not None, "etcdctl is not on PATH")
@@ -150,14 +156,13 @@ def test_the_address_of_etcd_follows_its_leader(harness: Harness, etcd: str) -> 
         done = subprocess.run([*argv, *arguments], capture_output=True, text=True, check=False)
         return done.stdout.split()
 
-    assert etcdctl("put", "stock", "7") == ["OK"]
+    wait_until(lambda: etcdctl("put", "stock", "7") == ["OK"])
     assert harness("fault", "kill", "primary").returncode == 0
     wait_until(lambda: etcdctl("get", "stock") == ["stock", "7"])
     assert harness("heal").returncode == 0
     check_down(harness)
 
 
-@pytest.mark.soak
 def test_the_address_of_postgres_follows_a_failover(tmp_path: Path) -> None:
     psycopg = pytest.importorskip("psycopg")
     url = "postgresql://{DATABASE_USERNAME}:{DATABASE_PASSWORD}@{DATABASE_HOST}:{DATABASE_PORT}"

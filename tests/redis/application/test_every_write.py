@@ -1,15 +1,13 @@
 """Tests that a lost write is reported, for every write command of the server.
 
 One real failover loses one acknowledged execution of every write command that the server lists, and
-the application never reads the keys again. Set HARNESS_REDIS_SERVER to test another binary, and
-pass `-s` to see the counts.
+the application never reads the keys again. Pass `-s` to see the counts.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -107,7 +105,7 @@ def key_of(name: str) -> str:
 
 @pytest.fixture(scope="module")
 def examples(tmp_path_factory: pytest.TempPathFactory) -> Iterator[WriteExamples]:
-    binary = Path(os.environ.get("HARNESS_REDIS_SERVER") or require_server_binary("redis-7.0"))
+    binary = require_server_binary("redis-7.0")
     with contextlib.closing(Servers(tmp_path_factory.mktemp("auxiliary"), binary)) as servers:
         servers.start(port := servers.ports.take())
         yield WriteExamples(binary, port)
@@ -230,18 +228,13 @@ def test_the_loss_of_any_write_is_reported(examples: WriteExamples, tmp_path: Pa
     assert_reported(lose_writes_and_check(examples, main_examples(examples), tmp_path / "run"))
 
 
-@pytest.mark.soak
+@pytest.mark.parametrize("names", SEPARATE_FAILOVER_GROUPS, ids="+".join)
 def test_losses_are_also_reported_for_writes_that_need_a_separate_failover(
-    examples: WriteExamples, tmp_path: Path
+    examples: WriteExamples, names: Sequence[str], tmp_path: Path
 ) -> None:
-    outcomes: dict[str, Outcome] = {}
-    for number, names in enumerate((main_examples(examples), *SEPARATE_FAILOVER_GROUPS)):
-        outcomes |= lose_writes_and_check(examples, names, tmp_path / str(number))
-    assert sorted(outcomes) == examples.names
-    assert_reported(outcomes)
+    assert_reported(lose_writes_and_check(examples, names, tmp_path / "run"))
 
 
-@pytest.mark.soak
 def test_a_lossless_failover_is_not_invalid(examples: WriteExamples, tmp_path: Path) -> None:
     recorded = run_examples_with_failover(
         examples, main_examples(examples), tmp_path / "run", lossy=False

@@ -13,6 +13,7 @@ from harness.environments.fault_proxy.hanging import can_hang
 from harness.errors import UsageError
 from harness.results import plan_run
 from harness.spec import Spec
+from tests.support.exploration import soak
 
 # Writes for some seconds, and reconnects after every error.
 APPLICATION = """
@@ -51,7 +52,7 @@ def run(folder, defect, seconds, faults, **options):
 
 
 @pytest.mark.real
-@pytest.mark.parametrize("defect", ["cached-address", pytest.param("none", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("defect", ["cached-address", soak("none")])
 def test_a_cached_address_fails_the_application(tmp_path, defect):
     result = run(tmp_path, defect, 10, [MOVE], dns_ttl_s=1, tls=True).application
     assert result.valid is (defect == "none"), result.why
@@ -60,9 +61,10 @@ def test_a_cached_address_fails_the_application(tmp_path, defect):
 
 
 @pytest.mark.real
-@pytest.mark.soak
-@pytest.mark.parametrize("defect", ["no-timeout", "none"])
-@pytest.mark.parametrize("planned", [True, False])
+@pytest.mark.parametrize(
+    ("defect", "planned"),
+    [("no-timeout", False), ("none", True), soak("no-timeout", True), soak("none", False)],
+)
 def test_a_missing_connect_timeout_fails_the_application(tmp_path, defect, planned):
     grudge = {"n1": ["c1", "n2", "n3"], "c1": ["n1"], "n2": ["n1"], "n3": ["n1"]}
     arguments = {"kind": "primary", "grudge": grudge, "connect": "hang"}

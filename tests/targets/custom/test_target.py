@@ -3,7 +3,6 @@
 import asyncio
 import itertools
 import json
-import shutil
 import subprocess
 import sys
 from unittest.mock import AsyncMock
@@ -11,8 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from harness import CommandResult, EnvironmentFailed
-from tests.conftest import ROOT, skip_unless_available
-from tests.environments.plans import partition_arguments, plan_options
+from tests.conftest import ROOT
 from tests.support.environments.custom_targets import database_of
 
 CLUSTER = """
@@ -173,18 +171,3 @@ def test_a_driver_finds_the_leader_and_its_crash_makes_the_run_unknown(nothing_l
     history = map(json.loads, (nothing_left / "latest/history.jsonl").read_text().splitlines())
     done = [op for op in history if op["f"] in ("add", "read") and op["type"] != "invoke"]
     assert {(op["type"], op["node"]) for op in done} == {("info", "n2")}
-
-
-@pytest.mark.soak
-@pytest.mark.real
-@pytest.mark.parametrize(("reads", "code"), [("linearizable", 0), ("serializable", 1)])
-def test_the_javascript_client_finds_stale_reads_in_etcd(nothing_left, reads, code):
-    for program in ("etcd", "etcdctl", "node"):
-        skip_unless_available(shutil.which(program), f"{program} is not installed")
-    isolation = partition_arguments("one", "n3", ["n1", "n2"])
-    plan = [{"at_s": 3, "until_s": 8, "fault": "partition", "arguments": isolation}]
-    found, output = harness(
-        nothing_left, "run", "examples/etcd.toml", "--option", f"reads={reads}", "--timeout", 1,
-        "--concurrency", 5, "--seed", 1, *plan_options(nothing_left, plan, 9),
-    )  # fmt: skip
-    assert (found, "stale read" in output) == (code, code == 1), output

@@ -15,15 +15,12 @@ from pathlib import Path
 import pytest
 
 from tests.support.command_shapes import EXCLUDED_COMMANDS, KEYS, SHAPES, RandomCommands
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 from tests.support.live_redis import redis_server
 from tests.support.redis_plugin.engine_comparison import Comparison
 
 pytestmark = pytest.mark.real
 
-SERVERS = 50
-COMMANDS_PER_SERVER = 4000  # commands on one server, before a new one is started
-MIN_RUNS_PER_COMMAND = 100
 # Commands for which no arguments are invalid.
 ALWAYS_VALID: set[str] = {"ECHO"} & set(SHAPES)
 SCRIPTS = ("return redis.call('GET', KEYS[1])", "return {ARGV[1], #KEYS}",
@@ -168,26 +165,23 @@ def compare_command(comparison: Comparison, name: str, command: Sequence[str | b
     return reply
 
 
-def test_every_command_matches_redis_in_a_short_run(tmp_path: Path) -> None:
-    with redis_server(tmp_path, "--repl-diskless-sync", "no") as port:
-        successes, errors = Counter[str](), Counter[str]()
-        compare_random_commands(port, 1, 6000, successes, errors)
-    all_names = {*SHAPES, *EXCLUDED_COMMANDS} - HELP
-    assert {n for n in all_names if successes[n] == 0} <= {"SCRIPT|KILL"}
-    assert {n for n in all_names if errors[n] == 0} <= ALWAYS_VALID
-
-
-@pytest.mark.soak
 @pytest.mark.timeout(7200)
-def test_every_command_matches_redis_at_least_100_times(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("server_seeds", "commands_per_server", "minimum"),
+    [([1], 6000, 1), soak(seeds(50, nightly=50), 4000, 100)],
+    ids=["short", "long"],
+)
+def test_every_command_matches_redis(
+    tmp_path: Path, server_seeds: Sequence[int], commands_per_server: int, minimum: int
+) -> None:
     successes, errors = Counter[str](), Counter[str]()
-    for seed in seeds(SERVERS, nightly=SERVERS):
+    for seed in server_seeds:
         folder = tmp_path / str(seed)
         folder.mkdir()
         with redis_server(folder, "--repl-diskless-sync", "no") as port:
-            compare_random_commands(port, seed, COMMANDS_PER_SERVER, successes, errors)
+            compare_random_commands(port, seed, commands_per_server, successes, errors)
     all_names = sorted({*SHAPES, *EXCLUDED_COMMANDS} - HELP)
     print(f"\n{successes.total() + errors.total()} commands; right and wrong:")
     print(", ".join(f"{name} {successes[name]} {errors[name]}" for name in all_names))
-    assert {n for n in all_names if successes[n] < MIN_RUNS_PER_COMMAND} <= {"SCRIPT|KILL"}
-    assert {n for n in all_names if errors[n] < MIN_RUNS_PER_COMMAND} <= ALWAYS_VALID
+    assert {n for n in all_names if successes[n] < minimum} <= {"SCRIPT|KILL"}
+    assert {n for n in all_names if errors[n] < minimum} <= ALWAYS_VALID

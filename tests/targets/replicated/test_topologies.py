@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import shutil
 import time
 from collections.abc import Callable
@@ -18,24 +17,19 @@ from harness.history import read_history
 from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.record import Plan, PlannedFault, Results
 from harness.history.recorded import Recorded
-from harness.nemesis.nemesis import Nemesis
 from harness.results import Run
-from harness.running.execution import driving
 from harness.spec import Spec
 from harness.topology import slot_of
-from targets.replicated.sentinel import Sentinel
 from tests.conftest import require_server_binary, skip_unless_available
-from tests.environments.whole_plan import drive_whole_plan
 from tests.support import external_servers
+from tests.support.exploration import soak
 from tests.support.external_servers import addresses, send_command
 from tests.support.runs.real import DURABLE, run_and_check
+from tests.support.runs.sentinel import DOWN_AFTER, LONG_TIMEOUT
+from tests.support.runs.sentinel import one_failover as one_failover
 
 pytestmark = pytest.mark.real
 STALE_READS = {"element-stale-read", "observed-element-stale-read"}
-DOWN_AFTER = "down-after-milliseconds"
-# With the default timeout of one second, Sentinels would also replace a primary that is merely
-# stalled by a busy machine.
-LONG_TIMEOUT = {DOWN_AFTER: "30000"}
 
 
 def run_with_fault(
@@ -54,38 +48,6 @@ def primary_sequence(recorded: Recorded, shard: str = "s1") -> list[str | None]:
     """Return the successive primaries of a shard."""
     changes = [change for e in recorded.events.of(Primaries) for change in e.what.changes]
     return [node for _, name, node in changes if name == shard]
-
-
-@pytest.fixture
-def one_failover(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
-    """Make the Sentinels fail over exactly once per fault; return the target options for that.
-
-    The Sentinels' timeout is short only from the injection of a fault until they have replaced the
-    primary, so a busy machine causes no other failover. Until then the fault is not healed, and the
-    schedule of further faults is paused.
-    """
-    inject = Nemesis._inject_after_election
-
-    async def set_timeout(target: Sentinel, ms: str) -> None:
-        for sentinel in target.sentinels:
-            await target._send_to_sentinel(
-                sentinel, "SENTINEL", "SET", target.watched_as, DOWN_AFTER, ms
-            )
-
-    async def inject_until_failover(nemesis: Nemesis, name: str, arguments: dict):
-        target = nemesis._system.target
-        old = target.topology().primaries
-        injected = await inject(nemesis, name, arguments)
-        await set_timeout(target, "1000")
-        while target.topology().primaries == old:  # bounded by the nemesis' own timeout
-            await asyncio.sleep(0.02)
-        await set_timeout(target, LONG_TIMEOUT[DOWN_AFTER])
-        return injected
-
-    monkeypatch.setattr(Nemesis, "_inject_after_election", inject_until_failover)
-    monkeypatch.setattr(driving, "_drive_until_recovered", drive_whole_plan)
-    monkeypatch.setattr("targets.replicated.sentinel.QUERY_TIMEOUT_S", 5.0)
-    return LONG_TIMEOUT
 
 
 def test_sentinels_replace_a_killed_primary(nothing_left: Path, one_failover: dict) -> None:
@@ -128,7 +90,6 @@ def test_sentinel_clients_keep_using_a_partitioned_primary(
     assert len(nodes) == 2
 
 
-@pytest.mark.soak
 def test_sentinel_fails_over_on_request(nothing_left: Path) -> None:
     results, recorded = run_with_fault(
         nothing_left, "failover", {"to": "replica 1"}, 3, target="sentinel", time_limit_s=4,
@@ -143,7 +104,7 @@ def test_sentinel_fails_over_on_request(nothing_left: Path) -> None:
     [
         ("valkey-9.1", "kill", {"victim": "primary of s3"}),
         ("redis-7.0", "failover", {"to": "replica 1 of s3"}),
-        pytest.param("redis-7.0", "takeover", {"to": "replica 1 of s3"}, marks=pytest.mark.soak),
+        ("redis-7.0", "takeover", {"to": "replica 1 of s3"}),
     ],
 )
 def test_cluster_shard_fails_over(
@@ -222,7 +183,6 @@ def test_primary_partitioned_on_the_cluster_bus_is_replaced_without_data_loss(
     assert set(ended.what.effect["by_link"]) >= {"n1/bus>n4/bus", "n4/bus>n1/bus"}
 
 
-@pytest.mark.soak  # needs Redis 6.2
 def test_cluster_target_requires_redis_7(nothing_left: Path) -> None:
     with pytest.raises(UsageError, match=r"requires Redis 7\.0 or later"):
         run_and_check(
@@ -358,21 +318,20 @@ def test_planned_failover_loses_no_writes(nothing_left: Path, binary: str) -> No
     assert len(began.what.did["continues"]) == 40, "expected the previous replication id"
 
 
-@pytest.mark.soak  # needs Redis 6.2
 def test_servers_that_the_harness_starts_accept_debug(nothing_left: Path) -> None:
     """Redis 7.0 and later need an option to enable DEBUG, which older versions lack."""
     results, _ = run_with_fault(
         nothing_left, "debug-sleep", {"victim": "n2", "ms": 600}, 2.5, time_limit_s=3,
+        overtime_s=60,
         binary=f"n1={require_server_binary('redis-6.2')},n2={require_server_binary('redis-7.0')},n3={require_server_binary('redis-7.0')}",
     )  # fmt: skip
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
 
 
-@pytest.mark.soak  # needs Redis 6.2
 def test_servers_are_upgraded_one_by_one(nothing_left: Path) -> None:
     old, new = str(require_server_binary("redis-6.2")), str(require_server_binary("redis-7.0"))
     results, recorded = run_with_fault(
-        nothing_left, "upgrade", {"between_ms": 100}, 5, time_limit_s=6,
+        nothing_left, "upgrade", {"between_ms": 100}, 3, time_limit_s=4, overtime_s=60,
         binary=f"n1={old},n2={new},n3={old}", options={"upgrade-to": new},
     )  # fmt: skip
     assert results.valid is True, results.why
@@ -399,18 +358,20 @@ def test_a_coordinated_failover_loses_nothing(nothing_left: Path) -> None:
     assert results.claims["set"].valid is True, results.why
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("balancer", ["role", "sentinels"])
-def test_clients_follow_a_failover_through_haproxy(nothing_left: Path, balancer: str) -> None:
+@pytest.mark.parametrize("balancer", [soak("role"), "sentinels"])
+def test_clients_follow_a_failover_through_haproxy(
+    nothing_left: Path, balancer: str, one_failover: dict
+) -> None:
     skip_unless_available(shutil.which("haproxy") is not None, "haproxy is missing")
     results, recorded = run_with_fault(
-        nothing_left, "kill", {"victim": "primary"}, 9, target="sentinel", time_limit_s=9,
-        options={**DURABLE, "balancer": balancer},
+        nothing_left, "kill", {"victim": "primary"}, 6, target="sentinel", time_limit_s=6,
+        rate=50, overtime_s=60, options={**one_failover, "balancer": balancer},
     )  # fmt: skip
     assert results.claims["coverage"].valid is True, results.claims["coverage"].why
     served = [p.done.node for p in recorded.pairs if p.type == "ok"]
-    assert (served[0], served[-1]) == ("n1", primary_sequence(recorded)[-1])
-    assert served[-1] != "n1"
+    old, *_, new = primary_sequence(recorded)
+    assert (served[0], served[-1]) == (old, new)
+    assert old != new
 
 
 def test_clients_cannot_bypass_haproxy(nothing_left: Path) -> None:

@@ -11,7 +11,7 @@ from tests.redis.application.healthy.__main__ import main, summarize
 from tests.redis.application.healthy.audited import AUDITED
 from tests.redis.application.healthy.programs import PROGRAMS
 from tests.redis.application.healthy.runner import FAULTS, outcome_of, scenario_of
-from tests.support.exploration import seeds
+from tests.support.exploration import seeds, soak
 
 RUNS = 60
 
@@ -44,17 +44,12 @@ def test_only_failed_checks_of_the_application_count_as_findings() -> None:
 
 
 @pytest.mark.real
-@pytest.mark.soak
 @pytest.mark.timeout(3600)
-def test_healthy_programs_have_no_findings(tmp_path: Path) -> None:
-    first = seeds(1)[0]
-    assert main([f"--runs={RUNS}", f"--seed={first}", "--jobs=2", f"--results={tmp_path}"]) == 0
-
-
-@pytest.mark.real
-@pytest.mark.soak
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("program", AUDITED)
-def test_a_program_that_finishes_every_job_has_no_findings(tmp_path: Path, program: str) -> None:
-    options = ["--runs=3", f"--seed={seeds(1)[0]}", "--jobs=2", f"--results={tmp_path}"]
-    assert main([*options, "--programs", program]) == 0
+@pytest.mark.parametrize(
+    ("program", "runs"),
+    [(None, 1), soak(None, RUNS), *(soak(program, 3) for program in AUDITED)],
+)
+def test_healthy_programs_have_no_findings(tmp_path: Path, program: str | None, runs: int) -> None:
+    """Without a program, each run's seed selects one."""
+    options = [f"--runs={runs}", f"--seed={seeds(1)[0]}", "--jobs=2", f"--results={tmp_path}"]
+    assert main([*options, "--programs", program] if program else options) == 0

@@ -67,10 +67,9 @@ def test_a_program_on_a_correct_server_is_valid(target: str, seed: int, tmp_path
     assert int(succeeded) > 0.6 * int(total)
 
 
-@pytest.mark.soak
-@pytest.mark.parametrize("target", ["redis", "memorydb"])
+@pytest.mark.parametrize("target", ["redis", soak("memorydb")])
 def test_a_lossless_failover_is_not_invalid(target: str, tmp_path: Path) -> None:
     """The verdict may be unknown, if the failover follows a write that the model cannot check."""
-    for seed in seeds(3):
+    for seed in seeds(1, nightly=15):
         results = check_program(target, None, 3 * seed, tmp_path / str(seed))
         assert results.valid is not False, results.why
