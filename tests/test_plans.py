@@ -421,7 +421,7 @@ def test_generated_plan_passes_validation_unchanged(
     This must also hold if the log replicas (AZs) run on separate hosts, as they do for memorydb
     with fewer than three nodes.
     """
-    for seed in seeds(4):
+    for seed in seeds(2, 20):
         for options in ({}, {"interval_s": 0.05, "time_limit_s": 9.0}, {"time_limit_s": 3.0}):
             assembled = assemble_with_all_faults(target, seed, tmp_path, nodes=nodes, **options)
             again = msgspec.json.decode(msgspec.json.encode(assembled.plan.faults),

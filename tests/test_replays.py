@@ -87,8 +87,8 @@ def test_fresh_processes_give_the_same_run(tmp_path: Path, python: str, seed: in
 
 @pytest.mark.system
 def test_a_seed_gives_the_same_run_twice_and_other_seeds_give_other_runs(tmp_path: Path) -> None:
-    runs = [hashes_in_this_process(tmp_path, make_spec(seed)) for seed in seeds(5)]
-    assert [hashes_in_this_process(tmp_path, make_spec(seed)) for seed in seeds(5)] == runs
+    runs = [hashes_in_this_process(tmp_path, make_spec(seed)) for seed in seeds(3, 25)]
+    assert [hashes_in_this_process(tmp_path, make_spec(seed)) for seed in seeds(3, 25)] == runs
     assert len({run["trace"] for run in runs}) == len(runs)
 
 

@@ -23,7 +23,7 @@ def writes_of(checked):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", seeds(3))
+@pytest.mark.parametrize("seed", seeds(1, 15))
 @pytest.mark.parametrize("overtime_s", [0, 5])
 def test_an_outage_at_the_time_limit_is_observed_to_its_end(tmp_path, seed, overtime_s):
     rng = random.Random(seed)

@@ -69,6 +69,7 @@ def test_manifest_has_valid_and_invalid_histories() -> None:
     assert len(load_supported_cases()) > 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", load_supported_cases(), ids=lambda c: Path(c["path"]).name)
 def test_public_history_gets_its_known_verdict(case: dict) -> None:
     path = SHARED_HISTORIES / case["path"]

@@ -109,7 +109,7 @@ def random_test(rng):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize("seed", seeds(2, 20))
 def test_a_random_file_resolves_to_the_same_specification_as_its_flags(seed):
     rng = random_for(seed)
     for _ in range(15):

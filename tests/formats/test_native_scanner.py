@@ -41,6 +41,7 @@ def read_and_scan(path: Path, *, drops_nil: bool) -> tuple[History, LazyHistory]
         return None
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not FILES, reason=NO_PUBLIC_HISTORIES)
 def test_scanner_matches_the_python_reader_on_public_histories() -> None:
     count = 0

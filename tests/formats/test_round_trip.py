@@ -104,6 +104,7 @@ APPENDED = [("append", 7, [7, 0]), ("poll", None, [[0, 7]])]
 EMPTY, FULL = ("read", None, []), ("read", None, [[0, 7]])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("model", "operations", "code"),
     [

@@ -71,6 +71,7 @@ def test_queries_agree_with_loops_over_the_operations(
     assert scanned.history == decoded.history
 
 
+@pytest.mark.slow
 def test_a_damaged_history_is_read_or_refused_as_by_the_python_reader(tmp_path: Path) -> None:
     write_random_history(path := tmp_path / "history.jsonl", 1)
     intact, rng = path.read_bytes(), random.Random(1)

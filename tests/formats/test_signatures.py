@@ -54,6 +54,7 @@ def path(request, tmp_path):
     return tmp_path / request.param
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("model", "first", "last", "right", "wrong"),
     [
@@ -125,6 +126,7 @@ LAYOUTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.parametrize(("f", "model"), [("append", "log"), ("send", "kafka"), ("send", "all")])
 def test_logs(path, layout: str, f: str, model: str) -> None:

@@ -139,6 +139,7 @@ def test_a_value_in_a_cell_is_read_back(value: Any) -> None:
     assert tables.parse_cell(tables.format_cell(value)) == value
 
 
+@pytest.mark.slow
 @given(VALUES)
 def test_a_value_in_edn_is_read_back_with_its_type(value: Any) -> None:
     ((_, read),) = edn.read(edn.write(value))

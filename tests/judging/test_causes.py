@@ -14,6 +14,7 @@ from harness.history.events import FaultBegan, FaultEnded, Primaries
 from harness.history.recorded import Recorded
 from harness.report.advice import advice
 from targets.replicated.expected_failures import DURABLE_OPTIONS
+from tests.support.exploration import soak
 from tests.support.histories.summaries import check_history, primary_history
 from tests.support.histories.summaries import key_0_operation as op
 from tests.support.history_builders import make_run_record
@@ -32,6 +33,7 @@ def test_a_value_that_a_concurrent_write_may_have_replaced_is_not_lost(began, he
     assert headline_of([*rows, op("read", 63, 60, 61), op("read", 63, 70, 71)]).startswith(heading)
 
 
+@pytest.mark.slow
 def test_lagging_followers_never_lose_a_write() -> None:
     """Write n takes effect at 100n ms. Only the last read is certain to be up to date."""
     headlines = []
@@ -98,7 +100,7 @@ SMALL_RUN = {"target": "redis-model", "workload": "set", "rate": 40}
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, soak(2)])
 @pytest.mark.parametrize("name", LOSSES)
 def test_persistence_is_blamed_if_and_only_if_it_prevents_the_loss(name, seed, tmp_path) -> None:
     prevents, faults = LOSSES[name]

@@ -121,17 +121,24 @@ def assert_exit_options_obey_the_laws(results, rng, *context):
             assert codes[size, has_baseline, True, expect] == 1
 
 
+def cases(workload):
+    """CI tries each option with every workload, and the pairs with each kind of history."""
+    tier = pytest.mark.real if workload in NEEDS_SERVER else pytest.mark.system
+    in_ci = workload in ("register", "set", "list-append", APPLICATION)
+    yield pytest.param(workload, in_ci, marks=tier)
+    if not in_ci:
+        yield pytest.param(workload, True, marks=[tier, pytest.mark.soak])
+
+
 @pytest.mark.parametrize(
-    "workload",
-    [
-        pytest.param(name, marks=pytest.mark.real if name in NEEDS_SERVER else pytest.mark.system)
-        for name in names("harness.workloads")
-    ],
+    ("workload", "with_pairs"),
+    [case for name in names("harness.workloads") for case in cases(name)],
 )
-def test_every_pair_of_options_obeys_the_laws(workload, tmp_path, capsys):
+def test_every_pair_of_options_obeys_the_laws(workload, with_pairs, tmp_path, capsys):
     run, rng = record_history(workload, tmp_path), random_for(f"laws {workload}")
     checked = pipeline.judge(run)
-    subsets = [frozenset(s) for size in range(3) for s in itertools.combinations(OPTIONS, size)]
+    sizes = range(3 if with_pairs else 2)
+    subsets = [frozenset(s) for size in sizes for s in itertools.combinations(OPTIONS, size)]
     found = {s: results_under(checked, **{name: OPTIONS[name] for name in s}) for s in subsets}
     plain = found[frozenset()].claims
     is_not_linearizable = any(
@@ -155,7 +162,7 @@ def test_every_pair_of_options_obeys_the_laws(workload, tmp_path, capsys):
                 if alone.claims[check].valid is False and name != "must_keep":
                     assert results.exit_codes()[check] == 1, chosen
         assert_outputs_agree(results, Gate(), run, tmp_path, capsys)
-        if len(chosen) < 2:
+        if len(chosen) < max(sizes):
             assert_exit_options_obey_the_laws(results, rng, run, tmp_path, capsys)
     for name, value in GENEROUS.items():
         assert_weaker(results_under(checked, **{name: value}), found[frozenset([name])], name)

@@ -7,6 +7,7 @@ import pytest
 
 from tests.measurements.answers import compare_with_known_answers
 from tests.measurements.scenarios import LOSSY, PACINGS, SHAPES
+from tests.support.exploration import soak
 
 SCENARIOS = range(200)
 BATCH_SIZE = 50
@@ -27,7 +28,7 @@ OTHER_SITUATIONS = (
 
 @pytest.mark.slow
 @pytest.mark.system
-@pytest.mark.parametrize("first", range(0, len(SCENARIOS), BATCH_SIZE))
+@pytest.mark.parametrize("first", [0, *(soak(n) for n in SCENARIOS[BATCH_SIZE::BATCH_SIZE])])
 def test_principal_numbers_match_the_known_answers(first, tmp_path):
     tested = compare_with_known_answers(SCENARIOS[first : first + BATCH_SIZE], tmp_path)
     required = {("built-in", each) for each in OTHER_SITUATIONS}

@@ -60,6 +60,7 @@ def random_entries(rng: random.Random) -> list[Entry]:
     return entries
 
 
+@pytest.mark.slow
 def test_verdicts_match_brute_force_search() -> None:
     rng = random.Random(5)
     verdicts = {True: 0, False: 0}

@@ -40,29 +40,29 @@ def runner(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize(
-    ("source", "sanitizers", "more", "cases"),
+    ("sources", "sanitizers", "more", "cases"),
     [
-        ("test_core.cpp", "address,undefined", (), "*"),
+        ("test_core.cpp test_logs.cpp", "address,undefined", (), "*"),
         soak("test_core.cpp", "thread", (), "*several threads*"),
         soak("test_choices.cpp", "address,undefined", (), "*"),
-        ("test_interceptor.cpp", "address,undefined", (), "*"),
-        ("test_logs.cpp", "address,undefined", (), "*"),
         # HARNESS_POLL selects the poll(2) fallback, as on systems without epoll.
-        ("test_links.cpp", "address,undefined", ("-DHARNESS_POLL",), "*"),
+        ("test_interceptor.cpp test_links.cpp", "address,undefined", ("-DHARNESS_POLL",), "*"),
         soak("test_links.cpp", "thread", (), "faults lose and reorder nothing*"),
     ],
 )
 def test_native_unit_tests_pass_with_sanitizers(
-    tmp_path: Path, runner: Path, source: str, sanitizers: str, more: Sequence[str], cases: str
+    tmp_path: Path, runner: Path, sources: str, sanitizers: str, more: Sequence[str], cases: str
 ) -> None:
     """Memory errors, undefined behaviour and data races fail the test, as failed assertions do.
 
     ThreadSanitizer runs only the cases that start threads.
     """
-    program = tmp_path / "core"
+    program, unit = tmp_path / "core", tmp_path / "unit.cpp"
+    # In one translation unit, the files share the cost of their headers and templates.
+    unit.write_text("".join(f'#include "{ROOT}/tests/native/{name}"\n' for name in sources.split()))
     run_compiler("-g1", f"-fsanitize={sanitizers}", "-fno-sanitize-recover=all", "-I",
-                 ROOT / "harness/native", *more, ROOT / "tests/native" / source, runner,
-                 "-o", program, "-pthread")  # fmt: skip
+                 ROOT / "harness/native", *more, unit, runner, "-o", program,
+                 "-pthread")  # fmt: skip
     argv = [program, f"--test-case={cases}"]
     result = subprocess.run(argv, capture_output=True, text=True, check=False)
     assert result.returncode == 0, (result.stdout + result.stderr)[-3000:]

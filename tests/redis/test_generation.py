@@ -28,6 +28,7 @@ def generates(pattern: str, server: str = "redis 8.8", calls: int = 20_000) -> b
     return any(re.fullmatch(pattern, " ".join(map(str, each.words))) for each in generated)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "pattern",
     [

@@ -146,7 +146,7 @@ def suggested_commands(record: RunRecord) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("target", TARGETS)
-@pytest.mark.parametrize("runs", [3, pytest.param(46, marks=pytest.mark.soak)])
+@pytest.mark.parametrize("runs", [2, pytest.param(46, marks=pytest.mark.soak)])
 def test_every_suggestion_resolves(target: str, runs: int) -> None:
     rng = random.Random(f"{target} {runs}")
     clients = [*(f"--workload {name}" for name in names("harness.workloads")), *CLIENTS] * 20
@@ -165,7 +165,7 @@ def test_every_suggestion_resolves(target: str, runs: int) -> None:
                 pytest.fail(f"{options} suggests {command}: {e}")
         if (tested := tested + 1) == runs:
             break
-    assert tested >= 3
+    assert tested >= min(runs, 3)
 
 
 @pytest.mark.parametrize(

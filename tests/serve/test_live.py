@@ -20,6 +20,7 @@ from harness.serve.app import application
 from harness.spec import Spec
 from harness.verdicts import VERDICT_NAMES
 from tests.stored.make_runs import ARCHIVE
+from tests.support.exploration import soak
 from tests.support.runs.archives import SAMPLES, unpack_archive
 from tests.support.runs.samples import XSS_PAYLOAD
 
@@ -133,10 +134,16 @@ def test_a_regenerated_report_has_the_same_content(whole: Run) -> None:
 
 
 @pytest.mark.slow
-def test_reports_of_all_releases_are_shown_with_their_verdicts(tmp_path: Path) -> None:
+@pytest.mark.parametrize("every_run", [False, soak(True)])
+def test_reports_of_all_releases_are_shown_with_their_verdicts(
+    tmp_path: Path, every_run: bool
+) -> None:
     root = unpack_archive(ARCHIVE, tmp_path)
     client = TestClient(application(root, ["127.0.0.1"]), base_url="http://127.0.0.1")
-    for name in SAMPLES:
+    by_release_and_verdict = {
+        (name.split("/")[0], Run(root / name).read_results().valid): name for name in SAMPLES
+    }
+    for name in SAMPLES if every_run else by_release_and_verdict.values():
         before = Run(root / name).results.read_bytes()
         page = client.get(f"/runs/{name}/report.html").text
         verdict = VERDICT_NAMES[msgspec.json.decode(before)["valid"]]

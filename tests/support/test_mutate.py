@@ -30,6 +30,7 @@ def test_each_mutant_has_one_fault(source: str, expected: set[str]) -> None:
     assert {each.apply_to(source_bytes).decode() for each in mutants(source_bytes)} == expected
 
 
+@pytest.mark.slow
 def test_mutants_of_the_sources_can_be_compiled() -> None:
     source = (ROOT / "harness/generators.py").read_bytes()
     all_mutants = list(mutants(source))

@@ -168,6 +168,7 @@ def test_generator_favours_commands_that_have_had_few_effects(honest: list[Op]) 
     assert sum(times < 5 for times in found.values()) < 10
 
 
+@pytest.mark.slow
 def test_key_groups_end_with_removals_that_empty_a_stream(honest: list[Op]) -> None:
     model = CommandModel()
     states: dict[int, Any] = {}
@@ -181,6 +182,7 @@ def test_key_groups_end_with_removals_that_empty_a_stream(honest: list[Op]) -> N
     assert sum(each is not None and each.length == 0 for each in contents) >= len(states) // 2
 
 
+@pytest.mark.slow
 def test_an_error_is_followed_by_a_read_of_the_key(honest: list[Op]) -> None:
     model, refused = CommandModel(), 0
     for op, after in pairwise(honest):
@@ -194,6 +196,7 @@ def test_an_error_is_followed_by_a_read_of_the_key(honest: list[Op]) -> None:
     assert refused > 100
 
 
+@pytest.mark.slow
 def test_generator_prefers_invalid_calls_with_rare_errors(honest: list[Op]) -> None:
     """The preference yields 137 distinct (command, error) pairs, compared with 93 without it."""
     model = CommandModel()

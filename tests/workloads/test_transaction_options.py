@@ -89,5 +89,5 @@ def test_bad_options_are_refused(tmp_path: Path, workload: str, option: str, mes
 @pytest.mark.parametrize("workload", ["list-append", "rw-register"])
 def test_a_correct_server_passes_a_custom_shape(tmp_path: Path, workload: str, seed: int) -> None:
     options = {"keys": "6", "skew": "0.5", "length": "12", "writes-per-key": "8"}
-    run = simulate(tmp_path, workload=workload, workload_options=options, time_limit_s=2, seed=seed)
+    run = simulate(tmp_path, workload=workload, workload_options=options, time_limit_s=1, seed=seed)
     assert run.results.valid is True

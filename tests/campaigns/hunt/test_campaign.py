@@ -32,6 +32,7 @@ def read_seeds_by_run(folder: Path) -> dict[int, int]:
     return {line["number"]: line["outcome"]["spec"]["seed"] for line in lines}
 
 
+@pytest.mark.slow
 def test_hunt_is_independent_of_worker_count_and_completion_order(tmp_path: Path) -> None:
     one = run_hunt(tmp_path / "one", count=1)
     many = run_hunt(tmp_path / "many", count=6, seed=1)

@@ -20,6 +20,7 @@ from harness.nemesis import catalogue
 from harness.registry import names
 from harness.running.building.assembly import assemble
 from harness.spec import APPLICATION, Spec
+from tests.support.exploration import amount
 
 SAMPLE_SIZE = 400
 # Enough run specs to include the predefined fault scenarios that a hunt tries before random ones.
@@ -64,7 +65,7 @@ def test_generated_specs_are_valid_and_cover_all_workloads_and_faults(
     domains = hunt_config_of(target).domains
     values = {(name, value) for spec in specs for name, value in spec.options.items()}
     assert values >= {(name, value) for name, domain in domains.items() for value in domain}
-    for spec in specs:
+    for spec in specs[:: amount(3, nightly=1)]:
         plan = assemble(spec, tmp_path).plan
         assert plan.faults, spec.command()
         assert spec.nemesis == "all" or not plan.no_room, spec.command()
@@ -217,6 +218,7 @@ def test_short_hunts_with_different_seeds_try_different_faults() -> None:
     assert others != [spec.nemesis for spec in sample_specs("memorydb")[:12]]
 
 
+@pytest.mark.slow
 def test_no_two_partitions_share_a_cycle() -> None:
     """Of two partitions in one round of faults, one would usually be skipped.
 

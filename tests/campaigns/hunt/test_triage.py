@@ -64,6 +64,7 @@ def specs_in(folder: Path) -> list[Spec]:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_each_bug_has_one_group_in_any_order(tmp_path: Path, seed: int) -> None:
     failures = [

@@ -15,6 +15,7 @@ from tests.checkers.consistency.random_histories import generate
 from tests.support import exploration
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [exploration.seeds(600, 10000)], ids=["seeds"])
 def test_verdicts_agree_with_the_brute_force_oracle(seeds: range) -> None:
     verdicts: Counter[tuple[str, bool]] = Counter()

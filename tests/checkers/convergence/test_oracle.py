@@ -107,6 +107,7 @@ def _has_extra_elements(a: Pair, b: Pair) -> bool:
     return not set(a.value) <= set(b.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", ["g-set", "pn-counter"])
 def test_verdicts_agree_with_brute_force(model: str) -> None:
     is_set, outcomes = model == "g-set", Counter()

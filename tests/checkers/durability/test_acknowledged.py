@@ -242,6 +242,7 @@ CASES_BY_WORKLOAD = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workload", CASES_BY_WORKLOAD)
 def test_each_workload_tolerates_only_the_loss_of_unacknowledged_writes(workload: str) -> None:
     seen, last, lost, claims = CASES_BY_WORKLOAD[workload]

@@ -336,7 +336,7 @@ def longest_outage_ms(attempts: list[tuple[int, str, bool]]) -> tuple[int, float
 @pytest.mark.parametrize("steady", [True, False])
 def test_outages_match_an_oracle_on_generated_histories(steady: bool) -> None:
     verdicts = set()
-    for seed in seeds(300):
+    for seed in seeds(100, 1500):
         rng = random.Random(seed)
         attempts, at, shard, down = [(0, s, True) for s in SHARD_KEYS], 0, "s1", set()
         for _ in range(60):

@@ -15,6 +15,7 @@ from tests.checkers.isolation import stores
 from tests.support import exploration
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [exploration.seeds(60, 1000)], ids=["seeds"])
 def test_an_execution_with_stale_reads_proves_weaker_levels(seeds: range) -> None:
     counts: Counter[str] = Counter()

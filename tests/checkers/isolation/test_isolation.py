@@ -191,6 +191,7 @@ def test_a_cycle_is_explained() -> None:
     assert second["why"] == "it wrote 1 to x, which the second read"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [exploration.seeds(200, 5000)], ids=["seeds"])
 def test_verdicts_agree_with_the_definitions_of_the_levels(seeds: range) -> None:
     verdicts: Counter[tuple[str, bool]] = Counter()

@@ -92,6 +92,7 @@ def compare_with_brute_force(seeds: range) -> Counter[Any]:
     return verdicts
 
 
+@pytest.mark.slow
 def test_definite_verdicts_agree_with_brute_force() -> None:
     verdicts = compare_with_brute_force(range(150))
     assert all(verdicts[valid] for valid in (True, False, UNKNOWN))

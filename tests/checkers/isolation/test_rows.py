@@ -40,6 +40,7 @@ def sequential_history(*txns: list[list[Any]], kinds: dict[int, str] | None = No
     return History(ops)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [exploration.seeds(120, 5000)], ids=["seeds"])
 @pytest.mark.parametrize("selects", [False, True])
 def test_levels_agree_with_their_definitions(seeds: range, selects: bool) -> None:
@@ -198,6 +199,7 @@ def test_an_explanation_does_not_blame_an_earlier_delete() -> None:
     assert "client 2 (event 4) did not find key 1, which client 1 (event 2) set to 5" in why
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", ["strict-serializable", "serializable", "causal"])
 def test_the_reported_reads_suffice_to_violate_the_level(level: str) -> None:
     """The oracle gets only the reported transactions, stripped of their other reads."""
@@ -308,6 +310,7 @@ def test_deletes_and_selects_are_parsed_from_files(
         assert code == {True: 0, False: 1, "unknown": 2}[expected], capsys.readouterr()
 
 
+@pytest.mark.slow
 def test_rows_with_repeated_values_get_the_verdict_of_the_oracle(tmp_path: Path) -> None:
     """A row is often deleted and then inserted again with the same value."""
     path = tmp_path / "a.json"

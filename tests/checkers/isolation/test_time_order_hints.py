@@ -52,6 +52,7 @@ def test_a_level_holds_if_a_stronger_level_is_easier_to_prove(level: str) -> Non
     assert levels.holds("strict-serializable") is True
 
 
+@pytest.mark.slow
 def test_real_time_order_helps_to_decide_untimed_levels(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

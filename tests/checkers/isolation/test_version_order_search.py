@@ -67,6 +67,7 @@ def saturated_verdicts(history: History) -> dict[str, bool | None]:
     return found
 
 
+@pytest.mark.slow
 def test_saturation_agrees_with_brute_force() -> None:
     verdicts = Counter[bool | None]()
     for seed in seeds(300):

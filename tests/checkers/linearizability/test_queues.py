@@ -114,6 +114,7 @@ def corrupted_value(e: Entry, rng: random.Random) -> object:
     return rng.choice((None, 0, 1, 2)) if e.f == "pop" else e.value[1:] or (0,)
 
 
+@pytest.mark.slow
 def test_small_queues_agree_with_brute_force() -> None:
     rng = random.Random(7)
     seen = set()

@@ -165,6 +165,7 @@ def test_a_segment_is_linearized_if_possible() -> None:
     assert 50 < sum(seen) < 350
 
 
+@pytest.mark.slow
 def test_small_sets_agree_with_brute_force() -> None:
     rng = random.Random(5)
     seen = set()

@@ -282,6 +282,7 @@ def test_a_linearizable_history_has_no_refuted_window(
     assert refuted > 20
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not SHARED_HISTORIES.exists(), reason=NO_PUBLIC_HISTORIES)
 def test_porcupines_c50_bad_history_gets_minimal_witnesses() -> None:
     path = SHARED_HISTORIES / "porcupine/test_data/kv/c50-bad.txt"

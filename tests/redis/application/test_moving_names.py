@@ -32,6 +32,7 @@ class Endpoint(Shard):
         return [Primaries(changes=self.changes, servers=[*map(str, range(len(self.changes)))])]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refusal", [None, b"-NOPERM\r\n"])
 @pytest.mark.parametrize("seed", range(SEED or 0, (SEED or 0) + amount(6, 100)))
 def test_failovers_behind_one_name_lose_exactly_the_unreplicated_writes(tmp_path, seed, refusal):

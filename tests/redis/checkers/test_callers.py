@@ -101,7 +101,7 @@ def test_startup_of_the_driver_is_not_an_outage() -> None:
 def test_limit_applies_to_the_caller_with_the_longest_outage() -> None:
     """Each caller fails fast, waits for one slow reply, or hangs, while the others continue."""
     verdicts = set()
-    for seed in seeds(200):
+    for seed in seeds(60, 1000):
         rng = random.Random(seed)
         calls, longest, proven, is_open = [], 1, 0, False
         for caller in range(rng.randint(1, 4)):

@@ -64,6 +64,7 @@ def compare(server, version, commands, *, jumps=()):
     return asyncio.run(run())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6))
 def test_two_correct_servers_agree(seed) -> None:
     actions = reply_round(Source(Grammar(), ["redis 7.0.15"], 1), random.Random(seed), b"", NOW_MS)

@@ -58,7 +58,7 @@ def compare_models(server: str, rng: random.Random) -> Counter[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(3))
+@pytest.mark.parametrize("seed", seeds(1, 15))
 @pytest.mark.parametrize("server", ["Redis 6.2.14", "Redis 7.0.15", "Redis 8.8.0", "Valkey 9.1.0"])
 def test_tolerant_model_accepts_whatever_the_strict_model_accepts(server: str, seed: int) -> None:
     outcomes = compare_models(server, random.Random(f"{server} {seed}"))

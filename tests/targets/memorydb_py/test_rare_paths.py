@@ -11,6 +11,7 @@ from targets.engine.protocol import Blocked, Outcome
 from targets.memorydb_py.node.blocking import Blocking
 from targets.memorydb_py.node.execution import Execution
 from targets.memorydb_py.node.tracker import Tracker
+from tests.support.exploration import soak
 from tests.support.scripted_runs import fault, simulate
 
 pytestmark = pytest.mark.system
@@ -54,7 +55,7 @@ def time_out_before_commit(time_out, blocking, *args):
         (Execution, "log_outcome", hide_active_expiry_from_watchers, "100"),
         (Blocking, "time_out", time_out_before_commit, "100"),
         (None, None, None, "4"),
-        (None, None, None, "100"),
+        soak(None, None, None, "100"),
     ],
 )
 def test_dialogues_meet_expiry_and_timeouts(

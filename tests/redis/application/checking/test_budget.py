@@ -29,6 +29,7 @@ def test_shares_spend_the_same_budget():
     assert (inner.left, outer.left, budget.left) == (0, 40, 90)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("units", [0, 30, 300, 1000, 3000])
 @pytest.mark.parametrize("lost", [0, 3])
 @pytest.mark.parametrize("restart", [False, True])

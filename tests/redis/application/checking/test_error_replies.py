@@ -139,6 +139,7 @@ def test_a_client_that_is_stuck_on_moved(run, in_transaction):
     assert "MOVED (175 to SET)" in verdict.why
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_sampled", [False, True])
 @pytest.mark.parametrize("follows", [False, True])
 def test_redirections_are_routine_if_the_client_follows_them(run, follows, is_sampled):

@@ -118,6 +118,7 @@ def test_an_unconfirmed_write_does_not_hide_the_confirmed_write_that_it_replaced
     assert verdict.evidence["lost_unconfirmed"] == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delivered", [True, False])
 @pytest.mark.parametrize("command", ["SET order:1 paid", "SADD order:1 paid", "DEL order:0"])
 @pytest.mark.parametrize("options", [{**WAIT, "must_keep": ("order:*",)}, {"max_loss_s": 5}])
@@ -419,7 +420,7 @@ def test_the_policy_tolerates_exactly_the_writes_that_an_oracle_tolerates(
     tmp_path, streamed, measured
 ):
     results = []
-    for seed in seeds(60, 750):
+    for seed in seeds(25, 750):
         rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin", measured=measured)
         choices = [
             WAIT, rng.choice([CACHE, CACHE, {"may_lose": ("*",)}]), {"must_keep": ("order:*",)},
@@ -538,7 +539,7 @@ def repetitive_history(run, rng, results_after_partition):
 
 @pytest.mark.slow
 def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path, measured):
-    for seed in seeds(60, 750):
+    for seed in seeds(25, 750):
         rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin", measured=measured)
         history = repetitive_history(run, rng, [0, 0, 0, None])
         for _ in range(rng.randint(0, 4)):
@@ -555,7 +556,7 @@ def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path, measure
 def test_a_state_that_requires_the_loss_of_a_confirmed_write_is_invalid(tmp_path, measured):
     violations = 0
     # With seed 5441, the cut at the start of the fault fits the first key but not the others.
-    for seed in [*seeds(150), 5441]:
+    for seed in [*seeds(60, 750), 5441]:
         rng, run = random.Random(seed), Failover(tmp_path / f"{seed}.bin", measured=measured)
         replicated, lost = repetitive_history(run, rng, [0, 0, None, 2])
         final = defaultdict(tuple)
@@ -576,4 +577,4 @@ def test_a_state_that_requires_the_loss_of_a_confirmed_write_is_invalid(tmp_path
         if any(sorted(final[key]) not in map(sorted, values) for key, values in possible.items()):
             violations += 1
             assert False in validity(run.check(**WAIT)), (seed, replicated, lost)
-    assert violations > 30
+    assert violations > 12

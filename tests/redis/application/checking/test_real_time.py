@@ -71,7 +71,7 @@ def is_linearizable(calls, state):
 @pytest.mark.parametrize("depth", [1, 3])
 def test_verdicts_on_stale_reads_agree_with_brute_force(tmp_path, depth):
     wrong, verdicts = [], set()
-    for seed in seeds(150):
+    for seed in seeds(50, 750):
         tape = Tape(tmp_path / f"{seed}.bin")
         calls = record_stale_server(tape, random.Random(seed), depth)
         expected = is_linearizable(calls, {"x": 0, "y": 0})
@@ -260,7 +260,7 @@ def test_listings_and_flushes_of_a_correct_server_pass(tmp_path, monkeypatch, ca
     for strategy in () if can_reorder else ("move_earlier", "search"):
         monkeypatch.setattr(Reordering, strategy, lambda *_: False)
     wrong = []
-    for seed in seeds(100):
+    for seed in seeds(30, 500):
         tape = Tape(tmp_path / f"{seed}.bin")
         record_correct_server(tape, random.Random(seed))
         if is_invalid(tape):

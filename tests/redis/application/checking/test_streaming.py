@@ -133,7 +133,7 @@ def test_a_wrong_or_missing_monitor_order_causes_no_violation(server_for, seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(8))
+@pytest.mark.parametrize("seed", seeds(3, 40))
 def test_a_lost_key_is_detected_with_and_without_streaming(server_for, seed):
     server = server_for(seed)
     server.run(10)

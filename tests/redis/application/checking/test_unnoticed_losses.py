@@ -146,6 +146,7 @@ UNPREDICTABLE_SCRIPT = "return redis.call('SPOP', KEYS[1]) .. math.random(1e9)"
 MAKE_J_UNKNOWN = [("SADD", "j", 1, 2), ("EVAL", UNPREDICTABLE_SCRIPT, 1, "j")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("result", ["r[1]", "r[2]", "r[3]", "r[2] + r[3]"])
 def test_a_script_that_also_reads_an_unknown_key_cannot_hide_a_loss(expect, result):
     body = f"local r = {{$('TIME'), $('GETDEL', 'k'), $('SCARD', 'j')}} return {result}"
@@ -161,7 +162,7 @@ SCRIPT_STATEMENTS = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(25))
+@pytest.mark.parametrize("seed", seeds(10, 125))
 def test_a_loss_that_changes_a_reply_is_never_valid(tmp_path, check, measured, seed):
     rng = random.Random(seed)
     later = []
@@ -251,6 +252,7 @@ def test_a_final_read_of_values_checks_no_ttl_or_group(expect, setup, write, cha
     expect(DECIDED, setup, [write], [], only_values=True, fallback=fallback)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("later", "verdicts", "fallback"),
     [
@@ -300,6 +302,7 @@ def test_a_stored_result_makes_an_unknown_destination_known(check, measured, sou
     assert overall_validity(found) == (False if is_known or measured else UNKNOWN)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("carried", "verdicts", "fallback"),
     [("'other'", SUPERSEDED, SUPERSEDED), ("'k'", DECIDED, UNDECIDED)],
@@ -343,6 +346,7 @@ def test_a_loss_is_followed_when_its_data_moves_to_an_unchecked_key(expect, late
     expect(DECIDED, *SET_WRITES, later, fallback=UNDECIDED)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "later",
     [
@@ -377,12 +381,14 @@ def test_a_key_that_receives_existing_data_is_unchecked(check, measured):
     assert found["judged-keys"].evidence["unchecked_at_risk"] == (not measured)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("old", "new"), [(2**60, 2**60 + 1), ("1.1", "1.10"), ("007", "7")])
 def test_a_trace_distinguishes_values_that_round_to_the_same_double(expect, old, new):
     move = eval_command("$('SET', 'j', $('GETDEL', 'k'))")
     expect(DECIDED, [("SET", "k", old)], [("SET", "k", new)], [move], fallback=(True, UNKNOWN))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("write", "increment"),
     [

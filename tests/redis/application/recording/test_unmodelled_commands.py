@@ -39,6 +39,7 @@ def is_invalid(verdicts):
     return any(verdict.valid is False for verdict in verdicts.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("streamed", [False, True])
 @pytest.mark.parametrize("missing", "ab")
 @pytest.mark.parametrize(

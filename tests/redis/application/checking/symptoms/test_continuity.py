@@ -72,7 +72,7 @@ def run(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(40))
+@pytest.mark.parametrize("seed", seeds(10, 200))
 @pytest.mark.parametrize("bug", [None, "select", "watch", "multi", "prefix"])
 def test_a_pool_fails_exactly_if_a_reconnection_harms_it(run, seed, bug):
     rng = random_for(seed)

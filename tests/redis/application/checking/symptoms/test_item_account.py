@@ -385,6 +385,7 @@ def shared_entry(folder, monkeypatch, *calls):
     return run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reply", [ENTRIES, None], ids=["answered", "unanswered"])
 @pytest.mark.parametrize("read", [READ_G, NOACK_G], ids=["pending", "noack"])
 @pytest.mark.parametrize(

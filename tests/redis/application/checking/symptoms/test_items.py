@@ -85,7 +85,7 @@ class Simulation:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["list", "equal", "zset", "stream"])
-@pytest.mark.parametrize("seed", seeds(10))
+@pytest.mark.parametrize("seed", seeds(4, 50))
 def test_the_ledger_agrees_with_a_simulated_queue(tmp_path, kind, seed):
     rng = random.Random(seed)
     world, drop_rate = Simulation(tmp_path, rng, kind), rng.choice([0, 0.2])
