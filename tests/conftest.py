@@ -40,6 +40,7 @@ for package in Path(__file__).parent.glob("support/*/__init__.py"):
 pytest_plugins = (
     "tests.support.deadline",
     "tests.support.failed_runs",
+    "tests.support.nightly_only",
     "tests.support.protocol_cache",
     "tests.support.skip_summary",
     "tests.support.tiers",
