@@ -166,9 +166,6 @@ class _SnapshotOrderSearch:
             return
         likely = cursors.guess
         yield likely
-        if guess[likely].members == self._members:
-            # The snapshot equals the set's current members, so placing it next is always safe.
-            return
         due = guess[self._by_ret[cursors.by_ret]].entry.ret
         others = []
         for i in self._by_call[cursors.by_call :]:
@@ -222,6 +219,9 @@ class _SnapshotOrderSearch:
         if at_ret < len(is_placed) and self._guess[self._by_ret[at_ret]].entry.ret < now:
             is_placed[index] = False
             return self._record_blockers(cause)
+        if members == self._members:
+            # A snapshot that fits here and changes no member rules out no order of the others.
+            self._untried = iter(())
         step = _PlacedSnapshot(index, self._untried, self._members, self._now, cursors, begun)
         at_guess = is_placed.find(0, cursors.guess)
         self._cursors = _Cursors(
