@@ -9,12 +9,16 @@ import pytest
 
 from harness.checkers import convergence
 from harness.checkers.budget import BudgetExceeded
+from harness.checkers.convergence import counters
+from harness.checkers.convergence.runs import Converges
 from harness.checkers.history_files import model_matching
 from harness.checkers.history_files.check import HistoryFileOptions
 from harness.checkers.verdict import Verdict
 from harness.cli import run_command
 from harness.history import History, Op
 from tests.support.histories.files import jsonl
+from tests.support.history_builders import sequential_history
+from tests.support.verdicts import violation_ids
 
 
 def add(value: object, outcome: str = "ok", f: str = "add") -> tuple:
@@ -212,3 +216,34 @@ def test_other_operations_are_refused(
 ) -> None:
     assert run_command(["check", "--model", model, write_history_file(tmp_path, f, result)]) == 254
     assert message in capsys.readouterr().err
+
+
+def test_an_add_may_report_its_argument_only_on_completion() -> None:
+    late, failed = ("ok", "add", None, 1), add(None, "fail")
+    assert check_operations("set-full", [late, failed, final([1])]).valid is True
+    assert violation_ids(check_operations("set-full", [late, final([])])) == {"element-lost"}
+    with pytest.raises(ValueError, match="must have a value"):
+        check_operations("set-full", [add(None, "info"), final([])])
+
+
+@pytest.mark.parametrize(("second", "valid"), [(-1, True), (1, False)])
+def test_a_missing_counter_is_zero(second: int, valid: bool) -> None:
+    assert check_operations("pn-counter", [add(1), add(second), final(None)]).valid is valid
+
+
+def test_a_sum_that_is_too_expensive_to_refute_is_unknown(monkeypatch) -> None:
+    operations = [add(1), add(3, "info"), add(5, "info"), final(5)]
+    assert check_operations("pn-counter", operations).valid is False
+    monkeypatch.setattr(counters, "MAX_BITSET_BITS", 0)
+    monkeypatch.setattr(counters, "MAX_ENUMERATED_SUMS", 0)
+    assert check_operations("pn-counter", operations).valid == "unknown"
+
+
+@pytest.mark.parametrize(
+    ("seen", "valid", "basis"),
+    [([1], "unknown", None), ([], "unknown", None), ([7], False, "proof")],
+)
+def test_a_run_without_final_reads_proves_only_invented_elements(seen, valid, basis) -> None:
+    run = sequential_history(("add", "ok", [0, 1], [0, 1]), ("read", "ok", [0, None], [0, seen]))
+    verdict = Converges("set-full").check(run)
+    assert (verdict.valid, verdict.basis) == (valid, basis)

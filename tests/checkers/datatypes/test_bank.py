@@ -74,3 +74,9 @@ def test_the_list_determines_the_order_and_the_balances(
     verdict = claim.check(sequential_history(*rows, final=[last]))
     assert verdict.valid is (kind is None)
     assert list(verdict.evidence.get("violations", {})) == ([] if kind is None else [kind])
+
+
+def test_transfers_that_were_never_read_are_unknown() -> None:
+    initial, recorded = {0: 10, 1: 10}, sequential_history(transfer(0))
+    for checker in ListedTransfers(initial), bank.SnapshotBalances(initial, "snapshot-isolation"):
+        assert checker.check(recorded).valid == "unknown"

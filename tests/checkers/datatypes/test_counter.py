@@ -82,3 +82,8 @@ def test_verdict_is_unknown_if_no_increment_was_acknowledged() -> None:
 def test_failed_additions_do_not_count() -> None:
     assert check_counter(add(1, 1), add(5, type="fail"), final=1).valid is True
     assert check_counter(add(1, 1), add(5, type="fail"), final=6).valid is False
+
+
+def test_a_counter_without_a_final_read_is_unknown() -> None:
+    verdict = check_counter(add(1, 1), ("add", "ok", [1, 1], [1, [1, 1]]), final=1)
+    assert (verdict.valid, verdict.reasons) == ("unknown", (Reason.NO_FINAL_READS,))

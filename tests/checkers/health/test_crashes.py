@@ -391,3 +391,14 @@ def test_checks_of_the_logs_are_unknown_without_the_logs(checker: Any) -> None:
         verdict = checker.check(recorded)
         assert (verdict.valid, verdict.judged) == ("unknown", False)
         assert "cannot be detected, because" in verdict.why
+
+
+@pytest.mark.parametrize("kind", ["damage", "wipe"])
+def test_a_file_fault_on_another_node_excuses_no_crash(kind: str) -> None:
+    recorded = recorded_with_events(
+        (10, FaultBegan(fault=kind, did={"node": "n2"})),
+        (20, FaultEnded(fault=kind, effective=True)),
+        (60, crash("data", 40, restarted=True)),
+    )
+    verdict = Crashes().check(recorded)
+    assert (verdict.valid, violation_ids(verdict)) == (False, {"data-refused"})

@@ -188,3 +188,14 @@ def test_a_removed_pod_is_down_only_while_that_is_observed(dead, is_due, waits, 
     watch = FailoverWatch(system, lambda: S)
     asyncio.run(watch.sample())
     assert len(watch.waits) == waits
+
+
+def test_neither_unread_logs_nor_a_failed_injection_excuse_a_missing_failover():
+    wait = FailoverAwaited(primary="n1", since=0, until=40 * S, timing=TIMING, status=SILENT)
+    spot = BlindSpot(observation="logs", what="", since=0, until=40 * S)
+    attempt = FaultBegan(fault="clock-jump", number=1)
+    seen = [(99, each) for each in (spot, wait, Primaries(changes=[(0, "s1", "n1")]))]
+    history = timeline(*fault("kill", 0, 40, "n1"), (1, attempt), *seen).history
+    assert FailsOver().check(Recorded(history)).valid is not False
+    next(op for op in history if (op.type, op.f) == ("info", "start-clock-jump")).error = "refused"
+    assert FailsOver().check(Recorded(history)).valid is False

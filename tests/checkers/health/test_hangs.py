@@ -10,6 +10,7 @@ from harness.generators import seconds
 from harness.history.events import FaultBegan, FaultEnded, Healed, NodeRole, RolesSeen
 from harness.history.operations import DRIVER_TIMED_OUT
 from harness.history.reasons import Reason
+from harness.history.recorded import Recorded
 from harness.spec import Spec
 from tests.support.exploration import seeds
 from tests.support.timelines import record_with, stalls, timeline
@@ -77,3 +78,23 @@ def test_max_recovery_allows_only_a_hang_that_ends_by_itself_in_time():
         assert verdict.valid == expected, seed
         assert verdict.reasons == ((Reason.INSUFFICIENT_EVIDENCE,) if expected == "unknown" else ())
         assert expected is True or (verdict.basis == "deadline" and "--max-recovery" in verdict.why)
+
+
+@pytest.mark.parametrize(("received", "valid"), [([], False), ([1], True)])
+def test_an_empty_poll_does_not_show_that_a_node_replied(received, valid):
+    requests = [(6, 6.1, "n1", None), (2, 2.1, "n1", None), *HANG]
+    history = timeline((20, Healed()), requests=requests).history
+    for op in history:
+        if op.process == 0:
+            op.f, op.value = "poll", [0, received]
+    assert Responsive().check(Recorded(history)).valid is valid
+
+
+@pytest.mark.parametrize(
+    "requests",
+    [[*HANG, (6, 6.1, "n1", "no quorum")], failures(range(3, 10), node="n2")],
+    ids=["an error between timeouts", "a node that never served"],
+)
+def test_a_hang_is_an_unbroken_silence_after_a_success(requests):
+    recorded = timeline((20, Healed()), requests=[(2, 2.1, "n1", None), *requests])
+    assert Responsive().check(recorded).valid is True

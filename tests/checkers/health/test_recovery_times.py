@@ -20,7 +20,7 @@ from harness.history.events import (
     Settled,
 )
 from harness.history.reasons import Reason
-from harness.history.redundancy import ReplicaCensus
+from harness.history.redundancy import RedundancySeen, ReplicaCensus
 from harness.history.results import Results
 from harness.judging.impact import summarize_impact
 from harness.running.execution.redundancy_watch import RedundancyWatch
@@ -133,3 +133,16 @@ def test_only_synchronized_replicas_count(primary, other, count, absent):
     shard = Shard(nodes=("n1", "n2"), primary="n1")
     census = take_census([shard], {"n1": {"role": "master", **primary}, "n2": other})
     assert census == ({shard.name: count}, absent)
+
+
+@pytest.mark.parametrize("limit_s", [None, 60])
+@pytest.mark.parametrize(
+    ("run", "replicas", "valid"),
+    [(failover, 1, True), (failover, 0, UNKNOWN), (timeline, 1, UNKNOWN)],
+)
+def test_redundancy_needs_a_failover_and_a_replica(run, replicas, valid, limit_s):
+    checker, recorded = Redundancy(limit_s), run((99, RedundancySeen(replicas=replicas)))
+    assert checker.applies_to(recorded) is (run is failover or limit_s is not None)
+    verdict = checker.check(recorded)
+    assert (verdict.valid, verdict.judged) == (valid, limit_s is not None)
+    assert verdict.reasons == (() if valid is True else (Reason.INSUFFICIENT_EVIDENCE,))

@@ -15,9 +15,11 @@ from harness.checkers.replication.replica_reads import (
     NodeReadValues,
     Staleness,
 )
+from harness.checkers.replication.replies import AnsweredByReplica
 from harness.history import NEMESIS, History, Op
-from harness.history.events import FaultBegan, FaultEnded
+from harness.history.events import FaultBegan, FaultEnded, FinalBegan, Healed, Settled
 from harness.history.recorded import Recorded
+from harness.history.redundancy import RedundancySeen
 from harness.history.sentences import format_ms
 from harness.judging.principal import summarize
 from harness.models.list_append import ListAppend
@@ -313,3 +315,27 @@ def test_max_recovery_extends_the_time_for_convergence(at_s, value, valid) -> No
     recorded = history(read("n1", [1], time), read("n2", [value], time + 3), final_at=100)
     recorded.record = record_with(Spec(max_recovery_s=60))
     assert Converged(["n1", "n2"]).check(recorded).valid == valid
+
+
+@pytest.mark.parametrize(
+    ("nodes", "absent", "valid", "is_required"),
+    [
+        (["n1", "n2"], [], "unknown", True),
+        (["n1", "n2"], ["n3"], True, True),
+        (["n1"], ["n2", "n3"], "unknown", False),
+    ],
+)
+def test_convergence_omits_nodes_that_are_being_replaced(nodes, absent, valid, is_required) -> None:
+    events = Healed(), Settled(), RedundancySeen(replicas=2, absent=absent), FinalBegan()
+    reads = history(*(read(node, [1], 5) for node in nodes))
+    verdict = Converged(["n1", "n2", "n3"]).check(with_events(reads, *((0, e) for e in events)))
+    assert (verdict.valid, verdict.judged) == (valid, is_required)
+
+
+@pytest.mark.parametrize("fenced", [True, False])
+def test_a_replica_may_serve_for_the_primary_unless_the_target_forbids_it(fenced: bool) -> None:
+    ops = history(read(None, [1], 0)).history
+    ops[1].role = "replica"
+    verdict = AnsweredByReplica().check(Recorded(ops, fenced=fenced))
+    assert (verdict.valid, verdict.judged) == (not fenced, fenced)
+    assert violation_ids(verdict) == ({"answered-by-replica"} if fenced else set())

@@ -11,6 +11,7 @@ from harness.history import History, events
 from harness.history.dialogues import REFUSED
 from harness.history.events import FaultBegan, FaultEnded
 from harness.history.recorded import Recorded
+from harness.redis.checkers import scenario_search
 from harness.redis.checkers.commit_time import VISIBLE_BEFORE_DURABLE, SlowFsyncIntervals
 from harness.redis.checkers.multi_connection_scenarios import (
     CONTRADICTION,
@@ -359,3 +360,23 @@ def test_a_known_bug_is_reported_only_if_it_occurred(server, text, faulty, corre
         verdict = check_scenarios(text.format(reply), server=server, logged=False)
         assert verdict.valid is True, verdict.why
         assert [label.split()[0] for label in verdict.evidence.get("known_bugs", ())] == expected
+
+
+@pytest.mark.parametrize(
+    "steps",
+    [
+        "a 2-3 MULTI => OK\na 2-3 GET k => 1",
+        "a 2-3 WATCH k => QUEUED",
+        "a 2-3 EVAL GET k => !ERR",
+        "a 2-3 MULTI => OK\na 2-3 GET k => QUEUED\na 2-3 EXEC => OK",
+    ],
+)
+def test_a_reply_that_no_state_explains_is_a_violation(steps: str) -> None:
+    verdict = check_scenarios(f"a 0-1 SET k 1 => OK\n{steps}")
+    assert (verdict.valid, violation_types(verdict)) == (False, [CONTRADICTION])
+
+
+def test_a_scenario_with_too_many_interleavings_is_unknown(monkeypatch) -> None:
+    monkeypatch.setattr(scenario_search, "MAX_STATES", 0)
+    verdict = check_scenarios("a 0-9 SET k 1 => OK\nb 2-3 GET k => 2")
+    assert (verdict.valid, verdict.evidence["undecided"]) == (UNKNOWN, 1)

@@ -12,9 +12,16 @@ import pytest
 
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import events
-from harness.history.application_events import DriverCall, DriverCalled, TrafficSeen
+from harness.history.application_events import (
+    DriverCall,
+    DriverCalled,
+    Replayed,
+    ReplayedReply,
+    TrafficSeen,
+)
 from harness.history.events import FinalBegan
 from harness.history.operations import History, Op
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.redis.application.workload import DriverWorkload
 from harness.redis.checkers.driver import (
@@ -24,6 +31,7 @@ from harness.redis.checkers.driver import (
 )
 from harness.redis.checkers.driver_effects import ACQUIRE, POP_JOB_SCRIPT, RELEASE
 from harness.workloads.base import WorkloadOptions
+from tests.support.application.histories import application
 
 MS = 1_000_000
 BEGAN_MS = 1_800_000_000_000
@@ -230,3 +238,23 @@ def test_duplicates_cannot_be_proven_after_lost_writes() -> None:
 def test_unrecorded_traffic_is_not_a_violation_of_the_driver() -> None:
     assert check_driver(build_run([], driver_call(ADD, 1), whole=False)).valid == UNKNOWN
     assert check_driver(build_run([])).valid == UNKNOWN
+
+
+def test_a_rejected_attempt_is_not_a_duplicate() -> None:
+    sent = [(INCREMENT, NO_REPLY), (INCREMENT, 7), (["GET", "k"], "7")]
+    history = build_run(sent, driver_call(INCREMENT, 7)).history
+    rejected = next(op for op in history if op.type == "info")
+    rejected.type, rejected.error = "fail", "READONLY"
+    assert check_driver(Recorded(history)).valid is True
+
+
+@pytest.mark.parametrize(
+    ("outcome", "valid", "reasons"),
+    [("confirmed", False, ()), ("model-defect", UNKNOWN, (Reason.HARNESS_PROBLEM,))],
+)
+def test_a_reply_that_a_fault_free_server_repeats_is_no_violation(outcome, valid, reasons) -> None:
+    history = build_run([(INCREMENT, 7), (["GET", "k"], "8")]).history
+    replayed = Replayed(operations=2, replies=[ReplayedReply(2, outcome)])
+    history += events.operations(replayed, None, len(history), 100 * MS)
+    verdict = application().claims()["linearizable"].check(Recorded(history))
+    assert (verdict.valid, verdict.reasons) == (valid, reasons)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from harness.checkers.linearizability import Linearizable
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.history import History
+from harness.history.reasons import Reason
 from harness.history.recorded import Recorded
 from harness.models.list_queue import ListQueue
 from harness.redis.checkers import pending_elements as claim
@@ -150,3 +151,15 @@ def test_the_same_indeterminate_pop_must_explain_the_held_element_and_the_empty_
         ListQueue(), operations=partial(resolve_indeterminate_pops, holder=HOLDERS.get)
     )
     assert linearizable.check(run).valid is valid
+
+
+def test_a_failed_read_of_the_held_elements_is_unknown() -> None:
+    verdict = check_held_elements(*MOVED, ("kept", "fail", [0, None], None), held=None)
+    assert (verdict.valid, verdict.reasons) == (UNKNOWN, (Reason.NO_FINAL_READS,))
+
+
+def test_an_earlier_read_of_the_held_elements_does_not_resolve_a_pop() -> None:
+    early = "kept", "ok", [0, None], [0, [["list", []]]]
+    run = build_run(push(1), early, pop("move", None, "info"), held=None)
+    pairs = claim._resolve_queue(list(run.pairs), HOLDERS.get)
+    assert [p.type for p in pairs if p.invoke.f == "pop"] == ["info"]

@@ -147,3 +147,11 @@ def test_a_message_is_not_uncommitted_just_because_its_list_has_no_final_read() 
         check_delivery(publish_op(0, 10), publish_to_other_key, subscription, final=[0]).valid
         is True
     )
+
+
+def test_a_node_delivers_in_one_order_across_subscriptions() -> None:
+    first = subscription_op(15, 50, node="n2", heard=[2])
+    second = subscription_op(60, 90, node="n2", heard=[0])
+    verdict = check_delivery(publish_op(0, 10), publish_op(2, 20), first, second, final=[0, 2])
+    assert verdict.valid is False
+    assert {*verdict.evidence["violations"]} <= {claim.REORDERED, claim.MISSED}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from harness.spec import Spec
 from tests.redis.application.checking.symptoms.scenario import (
     OK,
     READONLY,
@@ -80,3 +81,12 @@ def test_writes_that_a_paused_primary_acknowledges_at_once_count_when_they_were_
     for time in every(0.1, 1, 12):
         run.call(time, connection, "SET a 1", takes=12 - time)
     assert outcome(run.verdicts(16)["stale-primary"]) == "failed"
+
+
+@pytest.mark.parametrize(("switches", "valid"), [(True, True), (False, "unknown")])
+def test_a_slow_client_may_skip_a_primary_within_max_recovery(tmp_path, switches, valid):
+    run = partitioned(tmp_path, 13.8)
+    run.promote(12, "n3")
+    if switches:
+        run.calls(every(0.1, 15.2, 20), run.connect(15.1, "n3"), "SET a 1")
+    assert run.verdicts(20, Spec(max_recovery_s=60))["stale-primary"].valid == valid
