@@ -70,6 +70,7 @@ def test_manifest_has_valid_and_invalid_histories() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(not MANIFEST.exists(), reason=NO_PUBLIC_HISTORIES)
 @pytest.mark.parametrize("case", load_supported_cases(), ids=lambda c: Path(c["path"]).name)
 def test_public_history_gets_its_known_verdict(case: dict) -> None:
     path = SHARED_HISTORIES / case["path"]

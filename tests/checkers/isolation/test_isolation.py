@@ -239,6 +239,7 @@ def test_there_are_public_histories() -> None:
     assert len(public_isolation_cases()) > 10
 
 
+@pytest.mark.skipif(not MANIFEST.exists(), reason=NO_PUBLIC_HISTORIES)
 @pytest.mark.parametrize("case", public_isolation_cases(), ids=lambda c: Path(c["path"]).name)
 def test_a_public_history_gets_its_known_verdict(case: dict) -> None:
     name = "awdit" if case["format"].startswith("awdit") else "plume"
