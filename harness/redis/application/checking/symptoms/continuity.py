@@ -14,7 +14,7 @@ from harness.history.recorded import Recorded
 from harness.history.session_continuity import SESSIONS, SessionContinuity
 from harness.judging.application_result import UNTESTED
 from harness.redis.application.checking.symptoms.base import ClientCheck, Symptom, secs, symptom
-from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, Recovery
+from harness.redis.application.checking.symptoms.recovery import MAX_GRACE_NS, SHUTDOWN_NS, Recovery
 
 MIN_INCREASES: Final = 3  # a pool commonly grows during the first faults
 _TOO_FEW_FAULTS: Final = f"a leak is visible only in a run with at least {MIN_INCREASES} faults"
@@ -64,7 +64,9 @@ class ConnectionLeak(_ContinuityCheck):
     def symptoms(self, activity: ClientActivity, recovery: Recovery) -> Iterator[Symptom]:
         starts = _fault_starts(recovery)
         levels = [self._settled_count(*span) for span in pairwise([0, *starts, recovery.until])]
-        while levels[1:] and not levels[-1]:  # an exiting program has closed all its connections
+        # An exiting program closes even leaked connections. One that runs on had not leaked them.
+        closed_on_exit = self._count_at(recovery.until - SHUTDOWN_NS) > 0
+        while closed_on_exit and levels[1:] and not levels[-1]:
             levels.pop()
         rises = [after > before for before, after in pairwise(levels)]
         is_steady = sum(rises) >= max(MIN_INCREASES, len(rises) / 2) and any(rises[-2:])
@@ -77,10 +79,13 @@ class ConnectionLeak(_ContinuityCheck):
 
     def _settled_count(self, since: int, until: int) -> int:
         """Return the median number of connections in the last third of an interval."""
-        samples = self._summary.open_connections
         times = (until - (until - since) * step // 27 for step in range(1, 10))
-        indexes = (bisect_left(samples, (time, 0)) for time in times)
-        return median_low(samples[index - 1][1] if index else 0 for index in indexes)
+        return median_low(map(self._count_at, times))
+
+    def _count_at(self, time: int) -> int:
+        samples = self._summary.open_connections
+        index = bisect_left(samples, (time, 0))
+        return samples[index - 1][1] if index else 0
 
     def without_symptoms(self, activity: ClientActivity, recovery: Recovery) -> str:
         if len(_fault_starts(recovery)) < MIN_INCREASES:

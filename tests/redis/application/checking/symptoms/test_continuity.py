@@ -262,6 +262,10 @@ def test_connections_that_accumulate_are_a_warning(run, limit, result):
     assert run.result("connection-leak") == result
     run.close(run.tick(), *pool)  # the program exits just after the last fault
     assert run.result("connection-leak") == result
+    run.now += 9  # instead, it runs on after its pool has closed the idle connections
+    assert run.result("connection-leak") == "passed"
+    run.close(run.tick(), run.open("SET k 1"))
+    assert run.result("connection-leak") == "passed"
 
 
 @pytest.mark.parametrize(
