@@ -50,9 +50,9 @@ exports.Redis = class {
 """
 
 
-def run_with_driver(folder: Path, driver: str, **options) -> Results:
+def run_with_driver(folder: Path, driver: str, time_limit_s: float = 2, **options) -> Results:
     plan = options.pop("plan", Plan())
-    spec = Spec(driver=driver, time_limit_s=2, seed=1, **options)
+    spec = Spec(driver=driver, time_limit_s=time_limit_s, seed=1, **options)
     return harness.run(spec, harness.plan_run(folder, "driver"), plan=plan)
 
 
@@ -267,7 +267,8 @@ def test_node_redis_cache_stays_fresh_while_the_reference_fails_over(nothing_lef
     monkeypatch.chdir(ROOT)
     plan = Plan(faults=(PlannedFault(at_s=0.5, fault="failover", until_s=1),))
     results = run_with_driver(
-        nothing_left, "node-redis", target="memorydb", workload="cache", plan=plan
+        nothing_left, "node-redis", target="memorydb", workload="cache", plan=plan, time_limit_s=8
     )
+    assert results.tested.faults["failover"].effective == 1
     claim = results.claims["fresh-cache"]
     assert claim.valid is True, claim.why
