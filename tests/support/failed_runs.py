@@ -6,6 +6,7 @@ a home directory, and socket paths there can be too long.
 """
 
 import contextlib
+import os
 import re
 import tarfile
 import zlib
@@ -57,10 +58,11 @@ def pytest_runtest_makereport(item):
 def _archive(folders, archive):
     archive.parent.mkdir(parents=True, exist_ok=True)
     with tarfile.open(archive, "w:gz", compresslevel=1) as tar:
-        for folder in folders:
-            # The test's servers still run, and may delete a file at any time.
-            with contextlib.suppress(OSError):
-                tar.add(folder, folder.name, filter=_unless_large)
+        for folder in {each.resolve() for each in folders}:  # pytest links to each newest folder
+            for path in (Path(at, name) for at, _, names in os.walk(folder) for name in names):
+                # The test's servers still run, and may delete a file at any time.
+                with contextlib.suppress(OSError):
+                    tar.add(path, str(path.relative_to(folder.parent)), filter=_unless_large)
 
 
 def _unless_large(member):
