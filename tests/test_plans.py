@@ -97,7 +97,7 @@ def test_the_faults_of_random_runs_have_effects(
             checked.results.why,
         )
     print(f"{target}: {skipped} of {began} faults skipped, {ineffective} kinds without effect")
-    assert skipped < (0.05 if runs > 1 else 1) * began
+    assert skipped < (0.05 if runs > 1 else 0.5) * began
 
 
 def test_seed_determines_the_plan(tmp_path: Path) -> None:

@@ -8,6 +8,7 @@ import pytest
 
 from tests.calibration.runs import UNKNOWN, VALID, Row, Scenario, run
 from tests.calibration.table import ROWS, SAMPLE
+from tests.support.skip_summary import OVERLOADED
 
 pytestmark = pytest.mark.real
 # On a starved machine, the correct verdict on a missed deadline is unknown.
@@ -28,7 +29,7 @@ def test_defect_gets_its_verdict(nothing_left: Path, row: Row) -> None:
     verdict, checks, reasons, output = run(nothing_left, row.scenario, row.defect)
     is_excused = checks.get(row.check) == UNKNOWN and "overloaded" in reasons[row.check]
     if is_excused and row.check in DEADLINE_CHECKS and verdict == UNKNOWN != row.verdict:
-        pytest.skip(reasons[row.check])
+        pytest.skip(f"{OVERLOADED}: {reasons[row.check]}")
     assert (verdict, checks.get(row.check)) == (row.verdict, row.verdict), output
 
 

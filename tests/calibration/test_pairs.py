@@ -7,11 +7,13 @@ from types import ModuleType
 
 import pytest
 
+from harness.history.reasons import Reason
 from harness.history.record import Results
 from harness.verdicts import CODES, UNKNOWN
 from harness.violations.checks import CHECKS
 from tests.calibration.pairs import real, simulated
 from tests.calibration.pairs.variant import Pair, Variant
+from tests.support.skip_summary import OVERLOADED
 
 # These checks report a lack of evidence, so they fail a build by making it unknown.
 NEVER_INVALID = {"coverage", "error-replies", "judged-keys", "promised", "unlike-the-model"}
@@ -34,9 +36,10 @@ def test_every_check_that_can_fail_has_a_pair() -> None:
 def run(pair: Pair, folder: Path, *, broken: bool) -> Results:
     folder /= "broken" if broken else "twin"
     folder.mkdir()
+    # Required checks must fail a build by default. The others do so only on request.
+    needs_gate = any(CHECKS[name].role != "required" for name in pair.checks)
     with pytest.MonkeyPatch.context() as patch:
-        # A measurement fails a build only if --gate names it.
-        results = pair.run(Variant(broken, folder, patch, pair.checks))
+        results = pair.run(Variant(broken, folder, patch, pair.checks if needs_gate else ()))
     for name, check in results.claims.items():
         if name in pair.checks or check.valid is not True:
             print(f"{folder.name}: {name} is {check.valid}: {check.why}")
@@ -52,9 +55,11 @@ def verify(pair: Pair, folder: Path) -> Results:
         assert broken.exit_codes()[name] == CODES[expected], name
         if name in ABSENT_UNLESS_FAILED:
             assert name not in twin.claims
+        elif Reason.OVERLOAD in twin.claims[name].reasons:
+            pytest.skip(OVERLOADED)
         else:
             assert twin.claims[name].valid is True, name
-            assert twin.exit_codes()[name] == 0, name
+            assert not twin.exit_codes().get(name), name  # some checks decide only if they fail
     return twin
 
 

@@ -155,7 +155,7 @@ def test_disks_clocks_and_packets_have_an_effect(
 @pytest.mark.parametrize(
     "environment",
     [
-        case(name, soak=name != "external")
+        case(name, soak=name not in ("simulated", "external"))
         for name in ("simulated", "local", "netns", "docker", "ssh", *ATTACHED)
     ],
 )

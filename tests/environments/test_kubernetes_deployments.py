@@ -26,6 +26,7 @@ from tests.repository import pages
 from tests.support import outside_writer
 from tests.support.exploration import soak
 from tests.support.kubernetes.cluster import Namespace
+from tests.support.skip_summary import OVERLOADED
 
 pytestmark = pytest.mark.timeout(900)
 ETCD_FILE = ROOT / "examples/etcd.toml"
@@ -120,7 +121,7 @@ def run(scenario: Scenario, kubernetes: Namespace, folder: Path) -> RunResult:
     assert result.results
     assert result.effects(scenario.fault) == len(plan)
     if Reason.OVERLOAD in result.results["claims"][scenario.check].get("reasons", ()):
-        pytest.skip("the machine was too busy to check a deadline")
+        pytest.skip(OVERLOADED)
     return result
 
 

@@ -39,13 +39,15 @@ def test_call(): pytest.skip("no server")
 def test_mark(): pass
 @pytest.mark.xfail(reason="a known bug")
 def test_xfail(): assert False
+@pytest.mark.xfail(reason="no public histories", strict=False)
+def test_xpass(): pass
 def test_allowed(): pytest.skip("no public histories in /somewhere")
 """,
 }
 
 
 def test_only_ci_fails_the_skips_that_are_not_listed(tmp_path):
-    failed = {"test_module", "test_call", "test_mark", "test_xfail"}
+    failed = {"test_module", "test_call", "test_mark", "test_xfail", "test_xpass"}
     assert run_pytest(tmp_path, "skip_summary", SKIPS) == (1, failed)
     assert run_pytest(tmp_path, "skip_summary", SKIPS, ci="") == (0, set())
 

@@ -1,7 +1,7 @@
 """A pytest plugin that summarizes the skipped tests and, in CI, fails those without an excuse.
 
 Each skip reason names the missing tool and the remedy, for example "no redis-7.0 on PATH or in a
-wheel: apt install …". An expected failure counts as a skip, because it verifies no feature either.
+wheel: apt install …". CI accepts no expected failure, because it verifies no feature either.
 """
 
 from __future__ import annotations
@@ -11,11 +11,10 @@ from collections import Counter
 
 import pytest
 
+OVERLOADED = "the machine was too busy to check a deadline"
 # Parts of the reasons that CI accepts. `.ci/run` can install nothing that removes one of them.
 ALLOWED_IN_CI = (
-    # A deadline's verdict is unknown on an overloaded machine.
-    "overloaded",
-    "the machine was too busy",
+    OVERLOADED,
     # Kernels differ.
     "a private Kubernetes needs cgroup v1",
     "this kernel refuses io_uring",
@@ -38,9 +37,10 @@ def pytest_make_collect_report():
 
 
 def _fail_unless_allowed(report):
-    if report.skipped and os.environ.get("CI"):
+    may_fail = hasattr(report, "wasxfail")  # also if it passed, because the mark is not strict
+    if (report.skipped or may_fail) and os.environ.get("CI"):
         reason = _skip_reason(report)
-        if not any(allowed in reason for allowed in ALLOWED_IN_CI):
+        if may_fail or not any(allowed in reason for allowed in ALLOWED_IN_CI):
             vars(report).pop("wasxfail", None)  # pytest would not count the failure
             report.outcome = "failed"
             report.longrepr = (

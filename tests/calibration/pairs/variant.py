@@ -23,7 +23,7 @@ class Variant:
 
     Attributes:
         patch: Its changes last until the end of this run.
-        gate: The checks that decide the exit code.
+        gate: The checks that decide the exit code; empty for the default ones.
     """
 
     broken: bool

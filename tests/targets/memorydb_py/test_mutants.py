@@ -22,6 +22,7 @@ CASES = [
     pytest.param(each, id=name, marks=[pytest.mark.real] if "against_redis" in each.test else [])
     for name, each in MUTANTS.items()
 ]
+CONTROLS = [CASES[0], *(each._replace(marks=[*each.marks, pytest.mark.soak]) for each in CASES[1:])]
 
 
 @pytest.fixture(scope="module")
@@ -63,6 +64,14 @@ def test_a_mutant_fails_its_test(run_mutant: RunMutant, mutant: Mutant) -> None:
         pytest.skip(outcome.details)
     assert outcome.status == "failed", outcome.details
     assert "NameError" not in outcome.details, "the mutant uses a name that no longer exists"
+
+
+@pytest.mark.system
+@pytest.mark.xdist_group("mutants")
+@pytest.mark.parametrize("mutant", CONTROLS)
+def test_its_test_passes_without_the_defect(run_mutant: RunMutant, mutant: Mutant) -> None:
+    """Otherwise, a failure that the fork causes would count as a detection."""
+    assert run_mutant(mutant._replace(new=mutant.old)) == Outcome("passed")
 
 
 @pytest.mark.system
