@@ -51,7 +51,9 @@ class Calls:
         # A module's arguments stay in place, because only the documented forms are known as safe.
         if rng.random() < self._invalid_share and not command.group.startswith("module"):
             self._corrupt(call, len(command.words), arguments.keys)
-        if name == "SORT" and b"STORE" in call and shape.count(b"GET") > 1:
+        # In a call that was truncated after STORE, LIMIT would become the destination key.
+        has_destination = b"STORE" in call and call[-1] != b"STORE"
+        if name == "SORT" and has_destination and shape.count(b"GET") > 1:
             call += b"LIMIT", b"0", b"20"  # otherwise, repeated calls grow a list exponentially
         return tuple(call)
 
