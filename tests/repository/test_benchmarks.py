@@ -132,4 +132,4 @@ def test_a_benchmark_prints_its_figures(script: str, nothing_left: Path) -> None
         cwd=nothing_left, capture_output=True, text=True, check=False,
     )  # fmt: skip
     assert done.returncode == 0, done.stderr
-    assert re.search(r"\d[.,]?\d", done.stdout), done.stdout
+    assert re.search(r"\d([.,]| of )?\d", done.stdout), done.stdout
