@@ -334,7 +334,7 @@ class FinalReadActivity(ConnectionActivity):
         super().__init__(tracker, Source(0, "", "", 0))
 
     def exchange(self, exchange: Exchange, database: int) -> None:
-        if exchange.name not in (b"TYPE", b"XPENDING") and exchange.name not in READS:
+        if exchange.name not in (b"TYPE", b"XINFO", b"XPENDING") and exchange.name not in READS:
             self.skip_until[exchange.name] = END_NS
         elif exchange.reply == b"+none\r\n":
             self._tracker.ledger.read_back(database, exchange.words, b"*0\r\n")

@@ -174,6 +174,8 @@ class Deliveries:
 
     def _receive(self, step: Step, account: Account, item: Item, added: Call | None) -> None:
         item.in_transit.remove(step.call)
+        if item.restored:
+            item.restored = min(item.restored, len(item.in_transit))
         account.sample.received.append(item.prefix)
         if not item.in_transit:
             if item.search is not None:

@@ -71,6 +71,8 @@ class Item(msgspec.Struct):
         in_transit: The call that took each copy in transit.
         missing: The call that added each copy that is gone, although no reply contained it.
         removed: The copies that the application removed or replaced before a client received them.
+        restored: The copies in transit that the application later removed from the key, which shows
+            that the database had discarded their pops.
         cleared: The addition of a copy that seemed to wait when its key was deleted, and that time.
         answered: When the server answered the first and the last acknowledged addition.
         early: The copies that were taken before the reply to their addition was recorded.
@@ -94,6 +96,7 @@ class Item(msgspec.Struct):
     in_transit: list[Call] = []
     missing: tuple[Call, ...] = ()
     removed: int = 0
+    restored: int = 0
     cleared: tuple[Call, int] | None = None
     answered: Span | None = None
     crc32: int | None = None
@@ -155,16 +158,18 @@ class Account:
         groups: When each consumer group last read.
         unanswered: The pops whose replies were not recorded.
         final: The digests that the final read found; None if it did not read the key.
+        final_ids: By digest, the ids of the `items` that the final read found in a stream.
+        last_delivered: By group, the last delivered id according to the final read.
     """
 
     # Without slots, CPython is slower to access an object that has more than 30 attributes.
     __slots__ = (
         "_ending", "_read_lead", "_waits", "clocks", "consumers", "cursors", "destinations",
-        "drained", "final", "groups", "held", "horizon", "is_batched", "is_emptied", "is_exact",
-        "is_popped", "is_queue", "is_ranking", "is_retired", "is_stream", "items", "key",
-        "last_read", "node", "omitted", "pending", "poll", "presumed", "reading", "received",
-        "reclaimed", "reread", "sample", "scripts", "stored", "totals", "unanswered", "undelivered",
-        "unidentified", "untraced",
+        "drained", "final", "final_ids", "groups", "held", "horizon", "is_batched", "is_emptied",
+        "is_exact", "is_popped", "is_queue", "is_ranking", "is_retired", "is_stream", "items",
+        "key", "last_delivered", "last_read", "node", "omitted", "pending", "poll", "presumed",
+        "reading", "received", "reclaimed", "reread", "sample", "scripts", "stored", "totals",
+        "unanswered", "undelivered", "unidentified", "untraced",
     )  # fmt: skip
 
     def __init__(self, key: bytes, clocks: Clocks) -> None:
@@ -195,6 +200,8 @@ class Account:
         self.reading: dict[int, tuple[Step, Counter[int]]] = {}
         self._read_lead = 0  # the pops of items that had been read, minus the other pops
         self.final: Counter[int] | None = None
+        self.final_ids: dict[int, tuple[int, ...]] = {}
+        self.last_delivered: dict[bytes, tuple[int, ...]] = {}
         self._waits: list[QueueActivity] = []
         self._ending: tuple[Call, QueueActivity] | None = None
 
@@ -284,6 +291,14 @@ class Account:
         """Record that a group has received or acknowledged an entry."""
         if (reads := self.undelivered.get(digest)) and reads.pop(group, None) and not reads:
             del self.undelivered[digest]
+
+    def will_deliver(self, item: Item, group: bytes) -> bool:
+        """Return whether the final read shows that an entry is still new to a group.
+
+        This overrides the recorded reads, because a failover or a restart can move a group back.
+        """
+        entry, last = self.final_ids.get(item.digest), self.last_delivered.get(group)
+        return entry is not None and last is not None and entry > last
 
     def pops_after(self, added: int) -> Iterator[Pop]:
         """Yield the unanswered pops that may have been executed after an addition was sent."""

@@ -30,8 +30,10 @@ from harness.redis.application.recording.activity.queue_commands import (
     READS,
     STREAM_READS,
     Step,
+    last_delivered_ids,
     names,
     payloads_read,
+    stream_id,
     timeout_ns,
 )
 from harness.redis.application.recording.activity.queues import Call, Failure
@@ -135,14 +137,25 @@ class Ledger:
         self._accounts.consumed_on.pop(connection, None)
 
     def read_back(self, database: int, words: Command, reply: bytes) -> None:
-        """Record the final read of a whole key, or of a group's pending entries."""
-        if account := self._accounts.by_key.get((database, words[1])):
-            with suppress(*_MALFORMED):
-                found = Counter(map(hash, payloads_read(words[0], words, decode(reply))))
-                if words[0] == b"XPENDING":
-                    account.pending.setdefault(words[2], set()).update(found)
-                else:
-                    account.final = found
+        """Record the final read of a whole key, of its groups, or of their pending entries."""
+        name = words[0]
+        account = self._accounts.by_key.get((database, words[2 if name == b"XINFO" else 1]))
+        if account is None:
+            return
+        with suppress(*_MALFORMED):
+            if name == b"XINFO":
+                if words[1] == b"GROUPS":
+                    account.last_delivered = last_delivered_ids(decode(reply))
+                return
+            payloads = payloads_read(name, words, decode(reply))
+            if name == b"XPENDING":
+                account.pending.setdefault(words[2], set()).update(map(hash, payloads))
+            else:
+                account.final = Counter(map(hash, payloads))
+            if name == b"XRANGE":
+                account.final_ids = {
+                    hash(each): stream_id(each) for each in payloads if hash(each) in account.items
+                }
 
     def summary(self, until: int) -> tuple[list[QueueActivity], ItemSummary]:
         """Return the waits and the fates of the items. Call this once, after the final read."""

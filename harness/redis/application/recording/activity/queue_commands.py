@@ -98,6 +98,17 @@ def payloads_read(name: bytes, words: Command, reply: Any) -> Sequence[bytes]:
     return parts[::2] if b"WITHSCORES" in map(bytes.upper, words[4:]) else parts
 
 
+def stream_id(text: bytes) -> tuple[int, ...]:
+    """Return the id of a stream entry in a form that sorts in the order of the stream."""
+    return tuple(map(int, bytes.split(text, b"-")))  # another type of reply raises TypeError
+
+
+def last_delivered_ids(reply: Any) -> dict[bytes, tuple[int, ...]]:
+    """Return the position of each group in the reply to XINFO GROUPS."""
+    groups = (dict(zip(fields[::2], fields[1::2], strict=True)) for fields in reply)
+    return {group[b"name"]: stream_id(group[b"last-delivered-id"]) for group in groups}
+
+
 def members(step: Step) -> tuple[bytes, set[bytes]]:
     """Return the key that a command read, and the members of a collection in its reply.
 

@@ -47,6 +47,7 @@ class Removals:
             self._deliveries.progress(step, account)
         elif had_read and (account.is_popped or not account.is_poll(account.last_read)):
             self._deliveries.progress(step, account)
+        _count_restored(step, account)
         _apply_removal(step, account)
         if step.name.startswith(b"ZREMRANGE") and account.horizon == math.inf:
             return  # a sliding window, or a cap on the size
@@ -114,6 +115,21 @@ class Removals:
                 account.is_exact = False
                 if account.is_batched:
                     account.unanswered.append(Pop(name, call))
+
+
+def _count_restored(step: Step, account: Account) -> None:
+    """Record the copies in transit that were back in the key, according to a removal's reply."""
+    if step.name == b"LREM" and type(step.reply) is int:
+        counts = {step.words[3]: step.reply}
+    elif step.name == b"ZREM" and step.reply == len(set(step.words[2:])):
+        counts = dict.fromkeys(step.words[2:], 1)  # a lower count would not identify the members
+    else:
+        return
+    for payload, count in counts.items():
+        if (item := account.items.get(hash(payload))) and item.in_transit:
+            excess = max(0, count - len(item.waiting) - item.held - len(item.missing))
+            taken = sum(pop.returned <= step.call.called for pop in item.in_transit)
+            item.restored = min(item.restored + excess, taken)
 
 
 def _apply_removal(step: Step, account: Account) -> None:

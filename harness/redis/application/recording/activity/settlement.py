@@ -1,8 +1,8 @@
 """Assigns each acknowledged item of a key to what the traffic and the final read show about it.
 
 Copies of a payload are indistinguishable, so they are matched with the evidence in a fixed order:
-received, still stored, in transit, removed, missing. A copy without evidence gets no outcome, which
-leaves the key's balance short. `checking.symptoms.item_account` decides who lost an item.
+received, still stored, restored, in transit, removed, missing. A copy without evidence gets no
+outcome, which leaves the key's balance short. `checking.symptoms.item_account` decides who lost it.
 """
 
 from __future__ import annotations
@@ -107,13 +107,18 @@ def _settle(account: Account, item: Item) -> list[ItemIncident]:
         left = min(left, len(item.waiting))
         if left == rest == 1 and (lost := _lost_by_group(account, item) or _skipped(account, item)):
             return lost
-        left = 0 if item.in_transit else left
+        groups = account.undelivered.get(item.digest, ())
+        if item.in_transit and not (groups and all(account.will_deliver(item, g) for g in groups)):
+            left = 0
     totals["waiting"] += (left := min(left, rest))
+    totals["removed"] += (restored := min(item.restored, rest - left))
+    rest -= restored
     # A member that recurs, or a constant that a script pushes, only wakes the consumers up.
     is_spare = bool(item.received or left) and (
         item.is_resent or item.is_scripted or item.score is not None
     )
-    found = [_in_transit(account, item, call) for call in item.in_transit[: rest - left]]
+    in_transit = item.in_transit[restored:]
+    found = [_in_transit(account, item, call) for call in in_transit[: rest - left]]
     removed = min(item.removed, rest - left - len(found))
     missing = [*item.missing, *item.waiting][: rest - left - len(found) - removed]
     found += [_missing(account, item, added) for added in missing]
@@ -135,6 +140,8 @@ def _lost_by_group(account: Account, item: Item) -> list[ItemIncident]:
         return []
     losses = []
     for group in sorted(_unserved_groups(account, item)):
+        if account.will_deliver(item, group):
+            continue
         is_pending = item.digest in account.pending.get(group, ())
         if (read := _lost_read(account, item, group, is_pending=is_pending)) is None:
             continue
@@ -172,6 +179,8 @@ def _cleared(account: Account, item: Item) -> ItemIncident:
 
 def _skipped(account: Account, item: Item) -> list[ItemIncident]:
     """Return the incident of a stored stream entry, if all its readers have left it behind."""
+    if any(account.will_deliver(item, group) for group in account.groups):
+        return []
     added = item.waiting[0]
     is_passed = account.consumers.first < added.called and added.returned < account.drained
     if is_passed and account.final is not None and not item.in_transit:

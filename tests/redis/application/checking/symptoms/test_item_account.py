@@ -91,7 +91,9 @@ class Program:
             self.truth[job] = result
 
     def account(self):
-        reads = [self.read, "LRANGE busy 0 -1", *["XPENDING q g - + 99"] * (self.kind == "stream")]
+        reads = [self.read, "LRANGE busy 0 -1"]
+        if self.kind == "stream":
+            reads += ["XINFO GROUPS q", "XPENDING q g - + 99"]
         self.run.check()
         last = final_read({each: decode(self.run.execute(each, NEW)) for each in reads})
         activity = self.run.tape.recording(last=last).activity
@@ -120,6 +122,69 @@ def test_each_job_has_its_true_outcome(tmp_path, kind, seed):
     assert {each["crc32"]: each["outcome"] for each in evidence["unreceived"]} == {
         zlib.crc32(job.encode()): result for job, result in truth.items() if "lost" in result
     }
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_replicated", "later", "expected"),
+    [
+        ("list", False, "LREM q 1 9-0", "removed"),
+        ("list", True, "LREM q 1 9-0", "lost_in_delivery"),
+        ("zset", False, "ZREM q 9-0", "removed"),
+        ("zset", True, "ZREM q 9-0", "lost_in_delivery"),
+        ("stream", False, "PING", "waiting"),
+        ("stream", True, "PING", "lost_in_delivery"),
+        ("stream", True, "XGROUP DELCONSUMER q g c", "lost_in_delivery"),
+        ("stream", True, "XGROUP CREATE q idle 0", "lost_in_delivery"),
+    ],
+)
+def test_a_failover_can_undo_a_lost_delivery(tmp_path, kind, is_replicated, later, expected):
+    program = Program(tmp_path / "traffic.bin", None, kind)
+    run = program.run
+    run.send(program.add.format("9-0"))
+    if not is_replicated:
+        run.partition()
+    run.send(program.take, delivered=False)
+    run.tape.close(OLD)
+    run.promote()
+    run.send(later, NEW)
+    assert +Counter(program.account().evidence()["items"]) == {"added": 1, expected: 1}
+
+
+@pytest.mark.parametrize(
+    ("later", "expected"), [("PING", "waiting"), ("XGROUP SETID q g $", "lost_in_delivery")]
+)
+def test_a_group_that_a_failover_moves_back_has_skipped_nothing(tmp_path, later, expected):
+    program = Program(tmp_path / "traffic.bin", None, "stream")
+    run = program.run
+    run.send("XADD q 9-0 a b")
+    run.send("XADD q 10-0 a b")
+    run.partition()
+    run.open(9, "n1")
+    run.tape.request(program.take, 9)
+    run.execute(program.take, 9)
+    run.tape.close(9)
+    run.send(program.take)
+    run.promote()
+    run.send(later, NEW)
+    totals = program.account().evidence()["items"]
+    assert +Counter(totals) == {"added": 2, "received": 1, expected: 1}
+
+
+@pytest.mark.parametrize(
+    ("add", "take", "reply", "remove"),
+    [
+        (["RPUSH q job", "RPUSH q job"], "LPOP q", JOB, "LREM q 0 job"),
+        (["ZADD q 1 job 2 other"], "ZPOPMIN q", encode([b"job", b"1"]), "ZREM q job other"),
+    ],
+)
+def test_the_removal_of_another_item_hides_no_loss(tmp_path, add, take, reply, remove):
+    run = Scenario(tmp_path)
+    for time, command in enumerate(add, 1):
+        run.call(time, run.connect(time), command, ONE)
+    drop_reply(run, 3, take, reply)
+    run.call(4, run.connect(4), remove, ONE)
+    totals = run.verdicts(9)["lost-items"].evidence["items"]
+    assert +Counter(totals) == {"added": 2, "removed": 1, "lost_in_delivery": 1}
 
 
 def scripts(run, calls):
