@@ -47,6 +47,7 @@ class _Group:
         optional: The unanswered writes that the replay did not execute.
         unexplained: The replies that the replay could not explain.
         doubtful: The survivors that some fork may have lost.
+        fitting: The cuts of the current fork that explained the later replies.
     """
 
     def __init__(self, operations: list[AppOperation], unknown: Collection[bytes]) -> None:
@@ -57,6 +58,7 @@ class _Group:
         self.optional: list[AppOperation] = []
         self.unexplained: list[AppOperation] = []
         self.doubtful: set[AppOperation] = set()
+        self.fitting: list[int] = []
 
 
 class _Cuts(NamedTuple):
@@ -200,14 +202,14 @@ class CutFinder:
             if not group.unexplained:
                 cuts = cuts._replace(latest=len(writes))
             elif cuts.latest < len(writes):
-                left = self._budget.left  # a hard proof must not starve the other groups' cuts
-                is_refuted = self._refutes(group.operations, group.unexplained)
-                self._budget = self._model.budget.share(STEP_SHARE, left)
+                is_refuted = self._has_no_order(group.operations, group.unexplained)
                 if is_refuted is False:
                     continue  # another order explains the replies without a loss
                 is_proven = is_proven or bool(is_refuted)
             own[group], is_prefix = cuts, is_prefix and not is_outside
             shared.narrow(writes, cuts)
+        while is_prefix and is_proven and any(self._skip_gap(each, own, shared) for each in own):
+            pass  # the earlier cut may lie in a gap of another group
         for group in groups:
             writes = group.survivors
             earliest, latest = own.get(group, _Cuts(0, len(writes)))
@@ -221,6 +223,34 @@ class CutFinder:
                     first_lost = min(first_lost, op.ret)
                 del writes[latest:]
         return first_lost
+
+    def _has_no_order(
+        self, operations: Sequence[AppOperation], unexplained: Sequence[AppOperation]
+    ) -> bool | None:
+        left = self._budget.left  # a hard proof must not starve the other groups' cuts
+        is_refuted = self._refutes(operations, unexplained)
+        self._budget = self._model.budget.share(STEP_SHARE, left)
+        return is_refuted
+
+    def _skip_gap(self, group: _Group, own: dict[_Group, _Cuts], shared: _SharedCut) -> bool:
+        """Move the latest shared cut back to a cut that fits a group; return whether it moved.
+
+        Writes that cancel out, such as INCR and DECR, leave a gap: the cuts before and after both
+        writes fit, but the cut between them does not.
+        """
+        writes, later = group.survivors, group.later[0]
+        earliest, latest = shared.candidates(writes)
+        latest = min(latest, own[group].latest)
+        cut = max((each for each in group.fitting if earliest <= each <= latest), default=latest)
+        if cut == latest or latest == len(writes):
+            return False
+        retained = sorted([*writes[:latest], *group.optional, *later], key=lambda op: op.call)
+        if not self._has_no_order(retained, [op for op in later if op.known]):
+            group.fitting.append(latest)  # it is not refuted
+            return False
+        own[group] = own[group]._replace(latest=cut)
+        shared.narrow(writes, own[group])
+        return True
 
     def _consistent_cuts(self, group: _Group, candidates: _Cuts) -> _Cuts | None:
         """Return the range of the candidates that explain the later replies; None if none does."""
@@ -243,6 +273,7 @@ class CutFinder:
                     break
                 untried = cuts.start
             if found:
+                group.fitting = found
                 is_complete = untried == candidates.earliest
                 return _Cuts(min(found) if is_complete else candidates.earliest, max(found))
         return None

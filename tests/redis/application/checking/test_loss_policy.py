@@ -537,6 +537,26 @@ def repetitive_history(run, rng, results_after_partition):
     return replicated, lost
 
 
+@pytest.mark.parametrize("pop_is_confirmed", [False, True])
+@pytest.mark.parametrize("counter_reads", [1, 9])  # the key with fewer operations is resolved first
+def test_another_key_shows_the_loss_of_writes_that_cancel_out(
+    tmp_path, measured, counter_reads, pop_is_confirmed
+):
+    """The list fits a cut before the pop or after the push, and the counter excludes the latter."""
+    run = Failover(tmp_path / "traffic.bin", measured=measured)
+    run.send("RPUSH l 1")
+    run.start()
+    for line, reached in ("LPOP l", 2 * pop_is_confirmed), ("INCR c", 0), ("RPUSH l 1", 0):
+        run.send(line)
+        run.wait(reached)
+    run.promote()
+    for line in ["LRANGE l 0 -1", *["GET c"] * counter_reads]:
+        run.send(line, NEW)
+    verdicts = run.check(**WAIT)
+    assert validity(verdicts) == [True, True, True]
+    assert verdicts["kept-writes"].evidence["undetermined_writes"] == 0
+
+
 @pytest.mark.slow
 def test_a_database_that_retains_all_confirmed_writes_is_valid(tmp_path, measured):
     for seed in seeds(25, 750):
