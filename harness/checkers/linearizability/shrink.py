@@ -242,7 +242,9 @@ class _Shrinker:
         if outcome.about and self._try_restricting_to_values(entries, outcome.about):
             return
         reported = sorted((entries[i] for i in outcome.core), key=lambda e: e.call)
-        if self.cumulative:
+        # A read of an unreachable state is reported without any write. Removing elements from that
+        # read could leave a state that the omitted writes do reach.
+        if self.cumulative or (outcome.how == "thin air" and _is_collection(self.model)):
             reported = []
         if reported and len(reported) <= WINDOW_SIZES[0] and self.try_candidate(reported):
             return
@@ -554,11 +556,15 @@ def _remove_values(
     return entries
 
 
+def _is_collection(model: Model) -> bool:
+    return implements_protocol(model, Projectable) and not implements_protocol(model, Registers)
+
+
 def _select_needed_predicate(
     model: Model,
 ) -> Callable[[Sequence[Entry], Any], Callable[[Entry], bool]]:
     """Choose a test of whether other operations may need a write that has no completion."""
-    if implements_protocol(model, Projectable) and not implements_protocol(model, Registers):
+    if _is_collection(model):
         return _needed_predicate_for_collection
     return (
         _needed_predicate_for_string

@@ -24,6 +24,7 @@ from harness.history import History, Op, Pair
 from harness.history.reasons import Reason
 from harness.models.base import INCONSISTENT, REMOVED, Model, Projectable
 from harness.models.counter import Counter
+from harness.models.fields import Hash
 from harness.models.list_append import ListAppend
 from harness.models.register import CasRegister, Register
 from harness.models.set import Set
@@ -219,6 +220,16 @@ def test_operations_that_a_witness_omits_do_not_explain_it(name: str) -> None:
         context = [replace(e, ret=OPEN) for e in entries
                    if e.f != "read" and id(e.pair) not in inside]  # fmt: skip
         assert not brute_force(core + context, model), (core, context)
+
+
+@pytest.mark.parametrize(("wrong", "correct"), ["ab", "ba"])
+def test_a_read_of_an_unreachable_state_is_not_blamed_on_a_correct_field(wrong, correct) -> None:
+    entries = with_pairs([
+        Entry("read", (("a", 1), ("b", 1)), True, 0, 1),
+        Entry("set", (wrong, 1, False), True, 0, 1), Entry("set", (correct, 1, True), True, 0, 1),
+    ])  # fmt: skip
+    core = shrink_to_core(entries, Hash(), decide_entries(entries, Hash(), Budget()))
+    assert [(e.f, e.value) for e in core.entries] == [("set", (wrong, 1, False))]
 
 
 def test_shrinking_a_large_violation_is_bounded() -> None:
