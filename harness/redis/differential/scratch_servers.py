@@ -21,7 +21,8 @@ from harness.environments.processes import ProcessManager, tail, was_killed
 from harness.environments.protocol import Exit, ProcessSpec
 from harness.errors import EnvironmentFailed
 from harness.history.crash_reports import find_crashes
-from harness.inputs.credentials import Credentials
+from harness.history.record import SET_BY_HARNESS
+from harness.inputs.credentials import SECRET_NAME_PATTERN, Credentials
 from harness.redis.differential.connection import Interrupted, Pipeline
 from harness.redis.differential.node import Node
 from harness.running.context import RunContext
@@ -137,11 +138,19 @@ class ScratchServers:
         return twin, peer
 
     def _peer(self, name: str) -> Node:
-        """Return a server without the run's options, which another version may not accept."""
+        """Return a server without the run's options, with which another version may not start."""
         port, folder = self._ports.take(), self._processes.data_dir(name)
         argv = [str(self.second_binary), "--bind", LOOPBACK, "--port", str(port), "--dir", folder]
         self._specs[name] = ProcessSpec(name=name, node=PEER, argv=argv)
         return Node(name, Pipeline((LOOPBACK, port), Credentials(), TIMEOUT_S))
+
+    def _user_settings(self) -> dict[str, str]:
+        """Return the settings from --option and --config, except those of a login."""
+        return {
+            each.name: each.value
+            for each in getattr(self._run.target, "configured_settings", tuple)()
+            if each.origin != SET_BY_HARNESS and not re.search(SECRET_NAME_PATTERN, each.name)
+        }
 
     async def _replica_log_tail(self, lines: int) -> str:
         return self._processes.tail(REPLICA, lines)
@@ -199,6 +208,8 @@ class ScratchServers:
         self._log_starts[name] = log_start
         await self._await_ready(node)
         settings = SETTINGS | SETTINGS_BY_ROLE[spec.node]
+        if spec.node == PEER:  # otherwise, their effects would count as differences of the binaries
+            settings = self._user_settings() | settings
         await node.admin.calls(*(("CONFIG", "SET", *each) for each in settings.items()))
 
     async def replicate(self) -> None:

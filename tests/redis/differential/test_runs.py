@@ -246,3 +246,17 @@ def test_a_second_binary_is_compared(tmp_path, redis_server, monkeypatch, is_cha
     assert checks["semantics"].valid is (not option)
     scripts = [each["reproduction"] for each in checks["semantics"].evidence.get("findings", ())]
     assert sorted(scripts) == sorted(differences.values()) * is_changed
+
+
+@pytest.mark.real
+def test_the_second_binary_gets_the_users_settings(tmp_path, redis_server, monkeypatch) -> None:
+    plant(monkeypatch, action("SET h:k v"))
+    commands = [*map(action, ("SET h:k v", "OBJECT FREQ h:k", "SETBIT h:bits 9000000 1"))]
+    monkeypatch.setattr(scratch_rounds, "reply_round", lambda *_: commands)
+    (config := tmp_path / "redis.conf").write_text("proto-max-bulk-len 1mb\nrequirepass secret\n")
+    check = checks_of(
+        tmp_path, redis_server, nodes=1, time_limit_s=0.5, config=str(config),
+        options={"maxmemory-policy": "allkeys-lfu"},
+        workload_options={"compare-with": str(redis_server)},
+    )["semantics"]  # fmt: skip
+    assert check.valid is True, check.why
