@@ -127,9 +127,13 @@ def _count_restored(step: Step, account: Account) -> None:
         return
     for payload, count in counts.items():
         if (item := account.items.get(hash(payload))) and item.in_transit:
-            excess = max(0, count - len(item.waiting) - item.held - len(item.missing))
-            taken = sum(pop.returned <= step.call.called for pop in item.in_transit)
-            item.restored = min(item.restored + excess, taken)
+            # A failover can equally restore a copy that was received or removed.
+            others = max(0, item.acknowledged + item.unacknowledged - len(item.in_transit))
+            before_failover = sum(
+                pop.returned <= step.call.called and pop.node != step.call.node
+                for pop in item.in_transit
+            )
+            item.restored = max(item.restored, min(count - others, before_failover))
 
 
 def _apply_removal(step: Step, account: Account) -> None:

@@ -179,9 +179,10 @@ def _cleared(account: Account, item: Item) -> ItemIncident:
 
 def _skipped(account: Account, item: Item) -> list[ItemIncident]:
     """Return the incident of a stored stream entry, if all its readers have left it behind."""
-    if any(account.will_deliver(item, group) for group in account.groups):
-        return []
     added = item.waiting[0]
+    for group, cursor in account.cursors.items():
+        if added.returned < cursor.drained and account.will_deliver(item, group):
+            return []  # the group had passed the entry, but was moved back
     is_passed = account.consumers.first < added.called and added.returned < account.drained
     if is_passed and account.final is not None and not item.in_transit:
         return [_incident(account, item, "skipped", added.called, added.returned)]

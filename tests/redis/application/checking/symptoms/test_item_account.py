@@ -187,6 +187,34 @@ def test_the_removal_of_another_item_hides_no_loss(tmp_path, add, take, reply, r
     assert +Counter(totals) == {"added": 2, "removed": 1, "lost_in_delivery": 1}
 
 
+@pytest.mark.parametrize("undone", ["LREM q 1 9-0", "LPOP q"])
+def test_a_failover_that_restores_another_copy_hides_no_loss(tmp_path, undone):
+    program = Program(tmp_path / "traffic.bin", None, "list")
+    run = program.run
+    run.send("RPUSH q 9-0 9-0")
+    run.open(9, "n1")
+    run.send(program.take, 9, delivered=False)
+    run.tape.close(9)
+    run.partition()
+    run.send(undone)
+    run.promote()
+    run.send("LREM q 1 9-0", NEW)
+    assert program.account().evidence()["items"]["lost_in_delivery"] == 1
+
+
+def test_an_idle_group_does_not_hide_the_entry_that_another_reader_skipped(tmp_path):
+    program = Program(tmp_path / "traffic.bin", None, "stream")
+    run = program.run
+    run.send(program.take)
+    run.send("XREAD STREAMS q $")
+    run.send("XADD q 9-0 a b")
+    run.send("XADD q 10-0 a b")
+    run.send("XREAD STREAMS q 9-0")
+    run.promote()
+    totals = program.account().evidence()["items"]
+    assert +Counter(totals) == {"added": 2, "received": 1, "lost_in_delivery": 1}
+
+
 def scripts(run, calls):
     """Run traced scripts. A call is (time, commands, reply or None, whether it is delivered)."""
     output = "\r\n"
