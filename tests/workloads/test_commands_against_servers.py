@@ -21,6 +21,8 @@ pytestmark = pytest.mark.real
 
 OPERATIONS = amount(1500)
 VERSIONS = {"redis-6.2": "redis 6.2", "redis-7.0": "redis 7.0", "valkey-9.1": "valkey 9.1"}
+# Redis 6.2.6 can crash when it changes the encoding of a sorted set, which no model should predict.
+OPTIONS = {"redis-6.2": ("--zset-max-ziplist-value", "1mb")}
 
 
 @pytest.mark.parametrize("seed", seeds(1, nightly=1))
@@ -33,7 +35,7 @@ def test_model_matches_every_reply_of_a_real_server(tmp_path: Path, name: str, s
         await connection.close()
         return model_mismatches(ops, VERSIONS[name])
 
-    with redis_server(tmp_path, version=name) as port:
+    with redis_server(tmp_path, *OPTIONS.get(name, ()), version=name) as port:
         assert not asyncio.run(find_mismatches(port))
 
 
