@@ -122,12 +122,45 @@ class CutFinder:
         self, operations: Sequence[AppOperation], replay: BranchReplay, unknown: Collection[bytes]
     ) -> None:
         """Update the assignment, given the operations and the replay of the surviving branch."""
+        assignment, confirmation = self._assignment, CONFIRMATION_UNITS + 2 * cost(operations)
         if not replay.unexplained:
-            at_most = CONFIRMATION_UNITS + 2 * cost(operations)
-            self._budget = self._model.budget.share(STEP_SHARE, at_most)
+            self._budget = self._model.budget.share(STEP_SHARE, confirmation)
+        writes = [op for op in operations if op.known and op.may_change_data]
+        safe = [op for op in writes if op not in assignment.undetermined]
+        groups = list(self._groups(operations, replay, unknown))
+        lost_after = self._resolve_forks(groups)
+        # If a write that seemed safe is lost, then only replies can confirm the writes before it.
+        if earlier := self._before_losses(safe):
+            for group in (group for group in groups if group.unexplained):
+                assignment.undetermined |= earlier & group.doubtful
+                earlier.difference_update(group.operations)
+            settled, assignment.undetermined = assignment.undetermined, earlier
+            self._budget = self._model.budget.share(STEP_SHARE, confirmation)
+            again = self._groups(operations, replay, unknown)
+            self._resolve_forks([group for group in again if not group.unexplained])
+            assignment.undetermined |= settled
+        # A proven cut may lie before the writes that seemed to be at risk.
+        assignment.undetermined.update(
+            op
+            for op in writes
+            if op not in assignment.abandoned and op.call > lost_after.get(op.epoch, OPEN)
+        )
+
+    def _before_losses(self, writes: Sequence[AppOperation]) -> set[AppOperation]:
+        """Return those of `writes` that are not lost, but may precede one of them that is."""
+        abandoned = self._assignment.abandoned
+        last_lost = {op.epoch: op for op in writes if op in abandoned}.values()
+        return {
+            op
+            for lost in last_lost
+            for op in self._lineage.writes_in(lost.epoch, writes)
+            if op.call < lost.ret and op not in abandoned
+        }
+
+    def _resolve_forks(self, all_groups: Sequence[_Group]) -> dict[int, int]:
+        """Resolve the forks in order, and return the result of `_resolve_fork` for each epoch."""
         forks: dict[tuple[int, int], list[_Group]] = {}
         lost_after: dict[int, int] = {}
-        all_groups = list(self._groups(operations, replay, unknown))
         for group in all_groups:
             for fork in dict.fromkeys(pairwise(each[0].epoch for each in group.later)):
                 forks.setdefault(fork, []).append(group)
@@ -143,13 +176,7 @@ class CutFinder:
                     self._resolve_fork([group], old)
         for group in all_groups:
             self._assignment.undetermined -= set(group.survivors) - group.doubtful
-        # A proven cut may lie before the writes that seemed to be at risk.
-        self._assignment.undetermined.update(
-            op
-            for op in operations
-            if op.known and op.may_change_data and op not in self._assignment.abandoned
-            if op.call > lost_after.get(op.epoch, OPEN)
-        )
+        return lost_after
 
     def _since(self, epoch: int) -> int:
         return self._lineage.epochs[epoch].since

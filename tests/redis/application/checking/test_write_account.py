@@ -90,6 +90,23 @@ def test_each_discarded_write_has_its_own_fate(shard):
     assert found["kept-writes"].evidence["superseded_writes"] == 2
 
 
+@pytest.mark.parametrize("seed", seeds(6))
+def test_a_false_offset_confirms_no_write(tmp_path, seed):
+    rng, shard = random.Random(seed), Shard(tmp_path)
+    overwritten = [f"SET s{n} old" for n in range(rng.randrange(1, 4))]
+    kept = [f"SET order:{n} paid" for n in range(rng.randrange(1, 4))]
+    for line in *kept, *overwritten, "SET last 1":
+        shard.send(line)
+    lost = rng.randint(2, len(overwritten) + 1)
+    shard.replace_primary(lost, misreported=lost)
+    for line in overwritten:
+        kept.append(line.replace("old", "new"))
+        shard.send(kept[-1])
+    assert shard.check()["kept-writes"].valid is False
+    assert shard.reported("lost") == ["SET last 1"]
+    assert sorted(shard.reported("kept")) == sorted(kept)
+
+
 def test_a_dropped_entry_makes_the_check_unknown(shard, monkeypatch):
     monkeypatch.setattr(EffectTracker, "settled", lambda self: {})
     shard.send("SET b 1")
