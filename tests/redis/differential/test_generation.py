@@ -10,6 +10,7 @@ import hiredis
 import pytest
 
 from harness.redis.differential.generation import Grammar, Round, Scope, inner_commands
+from harness.redis.differential.generation.calls import Calls
 from harness.redis.differential.generation.old_payloads import old_payload
 from harness.redis.generation.scripts import SCRIPTS, script_arguments
 from targets.engine.models.sequential import CommandModel
@@ -95,6 +96,24 @@ def test_a_foreign_server_gets_only_transactions_and_commands_on_the_rounds_keys
         assert command[0] not in (b"MOVE", b"COMMAND", b"FCALL", b"PUBLISH", b"GOOD.ADD")
         assert b"DB" not in command
         assert not round_.settings
+
+
+@pytest.mark.slow
+def test_a_truncated_sort_gets_no_other_destination(monkeypatch):
+    def drop_destination(self, call, first, keys):
+        if b"STORE" in call:
+            del call[call.index(b"STORE") + 1 :]
+
+    monkeypatch.setattr(Calls, "_corrupt", drop_destination)
+    grammar, truncated = grammar_with(), 0
+    sort = next(each for each in grammar.keyed if each.words == ("SORT",))
+    for seed in seeds(40):
+        round_ = Round(grammar, random.Random(seed), FOREIGN)
+        for call in (round_._calls.generate(sort) for _ in range(200)):
+            destination = call[call.index(b"STORE") + 1 :][:1] if b"STORE" in call else ()
+            assert set(destination) <= set(round_.keys), call
+            truncated += call[-1] == b"STORE" and call.count(b"GET") > 1
+    assert truncated
 
 
 @pytest.mark.slow
