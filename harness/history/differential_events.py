@@ -142,6 +142,7 @@ class RoundsCompared(msgspec.Struct, frozen=True, kw_only=True):
         shared: The commands that share a difference between two binaries, by its aspect.
         sweep: None if the run had no sweep.
         requires_sweep: Whether two binaries were compared without a time limit for the sweep.
+        refused_settings: The names of the user's settings that the second binary did not accept.
     """
 
     NAME: ClassVar[str] = "rounds-compared"
@@ -163,3 +164,4 @@ class RoundsCompared(msgspec.Struct, frozen=True, kw_only=True):
     shared: dict[str, list[str]] = {}
     sweep: SweepCoverage | None = None
     requires_sweep: bool = False
+    refused_settings: list[str] = []

@@ -151,6 +151,9 @@ class NoMismatches:
         if varying := evidence.get("ignored_as_varying"):
             commands = join_with_and(sorted(varying), MAX_NAMES)
             notes.append(f"ignored what also varies between instances of one binary: {commands}")
+        if refused := evidence.get("refused_settings"):
+            settings = join_with_and(refused, MAX_NAMES)
+            notes.append(f"the second binary refused CONFIG SET of {settings}")
         if "commands_not_compared" in evidence:
             notes.append(
                 f"some calls not compared: {join_with_and(totals.not_compared, MAX_NAMES)}"
@@ -181,6 +184,7 @@ class NoMismatches:
             * (REPLIES in self._comparisons),
             "ignored_as_varying": REPLIES in self._comparisons and totals.varying,
             "shared_differences": REPLIES in self._comparisons and totals.shared,
+            "refused_settings": REPLIES in self._comparisons and totals.refused_settings,
             "not_checked": self._own(totals.omitted),
             "commands_not_generated": "; ".join(totals.not_generated),
             "similar_mismatches": self._own(totals.repeated),

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import replace
 from itertools import chain
 from pathlib import Path
@@ -95,6 +95,7 @@ class ScratchServers:
     Attributes:
         replica: None if the server does not accept REPLICAOF.
         second_binary: The binary that the run compares its own binary with, if any.
+        refused_settings: The names of the user's settings that the second binary did not accept.
     """
 
     def __init__(self, run: RunContext, peer: Path | None = None) -> None:
@@ -114,6 +115,7 @@ class ScratchServers:
         self.replica: Node | None = self._nodes[1]
         self.replica.log_tail = self._replica_log_tail
         self.second_binary = peer
+        self.refused_settings: set[str] = set()
         self._pairs: dict[int, tuple[Node, Node]] = {}
         self._started_pairs: set[int] = set()
         self._peer_options: Sequence[str] = ("--enable-debug-command", "local")
@@ -209,8 +211,15 @@ class ScratchServers:
         await self._await_ready(node)
         settings = SETTINGS | SETTINGS_BY_ROLE[spec.node]
         if spec.node == PEER:  # otherwise, their effects would count as differences of the binaries
-            settings = self._user_settings() | settings
+            await self._apply_user_settings(node, overridden=settings)
         await node.admin.calls(*(("CONFIG", "SET", *each) for each in settings.items()))
+
+    async def _apply_user_settings(self, node: Node, overridden: Container[str]) -> None:
+        for name, value in self._user_settings().items():
+            if name not in overridden:
+                reply = await node.admin.call("CONFIG", "SET", name, value)
+                if isinstance(reply, Exception):
+                    self.refused_settings.add(name)
 
     async def replicate(self) -> None:
         """Connect the replica to the primary."""

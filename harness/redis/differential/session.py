@@ -46,6 +46,7 @@ class Session:
         self._triage = Triage(source)
         self._shards: dict[str, ShardRounds] = {}
         self._omitted: dict[str, str] = {}
+        self._refused_settings: set[str] = set()
         self._problems: dict[str, str] = {}
         self._task: asyncio.Task[None] | None = None
         self._binaries: Binaries | None = None
@@ -86,7 +87,7 @@ class Session:
                 ) from e
             self._note_problem(e)
             return
-        self._omitted = trials.omitted
+        self._omitted, self._refused_settings = trials.omitted, servers.refused_settings
         rng = stream(run.spec.seed, "differential/scratch")
         rounds = ScratchRounds(trials, self._source, rng, prefix)
         if part is not None:
@@ -248,6 +249,7 @@ class Session:
             problems=source.unverified | self._problems,
             sweep=self._sweep.coverage() if self._sweep else None,
             requires_sweep=source.has_peer and is_unlimited,
+            refused_settings=sorted(self._refused_settings),
         )
         if self._binaries is not None:
             totals = self._binaries.added_to(totals)
