@@ -13,7 +13,9 @@ from harness.redis.application.recording.activity.queue_commands import (
     ZADD_OPTIONS,
     Step,
 )
+from harness.redis.application.recording.activity.queues import Call
 from harness.redis.application.recording.activity.sightings import MAX_PAYLOAD_BYTES
+from harness.redis.resp import Command
 
 MAX_ANONYMOUS: Final = 1_000  # per stream
 
@@ -27,13 +29,12 @@ class Additions:
     def push(self, step: Step) -> None:
         account = self._accounts.open(step.call, step.words[1])
         if step.reply or (step.script and not step.name.endswith(b"X")):
-            for payload in step.words[4 if step.name == b"LINSERT" else 2 :]:
+            for payload in _payloads(step.name, step.words):
                 self._add(step, account, payload, None)
 
     def schedule(self, step: Step) -> None:
-        account, words, at = self._accounts.open(step.call, step.words[1]), step.words, 2
-        while words[at].upper() in ZADD_OPTIONS:
-            at += 1
+        account, words = self._accounts.open(step.call, step.words[1]), step.words
+        at = _first_score_index(words)
         options = [word.upper() for word in words[2:at]]
         account.is_ranking |= b"INCR" in options
         for score, member in zip(words[at::2], words[at + 1 :: 2], strict=True):
@@ -52,6 +53,12 @@ class Additions:
     def rank(self, step: Step) -> None:
         self._accounts.open(step.call, step.words[1]).is_ranking = True
 
+    def unanswered(self, name: bytes, words: Command, call: Call) -> None:
+        """Record a push or ZADD that the server may have executed without a recorded reply."""
+        account = self._accounts.open(call, words[1])
+        for payload in _payloads(name, words):
+            account.unanswered_additions.setdefault(hash(payload), []).append(call.called)
+
     def _add(self, step: Step, account: Account, payload: bytes, score: float | None) -> None:
         item = account.add(hash(payload), step.call, score)
         item.is_scripted = step.script is not None
@@ -61,6 +68,19 @@ class Additions:
         step.receipts.append(partial(_acknowledge, account, item, payload, step.call.returned))
         if account.unidentified:
             self._deliveries.identify(account, payload, step.call)
+
+
+def _payloads(name: bytes, words: Command) -> Command:
+    if name == b"ZADD":
+        return words[_first_score_index(words) + 1 :: 2]
+    return words[4 if name == b"LINSERT" else 2 :]
+
+
+def _first_score_index(words: Command) -> int:
+    at = 2
+    while words[at].upper() in ZADD_OPTIONS:
+        at += 1
+    return at
 
 
 def _acknowledge(account: Account, item: Item, payload: bytes, answered: int) -> None:

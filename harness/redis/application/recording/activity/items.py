@@ -73,6 +73,8 @@ class Item(msgspec.Struct):
         removed: The copies that the application removed or replaced before a client received them.
         restored: The copies in transit that the application later removed from the key, which shows
             that the database had discarded their pops.
+        surpluses: For each such removal, when it returned, and how many more copies it found than
+            the answered additions explain.
         cleared: The addition of a copy that seemed to wait when its key was deleted, and that time.
         answered: When the server answered the first and the last acknowledged addition.
         early: The copies that were taken before the reply to their addition was recorded.
@@ -97,6 +99,7 @@ class Item(msgspec.Struct):
     missing: tuple[Call, ...] = ()
     removed: int = 0
     restored: int = 0
+    surpluses: tuple[tuple[int, int], ...] = ()
     cleared: tuple[Call, int] | None = None
     answered: Span | None = None
     crc32: int | None = None
@@ -157,6 +160,7 @@ class Account:
         reading: By connection, the read whose reply is in transit, and the digests in that reply.
         groups: When each consumer group last read.
         unanswered: The pops whose replies were not recorded.
+        unanswered_additions: By digest, when each addition without a recorded reply was sent.
         final: The digests that the final read found; None if it did not read the key.
         final_ids: By digest, the ids of the `items` that the final read found in a stream.
         last_delivered: By group, the last delivered id according to the final read.
@@ -169,7 +173,7 @@ class Account:
         "is_exact", "is_popped", "is_queue", "is_ranking", "is_retired", "is_stream", "items",
         "key", "last_delivered", "last_read", "node", "omitted", "pending", "poll", "presumed",
         "reading", "received", "reclaimed", "reread", "sample", "scripts", "stored", "totals",
-        "unanswered", "undelivered", "unidentified", "untraced",
+        "unanswered", "unanswered_additions", "undelivered", "unidentified", "untraced",
     )  # fmt: skip
 
     def __init__(self, key: bytes, clocks: Clocks) -> None:
@@ -195,6 +199,7 @@ class Account:
         self.horizon = math.inf
         self.groups: dict[bytes, int] = {}
         self.unanswered: list[Pop] = []
+        self.unanswered_additions: dict[int, list[int]] = {}
         self.sample = Sample()
         self.last_read = self.poll = b""
         self.reading: dict[int, tuple[Step, Counter[int]]] = {}

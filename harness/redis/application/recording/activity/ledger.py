@@ -73,7 +73,8 @@ class Ledger:
         self.deliveries = deliveries = Deliveries(accounts)
         self.sightings, self.scripts = deliveries.sightings, LostScripts()
         self._removals = removals = Removals(accounts, deliveries)
-        additions, streams = Additions(accounts, deliveries), StreamReads(accounts, deliveries)
+        self._additions = additions = Additions(accounts, deliveries)
+        streams = StreamReads(accounts, deliveries)
         self._handlers: dict[bytes, Callable[[Step], None]] = {
             **dict.fromkeys(_PUSHES, additions.push),
             b"ZADD": additions.schedule,
@@ -113,6 +114,9 @@ class Ledger:
         if name in POPS or name == b"XREADGROUP":
             with suppress(*_MALFORMED):  # the server would have refused the command
                 self.deliveries.unanswered(words, call)
+        elif name in _PUSHES or name == b"ZADD":
+            with suppress(*_MALFORMED):
+                self._additions.unanswered(name, words, call)
         elif name in _REMOVING:
             self._removals.unanswered(name, words, call)
         elif name in _FLUSHES:

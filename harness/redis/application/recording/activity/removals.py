@@ -133,7 +133,9 @@ def _count_restored(step: Step, account: Account) -> None:
                 pop.returned <= step.call.called and pop.node != step.call.node
                 for pop in item.in_transit
             )
-            item.restored = max(item.restored, min(count - others, before_failover))
+            if before_failover and count > others:
+                item.restored = max(item.restored, min(count - others, before_failover))
+                item.surpluses += ((step.call.returned, count - others),)
 
 
 def _apply_removal(step: Step, account: Account) -> None:

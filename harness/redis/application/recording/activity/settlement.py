@@ -7,6 +7,7 @@ outcome, which leaves the key's balance short. `checking.symptoms.item_account` 
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -111,7 +112,7 @@ def _settle(account: Account, item: Item) -> list[ItemIncident]:
         if item.in_transit and not (groups and all(account.will_deliver(item, g) for g in groups)):
             left = 0
     totals["waiting"] += (left := min(left, rest))
-    totals["removed"] += (restored := min(item.restored, rest - left))
+    totals["removed"] += (restored := min(_proven_restored(account, item), rest - left))
     rest -= restored
     # A member that recurs, or a constant that a script pushes, only wakes the consumers up.
     is_spare = bool(item.received or left) and (
@@ -119,6 +120,8 @@ def _settle(account: Account, item: Item) -> list[ItemIncident]:
     )
     in_transit = item.in_transit[restored:]
     found = [_in_transit(account, item, call) for call in in_transit[: rest - left]]
+    unproven = item.restored - restored  # a failover may still have undone these pops
+    found[:unproven] = [replace(each, may_recover=True) for each in found[:unproven]]
     removed = min(item.removed, rest - left - len(found))
     missing = [*item.missing, *item.waiting][: rest - left - len(found) - removed]
     found += [_missing(account, item, added) for added in missing]
@@ -127,6 +130,18 @@ def _settle(account: Account, item: Item) -> list[ItemIncident]:
         removed -= 1
     totals["removed"] += removed + len(found) * is_spare
     return [] if is_spare else found
+
+
+def _proven_restored(account: Account, item: Item) -> int:
+    """Return the number of restored copies that no unanswered addition can explain.
+
+    The ledger learns of such an addition when its connection ends, possibly after the removal.
+    """
+    if not item.restored:
+        return 0
+    sent = sorted(account.unanswered_additions.get(item.digest, ()))
+    surplus = max(count - bisect_right(sent, returned) for returned, count in item.surpluses)
+    return min(item.restored, max(0, surplus))
 
 
 def _unserved_groups(account: Account, item: Item) -> set[bytes]:

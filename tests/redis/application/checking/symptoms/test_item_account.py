@@ -202,6 +202,43 @@ def test_a_failover_that_restores_another_copy_hides_no_loss(tmp_path, undone):
     assert program.account().evidence()["items"]["lost_in_delivery"] == 1
 
 
+@pytest.mark.parametrize("is_closed", [False, True])
+@pytest.mark.parametrize(
+    ("kind", "is_replicated", "unanswered", "removal", "expected"),
+    [
+        ("list", True, "RPUSH q 9-0", "LREM q 1 9-0", "lost_in_delivery"),
+        ("list", False, "RPUSH q other", "LREM q 1 9-0", "removed"),
+        ("list", True, "RPUSH q 9-0", "LREM q 0 9-0", "lost_in_delivery"),
+        ("list", False, "RPUSH q 9-0", "LREM q 0 9-0", "removed"),
+        ("zset", True, "ZADD q NX 1 9-0", "ZREM q 9-0", "lost_in_delivery"),
+        ("zset", False, "ZADD q NX 1 other", "ZREM q 9-0", "removed"),
+    ],
+)
+def test_the_removal_of_an_unanswered_addition_hides_no_loss(
+    tmp_path, kind, is_replicated, unanswered, removal, expected, is_closed
+):
+    program = Program(tmp_path / "traffic.bin", None, kind)
+    run = program.run
+    run.send(program.add.format("9-0"))
+    if not is_replicated:
+        run.partition()
+    run.send(program.take, delivered=False)
+    run.tape.close(OLD)
+    run.promote()
+    run.open(9, "n2")
+    run.tape.request(unanswered, 9)
+    run.execute(unanswered, 9)
+    if is_closed:
+        run.tape.close(9)
+    run.send(removal, NEW)
+    run.open(10, "n2")
+    run.tape.request(program.add.format("9-0"), 10)  # too late to explain the removal's reply
+    run.tape.close(10)
+    account = program.account()
+    assert +Counter(account.evidence()["items"]) == {"added": 1, expected: 1}
+    assert all(each.item.may_recover for each in account.entries)
+
+
 def test_an_idle_group_does_not_hide_the_entry_that_another_reader_skipped(tmp_path):
     program = Program(tmp_path / "traffic.bin", None, "stream")
     run = program.run
