@@ -29,6 +29,8 @@ class Assignment:
     Attributes:
         abandoned: The writes that are not on the surviving branch, each with its branch.
         undetermined: The writes whose branch is a guess.
+        unconfirmed: The other writes that no reply confirms, although a later write that seemed
+            equally safe is lost. They affect only the account, and weaken no proof.
     """
 
     def __init__(
@@ -44,6 +46,7 @@ class Assignment:
         """
         self.abandoned: dict[AppOperation, Branch] = {}
         self.undetermined: set[AppOperation] = set()
+        self.unconfirmed: set[AppOperation] = set()
         self._lineage, self._operations = lineage, operations
         self._is_accounted_for = is_accounted_for
         moved = _writes_before_migrations(lineage, operations)

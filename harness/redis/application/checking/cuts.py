@@ -129,22 +129,22 @@ class CutFinder:
         safe = [op for op in writes if op not in assignment.undetermined]
         groups = list(self._groups(operations, replay, unknown))
         lost_after = self._resolve_forks(groups)
-        # If a write that seemed safe is lost, then only replies can confirm the writes before it.
-        if earlier := self._before_losses(safe):
-            for group in (group for group in groups if group.unexplained):
-                assignment.undetermined |= earlier & group.doubtful
-                earlier.difference_update(group.operations)
-            settled, assignment.undetermined = assignment.undetermined, earlier
-            self._budget = self._model.budget.share(STEP_SHARE, confirmation)
-            again = self._groups(operations, replay, unknown)
-            self._resolve_forks([group for group in again if not group.unexplained])
-            assignment.undetermined |= settled
         # A proven cut may lie before the writes that seemed to be at risk.
         assignment.undetermined.update(
             op
             for op in writes
             if op not in assignment.abandoned and op.call > lost_after.get(op.epoch, OPEN)
         )
+        # If a write that seemed safe is lost, then only replies can confirm the writes before it.
+        if earlier := self._before_losses(safe):
+            for group in (group for group in groups if group.unexplained):
+                earlier -= set(group.operations) - group.doubtful
+            guessed, assignment.undetermined = assignment.undetermined, earlier
+            self._budget = self._model.budget.share(STEP_SHARE, confirmation)
+            again = self._groups(operations, replay, unknown)
+            self._resolve_forks([group for group in again if not group.unexplained])
+            assignment.unconfirmed = assignment.undetermined - guessed
+            assignment.undetermined = guessed
 
     def _before_losses(self, writes: Sequence[AppOperation]) -> set[AppOperation]:
         """Return those of `writes` that are not lost, but may precede one of them that is."""

@@ -107,6 +107,27 @@ def test_a_false_offset_confirms_no_write(tmp_path, seed):
     assert sorted(shard.reported("kept")) == sorted(kept)
 
 
+def test_a_second_false_offset_does_not_undo_the_proof_of_a_loss(shard):
+    shard.send("SET x 1")
+    shard.send("SET a 2")
+    shard.replace_primary(2, misreported=2)
+    shard.send("GET a")
+    shard.send("INCR y")
+    shard.replace_primary(1, misreported=1)
+    shard.send("SET a 3")
+    assert shard.check(may_lose=["x", "y"])["kept-writes"].valid is False
+    assert "SET a 2" in shard.reported("lost")
+
+
+@pytest.mark.parametrize(("misreported", "valid"), [(0, True), (1, UNKNOWN)])
+def test_a_tolerated_loss_can_leave_an_earlier_write_undetermined(shard, misreported, valid):
+    shard.send("JSON.SET doc $ 1")
+    shard.send("SET cache 1")
+    shard.replace_primary(1, misreported=misreported)
+    shard.send("GET cache")
+    assert shard.check(may_lose=["cache"])["kept-writes"].valid == valid
+
+
 def test_a_dropped_entry_makes_the_check_unknown(shard, monkeypatch):
     monkeypatch.setattr(EffectTracker, "settled", lambda self: {})
     shard.send("SET b 1")
