@@ -96,7 +96,8 @@ class Call(Outcome):
         self.context = context
         self.time_ms = context.time_ms
         self.deny = deny = context.deny
-        self.expiring = deny is None  # even read-only commands delete expired keys
+        # Even read-only commands delete expired keys.
+        self.expiring = deny is None or context.always_expires
         self.effects = []
         self.messages = NO_MESSAGES
         self.reads = {}

@@ -126,7 +126,8 @@ class Context:
         time_ms: The current time, in Unix milliseconds.
         rng: The source of random replies.
         deny: If set, the error reply to every write, including a script's. Expired keys are then
-            not deleted.
+            not deleted, unless `always_expires`.
+        always_expires: Whether expired keys are deleted despite `deny`, as on a primary of Redis.
         mask: With `deny`, whether expired keys are hidden rather than returned.
         may_block: Whether a blocking command may reply `Blocked`.
         resumed: Whether the command has blocked before.
@@ -141,6 +142,7 @@ class Context:
     """
 
     __slots__ = (
+        "always_expires",
         "audience",
         "caller",
         "deny",
@@ -168,6 +170,7 @@ class Context:
         self.time_ms = time_ms
         self.rng = rng
         self.deny = deny
+        self.always_expires = False
         self.mask = mask
         self.may_block = may_block
         self.resumed = False

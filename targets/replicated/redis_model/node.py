@@ -286,7 +286,7 @@ class Node:
                 replies.append(session.capture_reply(own.run, self, command))
                 continue
             # Check for every command, because the transaction may contain REPLICAOF.
-            context.deny = self.denied()
+            context.deny, context.always_expires = self.denied(), self.link is None
             outcome = self.engine.execute(command, context)
             replies.append(outcome.reply)
             effects += [e for e in outcome.effects if e[0] not in (b"MULTI", b"EXEC")]

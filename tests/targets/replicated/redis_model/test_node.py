@@ -135,6 +135,23 @@ def test_wait_counts_replicas_that_acknowledged_earlier_writes() -> None:
 
 
 @pytest.mark.system
+def test_a_primary_that_refuses_writes_still_deletes_expired_keys() -> None:
+    n = SimulatedNodes(**{"min-replicas-to-write": "2", "min-replicas-max-lag": "2"})
+
+    async def scenario() -> None:
+        await n.start_primary_and_replicas()
+        await n.call_once("n1", "SET", "k", "1", "PX", 4500)
+        n.cut("n2>n1")
+        await asyncio.sleep(5)
+        for node, remaining in ("n3", 1), ("n1", 0):  # a replica only hides the key
+            assert await n.call_once(node, "GET", "k") is None
+            assert await n.call_once(node, "DBSIZE") == remaining
+        assert await n.call_once("n3", "DBSIZE") == 0
+
+    n.play(scenario)
+
+
+@pytest.mark.system
 def test_min_replicas_refuses_writes_when_replicas_are_silent() -> None:
     n = SimulatedNodes(**{"min-replicas-to-write": "2", "min-replicas-max-lag": "2"})
 
