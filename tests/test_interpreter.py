@@ -15,7 +15,9 @@ from harness.generators import (
     Generator,
     Limit,
     Nothing,
+    On,
     Once,
+    Phases,
     Repeat,
     TimeLimit,
     rate,
@@ -24,6 +26,7 @@ from harness.generators import (
 from harness.history import NEMESIS, History, Op
 from harness.random_streams import stream
 from harness.running.execution.interpreter import GeneratorStuck, Interpreter
+from tests.support.exploration import seeds
 
 
 class ScriptedInvoker:
@@ -176,6 +179,17 @@ def test_generator_pending_with_no_operation_in_flight_is_an_error() -> None:
 
     with pytest.raises(GeneratorStuck):
         interpret(AlwaysPending(), [ScriptedInvoker(complete_ok)])
+
+
+@pytest.mark.parametrize("workers", [2, 3, 5])
+@pytest.mark.parametrize("seed", seeds(3))
+def test_a_phase_may_be_for_workers_that_were_already_asked(seed, workers) -> None:
+    rng = stream(seed, "phases")
+    parts = [(rng.randrange(workers), rng.randrange(3)) for _ in range(12)]
+    generator = Phases(tuple(On(1 << worker, reads(count)) for worker, count in parts))
+    history = interpret(generator, [ScriptedInvoker(complete_ok)] * workers)
+    invoked = [op.process for op in history if op.type == "invoke"]
+    assert invoked == [worker for worker, count in parts for _ in range(count)]
 
 
 def test_a_second_interpreter_continues_with_fresh_processes() -> None:

@@ -11,6 +11,7 @@ from collections.abc import Callable
 from harness.generators import Context, Generator, Later
 from harness.history import NEMESIS, Op, OpType
 from harness.random_streams import stream
+from harness.running.execution.interpreter import MAX_IDLE_PASSES
 
 # Maps an operation to its duration in nanoseconds and its completion type.
 Rule = Callable[[Op], tuple[int, OpType]]
@@ -53,7 +54,7 @@ def simulate(
     def context(worker: int) -> Context:
         return Context(time, worker, processes[worker], streams[worker], free, everyone, count)
 
-    exhausted = False
+    exhausted, idle_passes = False, 0
     while len(history) < limit:
         order = [w for w in range(count) if free >> w & 1]
         choice.shuffle(order)
@@ -83,7 +84,9 @@ def simulate(
                 wake_time = result.time if wake_time is None else min(wake_time, result.time)
                 if result.everyone:
                     break
-        if invoked:
+        is_idle = not (invoked or running or exhausted) and wake_time is None
+        idle_passes = idle_passes + 1 if is_idle else 0
+        if invoked or 0 < idle_passes <= MAX_IDLE_PASSES:
             continue
         if wake_time is not None and (not running or wake_time <= running[0][0]):
             time = wake_time

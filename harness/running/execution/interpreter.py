@@ -12,11 +12,16 @@ import asyncio
 import contextlib
 import random
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 from harness.generators import Context, Generator, Later, Nothing
 from harness.history.operations import CRASHED, NEMESIS, Op, unclassified
 from harness.inputs import user_errors as users_code
+
+# A generator may begin its next phase for the last worker that is asked, and then have operations
+# only for the others. Each phase can therefore need another pass over the workers. Comparing the
+# generators would not end the passes for an endless cycle of empty phases.
+MAX_IDLE_PASSES: Final = 100
 
 
 class Invoker(Protocol):
@@ -175,7 +180,7 @@ class Interpreter:
         if group.exhausted:
             self._finish_if_done()
 
-    def _dispatch_next(self, group: WorkerGroup) -> bool:
+    def _dispatch_next(self, group: WorkerGroup, passes_left: int = MAX_IDLE_PASSES) -> bool:
         """Dispatch one operation; return False if the generator has none now."""
         untried, wake_at = group.free, None
         group.sleeping = False
@@ -203,6 +208,8 @@ class Interpreter:
             loop = asyncio.get_running_loop()
             group.timer = loop.call_later((wake_at - self._now()) / 1e9, self._on_timer, group)
         elif group.free == group.all:
+            if passes_left:
+                return self._dispatch_next(group, passes_left - 1)
             raise GeneratorStuck(repr(group.generator)[:500])
         return False
 
