@@ -55,6 +55,8 @@ class Additions:
 
     def unanswered(self, name: bytes, words: Command, call: Call) -> None:
         """Record a push or ZADD that the server may have executed without a recorded reply."""
+        if name == b"ZADD" and b"XX" in map(bytes.upper, words[2 : _first_score_index(words)]):
+            return  # it can only update existing members
         account = self._accounts.open(call, words[1])
         for payload in _payloads(name, words):
             account.unanswered_additions.setdefault(hash(payload), []).append(call.called)

@@ -212,6 +212,7 @@ def test_a_failover_that_restores_another_copy_hides_no_loss(tmp_path, undone):
         ("list", False, "RPUSH q 9-0", "LREM q 0 9-0", "removed"),
         ("zset", True, "ZADD q NX 1 9-0", "ZREM q 9-0", "lost_in_delivery"),
         ("zset", False, "ZADD q NX 1 other", "ZREM q 9-0", "removed"),
+        ("zset", False, "ZADD q XX 5 9-0", "ZREM q 9-0", "removed"),
     ],
 )
 def test_the_removal_of_an_unanswered_addition_hides_no_loss(
