@@ -19,8 +19,8 @@ from harness.history.operations import CRASHED, NEMESIS, Op, unclassified
 from harness.inputs import user_errors as users_code
 
 # A generator may begin its next phase for the last worker that is asked, and then have operations
-# only for the others. Each phase can therefore need another pass over the workers. Comparing the
-# generators would not end the passes for an endless cycle of empty phases.
+# only for the others. Each phase can therefore need another pass over the workers. The limit stops
+# an endless cycle of empty phases.
 MAX_IDLE_PASSES: Final = 100
 
 

@@ -30,7 +30,8 @@ class Assignment:
         abandoned: The writes that are not on the surviving branch, each with its branch.
         undetermined: The writes whose branch is a guess.
         unconfirmed: The other writes that no reply confirms, although a later write that seemed
-            equally safe is lost. They affect only the account, and weaken no proof.
+            equally safe is lost. The accounts of writes and items treat them as undetermined, but
+            the search for lost writes treats them as retained.
     """
 
     def __init__(

@@ -147,7 +147,7 @@ class CutFinder:
             assignment.undetermined = guessed
 
     def _before_losses(self, writes: Sequence[AppOperation]) -> set[AppOperation]:
-        """Return those of `writes` that are not lost, but may precede one of them that is."""
+        """Return the retained writes that may precede a lost write in `writes`."""
         abandoned = self._assignment.abandoned
         last_lost = {op.epoch: op for op in writes if op in abandoned}.values()
         return {
