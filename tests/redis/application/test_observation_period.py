@@ -98,7 +98,9 @@ def test_worker_that_dies_in_the_last_fault_fails(redis_server, tmp_path):
     kill = PlannedFault(at_s=1, until_s=2, fault="kill", arguments={"victim": "primary"})
     run = harness.plan_run(tmp_path, "dead-worker")
     results = pipeline.run(spec, run, plan=Plan(faults=[kill]))
-    assert (results.valid, results.application.checks, results.exit_code) == (True, ["stalled"], 1)
+    # The program also loses a job if the kill falls between the logging of an LPOP and its reply.
+    failed = set(results.application.checks) - {"lost-items"}
+    assert (results.valid, failed, results.exit_code) == (True, {"stalled"}, 1)
     events = pipeline.load_checked_run(run).recorded.events
     assert (len(events.of(Healed)), len(events.of(Settled))) == (1, 1)
 
