@@ -29,7 +29,7 @@ class Assignment:
     Attributes:
         abandoned: The writes that are not on the surviving branch, each with its branch.
         undetermined: The writes whose branch is a guess.
-        unconfirmed: The other writes that no reply confirms, although a later write that seemed
+        unverified: The other writes that no reply confirms, although a later write that seemed
             equally safe is lost. The accounts of writes and items treat them as undetermined, but
             the search for lost writes treats them as retained.
     """
@@ -47,7 +47,7 @@ class Assignment:
         """
         self.abandoned: dict[AppOperation, Branch] = {}
         self.undetermined: set[AppOperation] = set()
-        self.unconfirmed: set[AppOperation] = set()
+        self.unverified: set[AppOperation] = set()
         self._lineage, self._operations = lineage, operations
         self._is_accounted_for = is_accounted_for
         moved = _writes_before_migrations(lineage, operations)

@@ -137,14 +137,21 @@ class CutFinder:
         )
         # If a write that seemed safe is lost, then only replies can confirm the writes before it.
         if earlier := self._before_losses(safe):
+            misreported = self._epochs_with_losses(safe)
             for group in (group for group in groups if group.unexplained):
-                earlier -= set(group.operations) - group.doubtful
+                # The first pass tried a group's earlier cuts only where the group lost a write.
+                untried = misreported - self._epochs_with_losses(group.operations)
+                tried = {op for op in group.operations if op.epoch not in untried}
+                earlier -= tried - group.doubtful
             guessed, assignment.undetermined = assignment.undetermined, earlier
             self._budget = self._model.budget.share(STEP_SHARE, confirmation)
             again = self._groups(operations, replay, unknown)
             self._resolve_forks([group for group in again if not group.unexplained])
-            assignment.unconfirmed = assignment.undetermined - guessed
+            assignment.unverified = assignment.undetermined - guessed
             assignment.undetermined = guessed
+
+    def _epochs_with_losses(self, operations: Sequence[AppOperation]) -> set[int]:
+        return {op.epoch for op in operations if op in self._assignment.abandoned}
 
     def _before_losses(self, writes: Sequence[AppOperation]) -> set[AppOperation]:
         """Return the retained writes that may precede a lost write in `writes`."""

@@ -105,9 +105,9 @@ class Diagnosis:
                 replays = self._replays(branches, assignment, unknown)
                 _, replay = next(replays)
         guessed = assignment.undetermined | (assignment.abandoned.keys() - measured)
-        uncertain = assignment.undetermined | assignment.unconfirmed
+        uncertain = assignment.undetermined | assignment.unverified
         self._account.place(operations, assignment.abandoned, uncertain)
-        self._enter_unconfirmed(assignment, replay, unknown)
+        self._enter_unverified(assignment, replay, unknown)
         disputed = self._add_losses(operations, assignment, measured, replay, unknown)
         if replay.evictions is not None:
             histories = self._key_histories(branches[surviving], replay)
@@ -206,18 +206,18 @@ class Diagnosis:
         self.outcomes.disputed += tracker.disputed
         return set(tracker.disputed)
 
-    def _enter_unconfirmed(
+    def _enter_unverified(
         self, assignment: Assignment, replay: BranchReplay, unknown: Collection[bytes]
     ) -> None:
-        """Give each unconfirmed write a fate, according to whether its loss could matter."""
-        if not (unconfirmed := assignment.unconfirmed):
+        """Give each unverified write a fate, according to whether its loss could matter."""
+        if not (unverified := assignment.unverified):
             return
-        followed = unconfirmed | assignment.undetermined
+        followed = unverified | assignment.undetermined
         tracker = EffectTracker(self._model, unknown, {}, followed, set(replay.unexplained))
         tracker.run(replay.order(), replay.keyspace, self._lineage)
-        self._account.enter("undetermined", (op for op in tracker.remaining if op in unconfirmed))
+        self._account.enter("undetermined", (op for op in tracker.remaining if op in unverified))
         for fate, writes in tracker.settled().items():
-            self._account.enter(fate, (op for op in writes if op in unconfirmed))
+            self._account.enter(fate, (op for op in writes if op in unverified))
 
     def _believed_history(
         self, surviving: Sequence[AppOperation], assignment: Assignment

@@ -128,6 +128,16 @@ def test_a_tolerated_loss_can_leave_an_earlier_write_undetermined(shard, misrepo
     assert shard.check(may_lose=["cache"])["kept-writes"].valid == valid
 
 
+def test_a_loss_at_a_later_fork_confirms_no_write_at_an_earlier_fork(shard):
+    for lines in ["SET s old", "SET first 1"], ["SET s new", "SET s newest", "SET last 1"]:
+        for line in lines:
+            shard.send(line)
+        shard.replace_primary(2, misreported=2)
+    assert shard.check()["kept-writes"].valid is False
+    assert sorted(shard.reported("lost")) == ["SET first 1", "SET last 1", "SET s newest"]
+    assert sorted(shard.reported("kept")) == ["SET a 1", "SET s new"]
+
+
 def test_a_dropped_entry_makes_the_check_unknown(shard, monkeypatch):
     monkeypatch.setattr(EffectTracker, "settled", lambda self: {})
     shard.send("SET b 1")
