@@ -189,6 +189,8 @@ class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         added: When the item's payload was first added.
         may_recover: The traffic suggests that the application can do without the delivery.
+        may_be_restored: A later removal found the payload in the queue, either because a failover
+            undid the pop or because an unanswered command added another copy.
         command: The command that took the item, if any, on `connection` to `node`.
         answered: When the server answered the first and the last acknowledged addition of the
             payload; None if there was none, and in earlier releases.
@@ -206,6 +208,7 @@ class ItemIncident(msgspec.Struct, frozen=True, kw_only=True):
     node: str = ""
     answered: Span | None = None
     crc32: int | None = None
+    may_be_restored: bool = False
 
 
 class LostPop(msgspec.Struct, frozen=True, kw_only=True):

@@ -132,7 +132,8 @@ class ItemAccount:
             elif item.fate in ("stranded", "skipped"):  # the database still has the item
                 yield item, "lost_in_delivery"
             elif item.fate == "dropped" and (survival == "kept" or not self._is_at_fork(item)):
-                yield item, "lost_in_delivery"  # even if the database lost its traces later
+                # The delivery failed, even if the database lost the item's traces later.
+                yield item, "undetermined" if item.may_be_restored else "lost_in_delivery"
             elif survival == "lost":
                 yield item, "lost_by_database"
             elif item.fate in ("missing", "cleared"):

@@ -50,6 +50,13 @@ class Pop(NamedTuple):
     group: bytes | None = None
 
 
+class Surplus(NamedTuple):
+    """The copies that a removal found beyond the answered additions, and when it returned."""
+
+    copies: int
+    returned: int
+
+
 class Cursor(msgspec.Struct):
     """A consumer group has passed the entries that were added from `since` until `drained`.
 
@@ -73,8 +80,7 @@ class Item(msgspec.Struct):
         removed: The copies that the application removed or replaced before a client received them.
         restored: The copies in transit that the application later removed from the key, which shows
             that the database had discarded their pops.
-        surpluses: For each such removal, when it returned, and how many more copies it found than
-            the answered additions explain.
+        surpluses: The surplus that each such removal found.
         cleared: The addition of a copy that seemed to wait when its key was deleted, and that time.
         answered: When the server answered the first and the last acknowledged addition.
         early: The copies that were taken before the reply to their addition was recorded.
@@ -99,7 +105,7 @@ class Item(msgspec.Struct):
     missing: tuple[Call, ...] = ()
     removed: int = 0
     restored: int = 0
-    surpluses: tuple[tuple[int, int], ...] = ()
+    surpluses: tuple[Surplus, ...] = ()
     cleared: tuple[Call, int] | None = None
     answered: Span | None = None
     crc32: int | None = None

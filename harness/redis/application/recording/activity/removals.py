@@ -8,7 +8,7 @@ import msgspec
 
 from harness.redis.application.recording.activity.accounts import Accounts
 from harness.redis.application.recording.activity.deliveries import Deliveries
-from harness.redis.application.recording.activity.items import Account, Cursor, Pop
+from harness.redis.application.recording.activity.items import Account, Cursor, Pop, Surplus
 from harness.redis.application.recording.activity.queue_commands import (
     READS,
     Script,
@@ -135,7 +135,7 @@ def _count_restored(step: Step, account: Account) -> None:
             )
             if before_failover and count > others:
                 item.restored = max(item.restored, min(count - others, before_failover))
-                item.surpluses += ((step.call.returned, count - others),)
+                item.surpluses += (Surplus(copies=count - others, returned=step.call.returned),)
 
 
 def _apply_removal(step: Step, account: Account) -> None:

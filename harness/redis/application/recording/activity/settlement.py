@@ -121,7 +121,7 @@ def _settle(account: Account, item: Item) -> list[ItemIncident]:
     in_transit = item.in_transit[restored:]
     found = [_in_transit(account, item, call) for call in in_transit[: rest - left]]
     unproven = item.restored - restored  # a failover may still have undone these pops
-    found[:unproven] = [replace(each, may_recover=True) for each in found[:unproven]]
+    found[:unproven] = [replace(each, may_be_restored=True) for each in found[:unproven]]
     removed = min(item.removed, rest - left - len(found))
     missing = [*item.missing, *item.waiting][: rest - left - len(found) - removed]
     found += [_missing(account, item, added) for added in missing]
@@ -140,7 +140,7 @@ def _proven_restored(account: Account, item: Item) -> int:
     if not item.restored:
         return 0
     sent = sorted(account.unanswered_additions.get(item.digest, ()))
-    surplus = max(count - bisect_right(sent, returned) for returned, count in item.surpluses)
+    surplus = max(each.copies - bisect_right(sent, each.returned) for each in item.surpluses)
     return min(item.restored, max(0, surplus))
 
 

@@ -206,11 +206,11 @@ def test_a_failover_that_restores_another_copy_hides_no_loss(tmp_path, undone):
 @pytest.mark.parametrize(
     ("kind", "is_replicated", "unanswered", "removal", "expected"),
     [
-        ("list", True, "RPUSH q 9-0", "LREM q 1 9-0", "lost_in_delivery"),
+        ("list", True, "RPUSH q 9-0", "LREM q 1 9-0", "undetermined"),
         ("list", False, "RPUSH q other", "LREM q 1 9-0", "removed"),
-        ("list", True, "RPUSH q 9-0", "LREM q 0 9-0", "lost_in_delivery"),
+        ("list", True, "RPUSH q 9-0", "LREM q 0 9-0", "undetermined"),
         ("list", False, "RPUSH q 9-0", "LREM q 0 9-0", "removed"),
-        ("zset", True, "ZADD q NX 1 9-0", "ZREM q 9-0", "lost_in_delivery"),
+        ("zset", True, "ZADD q NX 1 9-0", "ZREM q 9-0", "undetermined"),
         ("zset", False, "ZADD q NX 1 other", "ZREM q 9-0", "removed"),
         ("zset", False, "ZADD q XX 5 9-0", "ZREM q 9-0", "removed"),
     ],
@@ -237,7 +237,16 @@ def test_the_removal_of_an_unanswered_addition_hides_no_loss(
     run.tape.close(10)
     account = program.account()
     assert +Counter(account.evidence()["items"]) == {"added": 1, expected: 1}
-    assert all(each.item.may_recover for each in account.entries)
+
+
+@pytest.mark.parametrize(("pushed", "expected"), [("job", "unknown"), ("other", "passed")])
+def test_a_pop_that_may_have_been_undone_makes_the_check_unknown(tmp_path, pushed, expected):
+    run = one_job(tmp_path)
+    drop_reply(run, 2, "LPOP q", JOB)
+    run.promote(3, "n2")
+    run.call(4, run.connect(4, "n2"), f"RPUSH q {pushed}", None)
+    run.call(5, run.connect(5, "n2"), "LREM q 1 job", ONE)
+    assert outcome(run.verdicts(9, last=EMPTY)["lost-items"]) == expected
 
 
 def test_an_idle_group_does_not_hide_the_entry_that_another_reader_skipped(tmp_path):
