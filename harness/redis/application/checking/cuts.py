@@ -139,7 +139,7 @@ class CutFinder:
         if earlier := self._before_losses(safe):
             misreported = self._epochs_with_losses(safe)
             for group in (group for group in groups if group.unexplained):
-                # The first pass tried a group's earlier cuts only where the group lost a write.
+                # The first pass tried a group's earlier cuts only at forks that lost its writes.
                 untried = misreported - self._epochs_with_losses(group.operations)
                 tried = {op for op in group.operations if op.epoch not in untried}
                 earlier -= tried - group.doubtful

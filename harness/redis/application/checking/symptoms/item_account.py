@@ -132,8 +132,10 @@ class ItemAccount:
             elif item.fate in ("stranded", "skipped"):  # the database still has the item
                 yield item, "lost_in_delivery"
             elif item.fate == "dropped" and (survival == "kept" or not self._is_at_fork(item)):
-                # The delivery failed, even if the database lost the item's traces later.
-                yield item, "undetermined" if item.may_be_restored else "lost_in_delivery"
+                # Unless a failover undid the pop, the delivery failed, even if the database lost
+                # the item's traces later. A recoverable loss is a warning, which needs no proof.
+                lacks_proof = item.may_be_restored and not item.may_recover
+                yield item, "undetermined" if lacks_proof else "lost_in_delivery"
             elif survival == "lost":
                 yield item, "lost_by_database"
             elif item.fate in ("missing", "cleared"):

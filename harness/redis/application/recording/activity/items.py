@@ -51,7 +51,7 @@ class Pop(NamedTuple):
 
 
 class Surplus(NamedTuple):
-    """The copies that a removal found beyond the answered additions, and when it returned."""
+    """The copies that a removal found beyond the answered additions, and the time of its reply."""
 
     copies: int
     returned: int
@@ -80,7 +80,7 @@ class Item(msgspec.Struct):
         removed: The copies that the application removed or replaced before a client received them.
         restored: The copies in transit that the application later removed from the key, which shows
             that the database had discarded their pops.
-        surpluses: The surplus that each such removal found.
+        surpluses: One entry for each removal that found a restored copy.
         cleared: The addition of a copy that seemed to wait when its key was deleted, and that time.
         answered: When the server answered the first and the last acknowledged addition.
         early: The copies that were taken before the reply to their addition was recorded.

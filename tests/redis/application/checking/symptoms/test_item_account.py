@@ -239,12 +239,20 @@ def test_the_removal_of_an_unanswered_addition_hides_no_loss(
     assert +Counter(account.evidence()["items"]) == {"added": 1, expected: 1}
 
 
-@pytest.mark.parametrize(("pushed", "expected"), [("job", "unknown"), ("other", "passed")])
-def test_a_pop_that_may_have_been_undone_makes_the_check_unknown(tmp_path, pushed, expected):
+@pytest.mark.parametrize(
+    ("pushed", "later", "expected"),
+    [
+        ("job", "LLEN q", "unknown"),
+        ("job", "EVALSHA abc 1 q", "possible"),  # the script may recover the item
+        ("other", "LLEN q", "passed"),
+    ],
+)
+def test_a_pop_that_may_have_been_undone_is_reported(tmp_path, pushed, later, expected):
     run = one_job(tmp_path)
     drop_reply(run, 2, "LPOP q", JOB)
     run.promote(3, "n2")
     run.call(4, run.connect(4, "n2"), f"RPUSH q {pushed}", None)
+    run.call(4.5, run.connect(4.5, "n2"), later, ONE)
     run.call(5, run.connect(5, "n2"), "LREM q 1 job", ONE)
     assert outcome(run.verdicts(9, last=EMPTY)["lost-items"]) == expected
 
