@@ -72,14 +72,15 @@ class Credentials:
         """Create the client's TLS context. Raises OSError for missing or invalid certificate
         files.
         """
-        import ssl  # imported late, so that commands without TLS do not pay for loading OpenSSL
+        # Imported late, so that commands without TLS do not pay for loading OpenSSL.
+        from harness.inputs.tls_context import create_client_context
 
-        context = ssl.create_default_context(cafile=self.tls_ca)
-        context.check_hostname = not self.any_name
-        if self.tls_cert is not None:
-            # Without a password, OpenSSL would prompt for a passphrase at every connection.
-            context.load_cert_chain(self.tls_cert, self.tls_key, password="")
-        return context
+        return create_client_context(
+            ca_file=self.tls_ca,
+            cert_file=self.tls_cert,
+            key_file=self.tls_key,
+            check_hostname=not self.any_name,
+        )
 
     def of_redis_py(self) -> dict[str, Any]:
         """Deprecated: return the TLS settings as arguments of a redis-py connection."""
