@@ -39,7 +39,7 @@ from harness.inputs.credentials import (
 )
 from harness.printing import echo
 from harness.redis.client.connection import NO_DRIVER_INFO
-from harness.redis.client.tls import tls_arguments
+from harness.redis.client.tls import enable_tls
 from harness.redis.cluster_nodes import own_member, parse_cluster_nodes
 
 PROTOCOL = "redis"
@@ -250,12 +250,14 @@ def _speaks_resp(route: Address, credentials: Credentials) -> bool:
 
 
 def _create_client(address: Address, login: Credentials) -> redis.Redis:
-    return redis.Redis(
+    client = redis.Redis(
         *address, username=login.username, password=login.current_password, decode_responses=True,
-        ssl=login.tls, **tls_arguments(login),
         socket_timeout=PROBE_TIMEOUT_S, socket_connect_timeout=PROBE_TIMEOUT_S,
         retry=Retry(NoBackoff(), 1, (rx.TimeoutError,)),  # a port-forward may be slow to open
     )  # fmt: skip
+    if login.tls:
+        enable_tls(client, login)
+    return client
 
 
 def announced_hosts(address: Address, credentials: Credentials) -> list[str]:
@@ -276,14 +278,14 @@ def _query_announced_addresses(address: Address, login: Credentials) -> list[Any
     where: dict[str, Any] = {"host": address[0], "port": address[1]}
     if is_socket(address):
         where = {"unix_socket_path": address[0]}
-    elif login.tls:
-        where |= {"ssl": True, **tls_arguments(login)}
     where["username"], where["password"] = login.encoded()
     with redis.Redis(
         **where, protocol=2, driver_info=NO_DRIVER_INFO, decode_responses=True,
         encoding_errors="replace", socket_timeout=PROBE_TIMEOUT_S,
         socket_connect_timeout=PROBE_TIMEOUT_S, retry=Retry(NoBackoff(), 0),
     ) as client:  # fmt: skip
+        if login.tls and not is_socket(address):
+            enable_tls(client, login)
         client.response_callbacks.clear()
         pipeline = client.pipeline(transaction=False)
         for query in _ANNOUNCE_QUERIES:

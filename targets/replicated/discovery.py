@@ -24,9 +24,9 @@ from harness.printing import echo
 from harness.redis.client import (
     NO_DRIVER_INFO,
     SYNC_PARSER,
+    BlockingTlsConnection,
     diagnose_tls,
     log_in_blocking,
-    tls_arguments,
 )
 from harness.redis.client.replies import pairs_to_dict
 from harness.redis.cluster_nodes import parse_cluster_nodes
@@ -246,8 +246,8 @@ def make_query_function(address: Address, credentials: Credentials) -> QueryFunc
             {"path": address[0]},
         )
     elif credentials.tls:
-        connection_class = redis.connection.SSLConnection
-        endpoint |= tls_arguments(credentials)
+        connection_class = BlockingTlsConnection
+        endpoint["credentials"] = credentials
     username, _ = credentials.encoded()
     connection = connection_class(
         **endpoint,

@@ -20,7 +20,7 @@ from harness.redis.client.discovery import SupportsDiscovery, TopologyDiscovery
 from harness.redis.client.errors import DEFINITE_CODES, Form, error_code, outcome_of
 from harness.redis.client.login import log_in_blocking
 from harness.redis.client.parsers import SYNC_PARSER
-from harness.redis.client.tls import diagnose_tls, tls_arguments
+from harness.redis.client.tls import BlockingTlsConnection, diagnose_tls, tls_arguments
 from harness.redis.client.write_concern import (
     Apply,
     WriteConcern,
@@ -33,6 +33,7 @@ __all__ = [
     "NO_DRIVER_INFO",
     "SYNC_PARSER",
     "Apply",
+    "BlockingTlsConnection",
     "ConnectFailed",
     "ConnectionProvider",
     "Credentials",

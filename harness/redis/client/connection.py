@@ -9,16 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, ClassVar, Final, Protocol
+from typing import Any, Final, Protocol
 
 import redis.exceptions as rx
 from redis.asyncio.connection import (
     AbstractConnection,
     Connection,
-    SSLConnection,
     UnixDomainSocketConnection,
 )
 from redis.asyncio.retry import Retry
@@ -45,7 +43,7 @@ from harness.redis.client.support import (
     is_missing,
     missing_on,
 )
-from harness.redis.client.tls import tls_arguments
+from harness.redis.client.tls import AsyncTlsConnection
 from harness.running.execution.deadline import Deadline
 from harness.topology import Topology
 
@@ -86,28 +84,6 @@ class ConnectionProvider(Protocol):
     async def forget(self, node: str) -> None:
         """Close the pool's idle connections to a node."""
         ...
-
-
-class _NamedSSLConnection(SSLConnection):
-    """A TLS connection that verifies the certificate against a given host name."""
-
-    _contexts: ClassVar[dict[tuple[object, ...], Any]] = {}
-
-    def __init__(self, name: str, **options: Any) -> None:
-        super().__init__(**options)
-        self._name = name
-        # Loading the trusted certificates takes about 0.1 s of CPU, so connections share them until
-        # a file changes. redis-py would load them while connecting, within the server's timeout.
-        with contextlib.suppress(OSError):  # connecting reports an unusable certificate file
-            files = self.ca_certs, self.certfile, self.keyfile
-            versions = (file and os.stat(file).st_ctime_ns for file in files)
-            defaults = map(os.environ.get, ("SSL_CERT_FILE", "SSL_CERT_DIR"))
-            key = *files, *versions, *defaults, self.check_hostname, self.cert_reqs
-            self.ssl_context = self._contexts.setdefault(key, self.ssl_context)
-            self.ssl_context.get()
-
-    def _connection_arguments(self) -> Any:
-        return {**super()._connection_arguments(), "server_hostname": self._name}
 
 
 class RedisConnection:
@@ -168,8 +144,9 @@ class RedisConnection:
         if is_socket(address):
             connection_class, endpoint_options = UnixDomainSocketConnection, {"path": address[0]}
         elif credentials.tls:
-            connection_class = partial(_NamedSSLConnection, certified_as or address[0])
-            endpoint_options |= tls_arguments(credentials)
+            connection_class = partial(
+                AsyncTlsConnection, credentials=credentials, certified_as=certified_as or address[0]
+            )
         username, _ = credentials.encoded()
         self._connection: Any = connection_class(
             **endpoint_options,

@@ -1,4 +1,7 @@
-"""TLS settings for redis-py, and diagnosis of TLS mismatches between client and server.
+"""TLS connections for redis-py, and diagnosis of TLS mismatches between client and server.
+
+redis-py's own TLS connections accept no context, and create one with the Python version's defaults.
+The connections here use `Credentials.context` instead.
 
 A mismatch rarely produces a useful error: a server without TLS waits for a line ending that never
 comes, and a server with TLS closes the connection.
@@ -7,15 +10,79 @@ comes, and a server with TLS closes the connection.
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 import ssl
-from typing import Any
+from typing import Any, Final
+
+import redis
+import redis.asyncio
 
 from harness.host import Address
 from harness.inputs.addresses import format_server_address, is_socket
 from harness.inputs.credentials import Credentials
+from harness.inputs.tls_context import create_client_context
 
 PROBE_TIMEOUT_S = 1.0
+# OpenSSL's verification errors that no other CA would fix.
+_WRONG_HOST_CODES: Final = (62, 64)  # X509_V_ERR_HOSTNAME_MISMATCH, X509_V_ERR_IP_ADDRESS_MISMATCH
+_WRONG_TIME_CODES: Final = (9, 10)  # X509_V_ERR_CERT_NOT_YET_VALID, X509_V_ERR_CERT_HAS_EXPIRED
+
+_contexts: dict[tuple[object, ...], ssl.SSLContext] = {}
+
+
+def _shared_context(credentials: Credentials) -> ssl.SSLContext:
+    """Return the context for a connection. Raises OSError for an unusable certificate file.
+
+    Loading the trusted certificates takes about 0.1 s of CPU, so connections share a context until
+    a file changes.
+    """
+    files = credentials.tls_ca, credentials.tls_cert, credentials.tls_key
+    versions = (file and os.stat(file).st_ctime_ns for file in files)
+    defaults = map(os.environ.get, ("SSL_CERT_FILE", "SSL_CERT_DIR"))
+    key = *files, *versions, *defaults, credentials.any_name
+    if key not in _contexts:
+        _contexts[key] = credentials.context()
+    return _contexts[key]
+
+
+class AsyncTlsConnection(redis.asyncio.Connection):
+    """An asyncio TLS connection that verifies the certificate against the host `certified_as`."""
+
+    def __init__(self, *, credentials: Credentials, certified_as: str, **options: Any) -> None:
+        super().__init__(**options)
+        self._credentials = credentials
+        self._certified_as = certified_as
+        # Load the certificates in advance, so that loading does not count towards the timeout.
+        with contextlib.suppress(OSError):  # connecting reports an unusable certificate file
+            _shared_context(credentials)
+
+    def _connection_arguments(self) -> dict[str, Any]:
+        return {
+            **super()._connection_arguments(),
+            "ssl": _shared_context(self._credentials),
+            "server_hostname": self._certified_as,
+        }
+
+
+class BlockingTlsConnection(redis.Connection):
+    """A blocking TLS connection."""
+
+    def __init__(self, *, credentials: Credentials, **options: Any) -> None:
+        super().__init__(**options)  # type: ignore[no-untyped-call]
+        self._credentials = credentials
+
+    def _connect(self) -> ssl.SSLSocket:
+        context = _shared_context(self._credentials)
+        # `wrap_socket` takes over the descriptor, so this closes the socket only after an error.
+        with super()._connect() as plain:  # type: ignore[no-untyped-call]
+            return context.wrap_socket(plain, server_hostname=self.host)
+
+
+def enable_tls(client: redis.Redis, credentials: Credentials) -> None:
+    """Make a redis-py client use TLS. Call this before the client's first command."""
+    client.connection_pool.connection_class = BlockingTlsConnection
+    client.connection_pool.connection_kwargs["credentials"] = credentials
 
 
 def tls_arguments(credentials: Credentials) -> dict[str, Any]:
@@ -49,10 +116,8 @@ def diagnose_tls(address: Address, credentials: Credentials) -> str | None:
 
 def _try_handshake(address: Address) -> None:
     """Perform a TLS handshake. Raises OSError if the server does not speak TLS."""
-    context = ssl.create_default_context()
-    context.check_hostname = False
     # Skipping verification is safe, because this probe sends no data.
-    context.verify_mode = ssl.CERT_NONE
+    context = create_client_context(verify=False)
     with (
         socket.create_connection(address, PROBE_TIMEOUT_S) as connection,
         context.wrap_socket(connection),
@@ -70,8 +135,9 @@ def _replies_in_plaintext(address: Address) -> bool:
 
 
 def _certificate_problem(address: Address, credentials: Credentials) -> str | None:
-    """Describe the certificate that is missing when both sides use TLS. Raises OSError."""
+    """Describe the certificate that is missing or refused if both sides use TLS. Raises OSError."""
     context = credentials.context()
+    server = format_server_address(address)
     try:
         with (
             socket.create_connection(address, PROBE_TIMEOUT_S) as connection,
@@ -80,15 +146,27 @@ def _certificate_problem(address: Address, credentials: Credentials) -> str | No
             secured.recv(1)  # a missing client certificate is reported only on the first read
     except ssl.SSLCertVerificationError as e:
         why = e.verify_message.rstrip(".")
-        return (
-            f"the certificate of {format_server_address(address)} is not trusted ({why}); "
-            "pass its CA certificate "
-            "with --tls-ca"
-        )
+        remedy = _verification_remedy(e, credentials)
+        return f"the certificate of {server} is not trusted ({why}); {remedy}"
     except ssl.SSLError as e:
-        if "CERTIFICATE_REQUIRED" in (e.reason or ""):
+        reason = e.reason or ""
+        if credentials.tls_cert is None:
+            if "CERTIFICATE_REQUIRED" in reason:
+                return f"{server} requires a client certificate; pass --tls-cert and --tls-key"
+        elif "ALERT" in reason and ("CERTIFICATE" in reason or "UNKNOWN_CA" in reason):
+            why = reason.partition("ALERT_")[2].replace("_", " ").lower()
             return (
-                f"{format_server_address(address)} requires a client certificate; pass "
-                "--tls-cert and --tls-key"
+                f"{server} refused the client certificate {credentials.tls_cert} ({why}); use a "
+                "valid certificate from a CA that the server trusts"
             )
     return None
+
+
+def _verification_remedy(error: ssl.SSLCertVerificationError, credentials: Credentials) -> str:
+    if error.verify_code in _WRONG_HOST_CODES:
+        return "connect to a host name or address that the certificate lists"
+    if error.verify_code in _WRONG_TIME_CODES:
+        return "renew the certificate, or correct this machine's clock"
+    if credentials.tls_ca is None:
+        return "pass its CA certificate with --tls-ca"
+    return f"check that {credentials.tls_ca} contains the CA that issued it"
