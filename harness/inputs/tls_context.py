@@ -29,6 +29,8 @@ def create_client_context(
         check_hostname: Verify that the server's certificate names the host.
         verify: Verify the server's certificate. False also skips the host name.
     """
+    if ca_data == "":  # Python would trust the system's CAs instead
+        raise ssl.SSLError("the CA data is empty")
     context = ssl.create_default_context(cafile=ca_file, cadata=ca_data)
     context.verify_flags = VERIFY_FLAGS
     context.check_hostname = verify and check_hostname

@@ -66,9 +66,14 @@ def connect(engine: EngineChoice | None = None) -> Any:
     import docker
     from docker.errors import DockerException
 
+    from harness.environments.docker.tls import create_tls_client
+
     variables = _variables_for(engine or current_engine())
     try:
-        client = docker.from_env(timeout=CALL_TIMEOUT_S, environment=variables)
+        if variables["DOCKER_TLS_VERIFY"] or variables["DOCKER_CERT_PATH"]:
+            client = create_tls_client(variables, CALL_TIMEOUT_S)
+        else:
+            client = docker.from_env(timeout=CALL_TIMEOUT_S, environment=variables)
         client.ping()
     except (DockerException, OSError) as e:
         raise UsageError(

@@ -3,17 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import ssl
 import tempfile
 import time
 from urllib.parse import quote
 
+import certifi
 import httpx
 import kr8s.asyncio
 
 from harness.environments.kubernetes.kubeconfig import Cluster, User
 from harness.environments.kubernetes.login import Credential, Login
 from harness.errors import UsageError
+from harness.inputs.tls_context import create_client_context
 
 
 class Client(kr8s.asyncio.Api):
@@ -50,7 +53,7 @@ class Client(kr8s.asyncio.Api):
             self._sessions[key_pair] = httpx.AsyncClient(
                 base_url=context.cluster.server,
                 verify=_tls_context(context.cluster, key_pair),
-                proxy=context.proxy,
+                proxy=_proxy(context.proxy),
                 trust_env=False,
                 timeout=None,
                 limits=httpx.Limits(max_connections=None),
@@ -76,19 +79,31 @@ def _headers(user: User, credential: Credential) -> httpx.Headers:
     return httpx.Headers([(name.encode(), value.encode()) for name, value in headers])
 
 
+def _proxy(url: str | None) -> httpx.Proxy | None:
+    if url is None:
+        return None
+    uses_tls = httpx.URL(url).scheme == "https"
+    return httpx.Proxy(url, ssl_context=_public_ca_context() if uses_tls else None)
+
+
+def _public_ca_context() -> ssl.SSLContext:
+    tls = create_client_context()
+    if not (os.environ.get("SSL_CERT_FILE") or os.environ.get("SSL_CERT_DIR")):
+        # Some builds of Python do not find the system's CAs.
+        tls.load_verify_locations(certifi.where())
+    return tls
+
+
 def _tls_context(cluster: Cluster, key_pair: bytes) -> ssl.SSLContext:
-    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    tls.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # kubectl also trusts an intermediate CA
     if cluster.insecure_skip_tls_verify:
-        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+        tls = create_client_context(verify=False)
     elif authority := cluster.certificate_authority_data:
         try:
-            tls.load_verify_locations(cadata=authority.decode("ascii", errors="ignore"))
+            tls = create_client_context(ca_data=authority.decode("ascii", errors="ignore"))
         except (ssl.SSLError, ValueError) as e:
             raise UsageError("the certificate-authority is not a PEM certificate") from e
     else:
-        tls = httpx.create_ssl_context()  # some builds of Python do not find the system's CAs
-        tls.load_default_certs()
+        tls = _public_ca_context()
     if key_pair:
         with tempfile.NamedTemporaryFile(buffering=0) as file:  # ssl loads keys only from files
             file.write(key_pair)
