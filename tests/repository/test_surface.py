@@ -33,6 +33,7 @@ RELEASES = {
     "c9740fa9": "8338e1cabcc9",
     "f63831ef": "ba8d60ec540b",
     "eff13469": "3a9982bf6a09",
+    "02fa604a": "cf7d1e0ed8bc",
 }
 
 

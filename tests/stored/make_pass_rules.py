@@ -20,6 +20,7 @@ INPUT_FILES = {
     "restart.json": '[{"at_s": 1, "fault": "kill", "arguments": {"victim": "n1"}, "until_s": 1.5}]',
     "drop.json": '[{"at_s": 1, "until_s": 2, "fault": "command", "arguments": '
     '{"action": "drop-reply", "command": "incr", "percent": 50, "delay_ms": 10}}]',
+    "redis.conf": "appendonly yes\nappendfsync always\n",
     "retry.sh": "for i in $(seq 30); do\n"
     'until redis-cli -u "$REDIS_URL" INCR n; do :; done; sleep 0.1; done\n',
     "app.sh": 'for i in $(seq 30); do redis-cli -u "$REDIS_URL" SET k:$i $i; sleep 0.1; done\n'
@@ -52,6 +53,17 @@ SAMPLES = {
     "warning": f"{RETRIES} --application-must-pass",
     "fail-on": f"{RETRIES} --fail-on sent-again",
 }
+SAMPLES_SINCE_0_6 = {
+    "gate-passes": f"{LOSS} --gate crashes",
+    "gate-fails": f"{FAILOVER} --write-concern wait=2 --gate linearizable --time-limit 15",
+    "gate-unknown": f"{SIMULATED} --time-limit 2 --gate linearizable --require-ok 10000",
+    "gate-baseline": f"{LOSS} --gate set --baseline partial.toml",
+    "gate-application": f"{FAILING_APPLICATION} --gate application",
+    "expect-invalid-unmet": f"{SIMULATED} --time-limit 4 --expect invalid",
+    "allow-unknown": f"{SIMULATED} --time-limit 2 --require-ok 10000 --allow-unknown",
+    "config": f"{RESTART} --config redis.conf --variant durable --application-must-pass",
+}
+SAMPLES_BY_RELEASE = {"eff13469": SAMPLES, "02fa604a": SAMPLES | SAMPLES_SINCE_0_6}
 
 
 def make_samples(commit: str, harness: str) -> None:
@@ -59,7 +71,7 @@ def make_samples(commit: str, harness: str) -> None:
         root = Path(folder)
         for name, text in INPUT_FILES.items():
             (root / name).write_text(text)
-        for name, options in SAMPLES.items():
+        for name, options in SAMPLES_BY_RELEASE[commit].items():
             arguments = ("run", "--seed", "1", "--results", name, *shlex.split(options))
             code = execute(root, harness, *arguments)
             (root / name / "exit-code").write_text(f"{code}\n")

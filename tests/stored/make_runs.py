@@ -46,6 +46,7 @@ WORKLOADS = {
     "c9740fa9": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues"),
     "f63831ef": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues"),
     "eff13469": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
+    "02fa604a": (*SECOND_RELEASE_WORKLOADS, "messages", "dialogues", "log"),
 }
 # These releases have a fault-free sample of every workload. Later ones write the same format.
 FIRST_OF_A_FORMAT = ("d120ed1", "8f14c01")
@@ -62,6 +63,11 @@ REAL_RUNS = {
         ("--target", "sentinel", "--workload", "set", "--nemesis", "kill", "--time-limit", "10"),
         ("--target", "etcd", "--nemesis", "compact,kill", "--time-limit", "6"),
         ("--target", "paxos:Paxos", "--nemesis", "kill", "--time-limit", "4"),  # leaderless
+    ),
+    "02fa604a": (
+        ("--target", "sentinel", "--workload", "set", "--nemesis", "kill", "--time-limit", "10"),
+        ("--target", "etcd", "--nemesis", "compact,kill", "--time-limit", "6"),
+        ("--target", "paxos:Paxos", "--nemesis", "kill", "--time-limit", "4"),
     ),
 }
 SMALL_RUN_OPTIONS = ("--rate", "60", "--concurrency", "4", "--seed", "1")

@@ -19,6 +19,7 @@ COMMAND_LINE_COUNTS = {
     "c9740fa9": 126,
     "f63831ef": 139,
     "eff13469": 162,
+    "02fa604a": 145,
 }
 SWARM = "run --target memorydb --env simulated --workload transactions --nemesis all --seed 7"
 

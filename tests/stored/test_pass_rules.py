@@ -10,26 +10,36 @@ import pytest
 from harness import pipeline
 from harness.judging.baseline import Gate, read_baseline
 from harness.results import Run
-from tests.stored.make_pass_rules import SAMPLES
+from tests.stored.make_pass_rules import SAMPLES_BY_RELEASE
 from tests.support.runs.archives import unpack_archive
 
 pytestmark = pytest.mark.slow
 
+CASES = [(release, name) for release, names in SAMPLES_BY_RELEASE.items() for name in names]
+
 
 @pytest.fixture(scope="module")
-def samples(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    archive = Path(__file__).with_name("pass-rules-eff13469.tar.xz")
-    return unpack_archive(archive, tmp_path_factory.mktemp("samples"))
+def releases(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    folder = tmp_path_factory.mktemp("samples")
+    for release in SAMPLES_BY_RELEASE:
+        unpack_archive(Path(__file__).with_name(f"pass-rules-{release}.tar.xz"), folder / release)
+    return folder
 
 
-@pytest.mark.parametrize("name", SAMPLES)
-def test_a_run_keeps_its_verdicts_and_exit_code(name: str, samples: Path) -> None:
+@pytest.mark.parametrize(("release", "name"), CASES)
+def test_a_run_keeps_its_verdicts_and_exit_code(release: str, name: str, releases: Path) -> None:
+    samples, options = releases / release, SAMPLES_BY_RELEASE[release][name]
     run = Run(next(samples.glob(f"{name}/*/*Z")))
     stored, checked = run.read_results(), pipeline.recheck_run(run)
     assert checked.results.valid == stored.valid
     for check, verdict in stored.claims.items():
         assert checked.results.claims[check].valid == verdict.valid, check
-    baseline = re.search(r"--baseline (\S+)", SAMPLES[name])  # a run does not store this option
-    gate = Gate(baseline=read_baseline(samples / baseline[1]) if baseline else ())
-    outcome = gate.outcome(checked.record.spec, checked.results)
-    assert outcome.code == int((samples / name / "exit-code").read_text())
+    # A run stores neither --baseline nor --allow-unknown.
+    baseline = re.search(r"--baseline (\S+)", options)
+    gate = Gate(
+        baseline=read_baseline(samples / baseline[1]) if baseline else (),
+        allow_unknown="--allow-unknown" in options,
+    )
+    expected = int((samples / name / "exit-code").read_text())
+    for results in (stored, checked.results):
+        assert gate.outcome(checked.record.spec, results).code == expected
