@@ -11,8 +11,9 @@ from harness.cli.output.text import LiveLine
 from harness.cli.parameters import Command
 from harness.errors import UsageError
 from harness.history.sentences import format_count, join_with_and
-from harness.report.overview import Test, differences, tests
-from harness.results.listing import entries
+from harness.report.overview import differences, new_test_problems
+from harness.report.pairing import pair_tests
+from harness.results.listing import Entry, entries
 
 
 @click.command(
@@ -31,35 +32,36 @@ def command(before: Path, after: Path) -> int:
     """Compare the results of two runs or two folders of runs.
 
     BEFORE and AFTER are folders under `results`, each of a run, a test or a matrix. Tests are
-    matched by name, and their measurements are compared by the median over their runs. The exit
-    code is 1 if a verdict got worse or is missing, or if a new test is not valid.
+    matched by name, or else by their stored options, and their measurements are compared by the
+    median over their runs. The exit code is 1 if a verdict got worse or is missing, if a new test
+    is not valid, or if a test newly fails or becomes unknown under the pass rule, as with --gate.
     """
     with LiveLine() as line:
         line("reading the results")
-        old, new = ({test.name: test for test in _load_tests(path)} for path in (before, after))
-    if len(old) == len(new) == 1:  # compare two single tests even if their names differ
-        old = dict(zip(new, old.values(), strict=True))
-    names, worse = sorted(old.keys() | new.keys()), []
-    for name in names:
-        if name not in old or name not in new:
-            changed = [f"only in {before if name in old else after}"]
-            is_worse = name in old or new[name].verdict != "valid"
+        pairs = pair_tests(before, _load_runs(before), after, _load_runs(after))
+    worse = []
+    for name, old, new in pairs:
+        if new is None:
+            changed, is_worse = [f"only in {before}"], True
+        elif old is None:
+            problems = new_test_problems(new)
+            changed, is_worse = [f"only in {after}", *problems], bool(problems)
         else:
-            changed, is_worse = differences(old[name], new[name])
+            changed, is_worse = differences(old, new)
         screen.echo_prose(f"{name}: {'; '.join(changed) or 'same verdicts'}")
         worse += [name] * is_worse
     if screen.is_terminal():
-        subject = f"{format_count(len(names), 'test')} compared"
+        subject = f"{format_count(len(pairs), 'test')} compared"
         if worse:
-            reason = f"Worse, missing, or new and not valid: {join_with_and(worse, 5)}."
+            reason = f"Worse, missing, or new and not passing: {join_with_and(worse, 5)}."
             screen.show(screen.closing_block("worse", subject, reason))
         else:
             screen.show(screen.closing_block("not worse", subject, colour="green"))
     return int(bool(worse))
 
 
-def _load_tests(path: Path) -> list[Test]:
-    found = tests(entries(path.resolve()))
+def _load_runs(path: Path) -> list[Entry]:
+    found = entries(path.resolve())
     if not found:
         raise UsageError(f"{path} contains no runs")
     return found

@@ -15,6 +15,7 @@ from harness.report.template import TEMPLATES, rendered
 from harness.report.variant_table import variant_tables
 from harness.results import write_whole
 from harness.results.listing import VERDICTS, Entry
+from harness.verdicts import PASSED, UNDECIDED
 
 FIGURES = (
     ("ops/s", "ops_per_s", "{:.0f}"),
@@ -93,15 +94,24 @@ def tests(found: Sequence[Entry]) -> list[Test]:
     for each in found:
         key = each.target, each.workload, each.nemesis, each.variant
         by_name.setdefault(key, []).append(each)
-    return [
-        Test(
-            runs[0].test, *key[:3], dict(Counter(run.verdict for run in runs)), runs,
-            _median([run.ops_per_s for run in runs]), _median([run.p99_ms for run in runs]),
-            _median([run.shown_available for run in runs]),
-            max((run.lost for run in runs if run.lost is not None), default=None),
-        )
-        for key, runs in sorted(by_name.items())
-    ]  # fmt: skip
+    return [summarize_test(runs) for _, runs in sorted(by_name.items())]
+
+
+def summarize_test(runs: Sequence[Entry]) -> Test:
+    """Return the test that consists of these runs, named after the first."""
+    first = runs[0]
+    return Test(
+        name=first.test,
+        target=first.target,
+        workload=first.workload,
+        nemesis=first.nemesis,
+        verdicts=dict(Counter(run.verdict for run in runs)),
+        runs=runs,
+        ops_per_s=_median([run.ops_per_s for run in runs]),
+        p99_ms=_median([run.p99_ms for run in runs]),
+        available=_median([run.shown_available for run in runs]),
+        lost=max((run.lost for run in runs if run.lost is not None), default=None),
+    )
 
 
 def failure_signature(run: Entry) -> str:
@@ -196,6 +206,57 @@ def format_verdict_counts(entries: Sequence[Entry]) -> str:
 def differences(old: Test, new: Test) -> tuple[list[str], bool]:
     """Compare two results of a test. Return the differences, and whether they are a regression.
 
+    It is a regression if the verdicts got worse, or if the results under the pass rule did.
+    """
+    changed, worse = _verdict_differences(old, new)
+    rule_changes, worse_by_rule = _pass_rule_differences(old, new)
+    # Most changes under the pass rule only repeat a change of the verdicts.
+    if not changed or (worse_by_rule and not worse):
+        changed += rule_changes
+    for label, figure, form in FIGURES:
+        one, other = getattr(old, figure), getattr(new, figure)
+        if one is not None and other is not None and form.format(one) != form.format(other):
+            changed.append(f"{label} {form.format(one)} -> {form.format(other)}")
+    return changed, worse or worse_by_rule
+
+
+def new_test_problems(test: Test) -> list[str]:
+    """Return why a test without earlier results is a regression; nothing if it is not one."""
+    if test.verdict != "valid":
+        return [NO_VERDICT.get(test.verdict, test.verdict)]
+    codes = sorted({run.exit_code for run in test.runs if run.exit_code})
+    return [f"exit code {code}" for code in codes]
+
+
+def _pass_rule_differences(old: Test, new: Test) -> tuple[list[str], bool]:
+    """Compare the exit codes of two results of a test, in the way that verdicts are compared."""
+    before, now = _exit_code_shares(old), _exit_code_shares(new)
+    more_frequent = sorted(c for c in now if c != PASSED and now[c] > before.get(c, 0))
+    failed_before = {check for run in old.runs for check in run.failed_by_rule}
+    newly_failed = {check for run in new.runs for check in run.failed_by_rule} - failed_before
+    changed = []
+    if before != now:
+        changed.append(f"passed {_runs_with_code(old, PASSED)} -> {_runs_with_code(new, PASSED)}")
+        changed += [f"exit code {code} in {_runs_with_code(new, code)}" for code in more_frequent]
+    changed += [f"{check} now fails" for check in sorted(newly_failed)]
+    improved = now.get(PASSED, 0) > before.get(PASSED, 0)
+    more_unknown = UNDECIDED in more_frequent and not improved
+    more_failed = any(code != UNDECIDED for code in more_frequent)
+    return changed, more_failed or more_unknown or bool(newly_failed)
+
+
+def _exit_code_shares(test: Test) -> dict[int, float]:
+    counts = Counter(run.exit_code for run in test.runs if run.exit_code is not None)
+    return {code: count / len(test.runs) for code, count in counts.items()}
+
+
+def _runs_with_code(test: Test, code: int) -> str:
+    return f"{sum(run.exit_code == code for run in test.runs)} of {len(test.runs)}"
+
+
+def _verdict_differences(old: Test, new: Test) -> tuple[list[str], bool]:
+    """Compare the verdicts of two results of a test.
+
     It is a regression if a smaller share of the runs is valid, a larger share is invalid or has no
     verdict, or an additional check fails. The same holds for an application that must pass.
     """
@@ -218,10 +279,6 @@ def differences(old: Test, new: Test) -> tuple[list[str], bool]:
     changed += [f"{claim} now passes" for claim in sorted(now_passing)]
     if old.application != new.application:
         changed.append(f"application {old.application or 'none'} -> {new.application or 'none'}")
-    for label, figure, form in FIGURES:
-        one, other = getattr(old, figure), getattr(new, figure)
-        if one is not None and other is not None and form.format(one) != form.format(other):
-            changed.append(f"{label} {form.format(one)} -> {form.format(other)}")
     improved = now["valid"] > before["valid"]
     worse = now["valid"] < before["valid"] or now["invalid"] > before["invalid"]
     worse = worse or _application_regressed(old, new)

@@ -52,6 +52,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         gate: The result of --gate, without a baseline: `passed`, `failed`, `unknown`, or empty.
         gate_checks: The checks that made that result `failed` or `unknown`.
         variant: The label of the settings that distinguish this test from similar tests, if any.
+        exit_code: The result under the pass rule; see `Results.exit_code`. None without results.
+        failed_by_rule: The checks that fail the run under the pass rule.
     """
 
     path: str
@@ -81,6 +83,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     gate: str = ""
     gate_checks: list[str] = []
     variant: str = ""
+    exit_code: int | None = None
+    failed_by_rule: list[str] = []
 
     @property
     def shown_available(self) -> float | None:
@@ -230,7 +234,6 @@ def entry(path: Path, root: Path) -> Entry | None:
             if run.results.exists()
             else None
         )
-        gated = run.read_results() if results is not None and record.spec.gate else None
     except (OSError, HarnessError, msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None
     spec = record.spec
@@ -242,8 +245,20 @@ def entry(path: Path, root: Path) -> Entry | None:
         nemesis=nemesis if spec.plan is None else "plan", variant=spec.variant or "",
         seed=spec.seed, started=record.started, verdict="running", bug=spec.bug or "",
     )  # fmt: skip
-    summary = summary if results is None else _with_results(summary, results)
-    return summary if gated is None else _with_gate(summary, gated)
+    if results is None:
+        return summary
+    summary = _with_results(summary, results)
+    try:
+        complete = run.read_results()
+    except (HarnessError, RecursionError):  # the verdict is readable, but some details are not
+        return None if spec.gate else summary
+    summary = _with_pass_rule(summary, complete)
+    return _with_gate(summary, complete) if spec.gate else summary
+
+
+def _with_pass_rule(summary: Entry, results: Results) -> Entry:
+    failed = [name for name, code in results.exit_codes().items() if code == FAILED]
+    return msgspec.structs.replace(summary, exit_code=results.exit_code, failed_by_rule=failed)
 
 
 def _with_gate(summary: Entry, results: Results) -> Entry:

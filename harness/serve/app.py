@@ -137,7 +137,7 @@ class Pages:
             raise HTTPException(400, "select at least two runs from the list to compare them")
         runs = [by_path[path] for path in reversed(selected)]  # the list begins with the newest
         first, *others = (tests([run])[0] for run in runs)
-        changes = [differences(first, other)[0] for other in others]
+        changes = [differences(first, other) for other in others]
         return _render_response("compare.html.j2", changes=changes, runs=runs, figures=FIGURES)
 
     async def archive(self, request: Request) -> StreamingResponse:

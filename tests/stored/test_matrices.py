@@ -1,0 +1,62 @@
+"""A matrix stored by a release (see `make_matrix.py`) can be resumed and compared."""
+
+from __future__ import annotations
+
+import itertools
+import shutil
+from pathlib import Path
+
+import pytest
+
+from harness.cli import run_command
+from harness.report.pairing import pair_tests
+from harness.results.listing import entries
+from tests.stored.make_matrix import TABLES
+from tests.support.runs.archives import unpack_archive
+
+RELEASES = ("eff13469", "02fa604a")
+
+
+def unpack_matrix(release: str, into: Path) -> Path:
+    unpack_archive(Path(__file__).with_name(f"matrix-{release}.tar.xz"), into)
+    (folder,) = into.glob("results/matrix/*Z")
+    return folder
+
+
+def assert_every_test_is_paired(before: Path, after: Path) -> None:
+    pairs = pair_tests(before, entries(before), after, entries(after))
+    assert len(pairs) == len(TABLES)
+    for name, old, new in pairs:
+        assert old is not None, name
+        assert new is not None, name
+        assert sorted(run.seed for run in old.runs) == sorted(run.seed for run in new.runs)
+
+
+@pytest.mark.parametrize(("first", "second"), list(itertools.permutations(RELEASES, 2)))
+def test_stored_matrices_have_the_same_tests(first: str, second: str, tmp_path: Path) -> None:
+    before, after = (unpack_matrix(release, tmp_path / release) for release in (first, second))
+    assert_every_test_is_paired(before, after)
+    assert run_command(["compare", str(before), str(after)]) == 0
+
+
+@pytest.mark.system
+def test_stored_matrices_have_the_same_tests_as_a_new_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stored = [unpack_matrix(release, tmp_path / release) for release in RELEASES]
+    monkeypatch.chdir(tmp_path)
+    assert run_command(["matrix", "--file", f"{RELEASES[-1]}/matrix.toml", "--jobs", "1"]) in (0, 1)
+    (today,) = tmp_path.glob("results/matrix/*Z")
+    for folder in stored:
+        assert_every_test_is_paired(folder, today)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_resumed_matrix_repeats_only_its_missing_run(release: str, tmp_path: Path) -> None:
+    folder = unpack_matrix(release, tmp_path)
+    removed, *kept = entries(folder)
+    shutil.rmtree(folder / removed.path)
+    assert run_command(["matrix", "--resume", str(folder)]) == 1  # Redis loses writes
+    (added,) = (run for run in entries(folder) if run not in kept)
+    assert (added.test, added.seed, added.verdict) == (removed.test, removed.seed, removed.verdict)
