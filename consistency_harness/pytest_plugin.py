@@ -19,6 +19,7 @@ import os
 import subprocess
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
+from functools import cache
 from importlib.util import find_spec, module_from_spec, spec_from_file_location
 from pathlib import Path
 from types import ModuleType
@@ -81,17 +82,19 @@ def _marker_options(marker: pytest.Mark | None) -> Mapping[str, Any]:
 def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
     config = item.config
     results = config.rootpath / str(config.getini("harness_results"))
-    search_path = _load_search_path_module()
+    search_path = _load_harness_module("inputs/search_path.py")
     options, env = dict(options), search_path.with_users_path()
     # Pass the password in the environment, because all local users can see arguments.
     if options.get("password") is not None:
         env["HARNESS_PASSWORD"] = str(options.pop("password"))
     as_json = json.dumps(options, default=lambda v: dict(v) if isinstance(v, Mapping) else str(v))
     args = search_path.python_command("harness.testing.marker", as_json, "--results", str(results))
-    process = subprocess.run(
-        [*args, "--json"], cwd=config.rootpath, capture_output=True, text=True, check=False,
-        env=env,
-    )  # fmt: skip
+    # The marker module replaces itself with `harness run`, which inherits the lifeline.
+    with _load_harness_module("lifeline.py").Lifeline() as lifeline:
+        process = subprocess.run(
+            [*args, "--json"], cwd=config.rootpath, capture_output=True, text=True, check=False,
+            env=lifeline.environment(env), pass_fds=[lifeline.descriptor],
+        )  # fmt: skip
     runs: list[Mapping[str, Any]] = [json.loads(line) for line in process.stdout.splitlines()]
     runs = [run for run in runs if "report" in run]  # only a run with a report has a verdict
     for run in runs:
@@ -119,10 +122,11 @@ def _failure_label(run: Mapping[str, Any]) -> str:
     return "the gate did not pass" if has_gate and run["verdict"] == "valid" else run["verdict"]
 
 
-def _load_search_path_module() -> ModuleType:
-    """Load `harness.inputs.search_path` without importing `harness`, which may be shadowed."""
-    file = Path(__file__).resolve().parents[1] / "harness" / "inputs" / "search_path.py"
-    spec = spec_from_file_location(f"{__name__}.search_path", file)
+@cache
+def _load_harness_module(path: str) -> ModuleType:
+    """Load a file of the package `harness` without importing the package, which may be shadowed."""
+    file = Path(__file__).resolve().parents[1] / "harness" / path
+    spec = spec_from_file_location(f"{__name__}.{file.stem}", file)
     assert spec is not None
     assert spec.loader is not None
     module = module_from_spec(spec)
@@ -221,7 +225,7 @@ def _reject_ignored_marker(item: pytest.Item, fixtures: Collection[str]) -> None
 @contextmanager
 def _running_database(fixture: str, options: Mapping[str, Any], folder: Path) -> Iterator[Database]:
     """Run the database of a fixture. Fails the test if the database cannot start."""
-    search_path = _load_search_path_module()
+    search_path = _load_harness_module("inputs/search_path.py")
     found = find_spec("harness")
     # Do not import a user's `harness.py`: it may be a script that exits pytest.
     if found is not None and not search_path.is_installed(found.origin or ""):

@@ -30,7 +30,8 @@ def main() -> None:
     """Run the command line and exit with its exit code.
 
     SIGTERM and SIGHUP count as Ctrl-C unless they are ignored. The first signal stops the servers
-    before the history is checked, and a second signal skips the checks.
+    before the history is checked, and a second signal skips the checks. A run that a matrix or
+    pytest has started also treats the exit of its parent as Ctrl-C.
     """
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) is signal.SIG_DFL:
@@ -43,6 +44,9 @@ def main() -> None:
         from harness.inputs.search_path import move_user_paths_last
 
         move_user_paths_last()
+        from harness.lifeline import interrupt_at_eof
+
+        interrupt_at_eof()
         from harness.cli import run_command
 
         code = run_command(sys.argv[1:], after_imports=_resume_collection)

@@ -2,9 +2,9 @@
 
 A simulated run replaces the clocks and sockets of its whole process, and a run may crash that
 process. A job's thread therefore starts the run in a child process, with `isolated` or
-`run_process`, and waits. Each child has its own session, so the terminal's Ctrl-C reaches it
-exactly once, forwarded by this process. Files are transferred as archives, so workers need no
-shared disk.
+`run_process`, and waits. Each child has its own session, so the terminal's Ctrl-C misses it. It is
+interrupted exactly once, through its `Lifeline`: when its job is cancelled, or when this process
+exits for any reason. Files are transferred as archives, so workers need no shared disk.
 
 The child processes of `isolated` run this module as their main program.
 """
@@ -26,9 +26,10 @@ import threading
 import zipfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import BrokenExecutor, CancelledError, Future, ThreadPoolExecutor
+from contextvars import ContextVar
+from functools import partial
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
-from queue import SimpleQueue
 from typing import Any, TypeVar
 
 from harness.campaigns.engine import Executor
@@ -36,10 +37,13 @@ from harness.campaigns.load import AdaptiveJobs
 from harness.errors import Unreachable, UsageError
 from harness.inputs.search_path import python_command, with_users_path
 from harness.inputs.user_errors import describe_exception
+from harness.lifeline import Lifeline, interrupt_at_eof
 
 T = TypeVar("T")
 CONNECT_TIMEOUT_S = 10
 EXIT_TIMEOUT_S = 10  # for an idle worker process
+DASK_POLL_S = 0.1  # between checks that a job on a Dask worker still has a client
+DASK_IDLE_S = 2.0  # how long a worker process on a Dask worker may wait for another job
 SCHEDULER_LOST = "lost the connection to the Dask scheduler; continue with --resume"
 MAX_ATTEMPTS = 3  # attempts of a call whose worker process dies
 # A worker is then replaced, which frees the caches of models and any leak in a user's target.
@@ -47,7 +51,7 @@ MAX_CALLS_PER_WORKER = 100
 _SCHEDULER_ADDRESS = re.compile(r"(tcp|tls)://.+:\d+")
 
 _idle_workers: list[_Worker] = []
-_interrupt_callbacks: set[Callable[[], None]] = set()  # one per child process that has a job
+_current_scope: ContextVar[_CancelScope] = ContextVar("cancel_scope")
 
 
 @contextlib.contextmanager
@@ -70,18 +74,56 @@ def workers(
     capacity = at_once or os.cpu_count() or 1
     jobs = AdaptiveJobs() if adaptive and at_once is None else None
     pool = ThreadPoolExecutor(capacity if jobs is None else jobs.maximum)
+    scope = _CancelScope()
+
+    def submit(call: Callable[[], Any]) -> Future[Any]:
+        return pool.submit(scope.run, call)
+
     try:
         if jobs is None:
-            yield Executor(pool.submit, lambda: capacity)
+            yield Executor(submit, lambda: capacity)
         else:
-            yield Executor(pool.submit, lambda: jobs.count, record_usage=jobs.record)
+            yield Executor(submit, lambda: jobs.count, record_usage=jobs.record)
     finally:
-        pool.shutdown(wait=False, cancel_futures=True)
-        for interrupt in [*_interrupt_callbacks]:
-            interrupt()
-        pool.shutdown()
-        while _idle_workers:
-            _idle_workers.pop().close()
+        scope.cancel()
+        pool.shutdown(cancel_futures=True)
+        _close_idle_workers()
+
+
+class _CancelScope:
+    """Interrupts the child processes of a set of jobs, including those that start later."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._is_cancelled = False
+        self._lifelines: set[Lifeline] = set()
+
+    def run(self, call: Callable[[], T]) -> T:
+        """Execute a job in this scope."""
+        token = _current_scope.set(self)
+        try:
+            return call()
+        finally:
+            _current_scope.reset(token)
+
+    def cancel(self) -> None:
+        with self._lock:
+            self._is_cancelled = True
+            for lifeline in self._lifelines:
+                lifeline.interrupt()
+
+    @contextlib.contextmanager
+    def including(self, lifeline: Lifeline) -> Iterator[None]:
+        """Include a child process during the block. Raises `CancelledError` after `cancel`."""
+        with self._lock:
+            if self._is_cancelled:
+                raise CancelledError
+            self._lifelines.add(lifeline)
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._lifelines.remove(lifeline)
 
 
 # --- Dask
@@ -112,7 +154,7 @@ def _dask_executor(client: Any, at_once: int | None) -> Executor:
     def submit(call: Callable[[], Any]) -> Future[Any]:
         future: Future[Any] = Future()
         try:
-            future = executor.submit(call)
+            future = executor.submit(_run_on_dask_worker, call)
         except Exception:  # the client has closed: fail like the jobs that were in flight
             future.set_exception(CancelledError(SCHEDULER_LOST))
         return future
@@ -126,6 +168,37 @@ def _dask_executor(client: Any, at_once: int | None) -> Executor:
         return threads if at_once is None else min(threads, at_once)
 
     return Executor(submit, capacity, is_remote=True)
+
+
+def _run_on_dask_worker(call: Callable[[], T]) -> T:
+    """Execute a job, and interrupt it if the command that submitted it exits.
+
+    The scheduler cancels the tasks of a client that has disconnected. A Dask worker cannot stop a
+    thread, so it only changes the task's state.
+    """
+    worker = importlib.import_module("distributed").get_worker()
+    task = worker.state.tasks[worker.get_current_task()]
+    scope, finished = _CancelScope(), threading.Event()
+
+    def watch_task() -> None:
+        while not finished.wait(DASK_POLL_S):
+            if task.state == "cancelled":
+                scope.cancel()
+
+    threading.Thread(target=watch_task, daemon=True).start()
+    try:
+        return scope.run(call)
+    finally:
+        finished.set()
+        # A Dask worker outlives the command, and is not notified of the command's last job.
+        _start_timer(DASK_IDLE_S, _close_idle_workers)
+
+
+def _start_timer(delay_s: float, function: Callable[[], object]) -> None:
+    """Call a function after a delay, unless this process exits first."""
+    timer = threading.Timer(delay_s, function)
+    timer.daemon = True
+    timer.start()
 
 
 # --- files
@@ -159,14 +232,9 @@ def collect_files(function: Callable[..., T], *args: Any) -> tuple[T, bytes]:
 # --- child processes
 
 
-@contextlib.contextmanager
-def _register_interrupt(interrupt: Callable[[], None]) -> Iterator[None]:
-    """Register a callback that `workers` uses to interrupt a child process during the block."""
-    _interrupt_callbacks.add(interrupt)
-    try:
-        yield
-    finally:
-        _interrupt_callbacks.discard(interrupt)
+def _cancellable(lifeline: Lifeline) -> contextlib.AbstractContextManager[None]:
+    """Interrupt a child process if the current job is cancelled during the block."""
+    return _current_scope.get(_CancelScope()).including(lifeline)
 
 
 def run_process(
@@ -174,14 +242,19 @@ def run_process(
 ) -> tuple[int, str, str]:
     """Run a command once, and return its exit code, stdout and stderr.
 
-    `on_stderr` receives each line of stderr as soon as it is written.
+    The command must call `interrupt_at_eof`, as `harness` does. `on_stderr` receives each line of
+    stderr as soon as it is written.
     """
     lines = []
-    with tempfile.TemporaryFile("w+") as stdout:  # a pipe could fill up while stderr is read
-        process = subprocess.Popen(
-            argv, stdout=stdout, stderr=subprocess.PIPE, text=True, start_new_session=True, env=env
-        )
-        with _register_interrupt(lambda: process.send_signal(signal.SIGINT)), process:
+    with (
+        tempfile.TemporaryFile("w+") as stdout,  # a pipe could fill up while stderr is read
+        Lifeline() as lifeline,
+        _cancellable(lifeline),
+    ):
+        with subprocess.Popen(
+            argv, stdout=stdout, stderr=subprocess.PIPE, text=True, start_new_session=True,
+            env=lifeline.environment(env), pass_fds=[lifeline.descriptor],
+        ) as process:  # fmt: skip
             for line in process.stderr or ():
                 lines.append(line)
                 if on_stderr is not None:
@@ -208,13 +281,19 @@ def _call_worker(function: Callable[..., T], *args: Any) -> T:
     except IndexError:
         worker = _Worker()
     try:
-        with _register_interrupt(worker.interrupt):
+        with _cancellable(worker.lifeline):
             return worker.call(function, *args)
     finally:
-        if worker.is_alive() and worker.calls < MAX_CALLS_PER_WORKER:
+        if worker.is_reusable():
             _idle_workers.append(worker)
         else:
             worker.close()
+
+
+def _close_idle_workers() -> None:
+    with contextlib.suppress(IndexError):  # another thread may take the last worker
+        while True:
+            _idle_workers.pop().close()
 
 
 class _Worker:
@@ -222,13 +301,14 @@ class _Worker:
 
     def __init__(self) -> None:
         self.calls = 0
-        self._interrupted = False
+        self.lifeline = Lifeline()
         self._pipe, child_end = Pipe()
         with child_end:
             self._process = subprocess.Popen(
-                python_command(__name__, str(child_end.fileno())), pass_fds=[child_end.fileno()],
+                python_command(__name__, str(child_end.fileno())),
+                pass_fds=[child_end.fileno(), self.lifeline.descriptor],
                 stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, start_new_session=True,
-                env=with_users_path(),
+                env=self.lifeline.environment(with_users_path()),
             )  # fmt: skip
 
     def call(self, function: Callable[..., T], *args: Any) -> T:
@@ -243,8 +323,9 @@ class _Worker:
             self._pipe.send((function, args))
             succeeded, value = self._pipe.recv()
         except (EOFError, OSError) as e:
+            was_interrupted = self.lifeline.is_interrupted
             self.close()
-            if self._interrupted:
+            if was_interrupted:
                 raise CancelledError from e
             code = self._process.returncode
             how = signal.Signals(-code).name if code < 0 else f"exit code {code}"
@@ -254,12 +335,12 @@ class _Worker:
         result: T = value
         return result
 
-    def is_alive(self) -> bool:
-        return self._process.poll() is None
-
-    def interrupt(self) -> None:
-        self._interrupted = True
-        self._process.send_signal(signal.SIGINT)
+    def is_reusable(self) -> bool:
+        return (
+            self._process.poll() is None
+            and not self.lifeline.is_interrupted
+            and self.calls < MAX_CALLS_PER_WORKER
+        )
 
     def close(self) -> None:
         """Close the pipe, which stops the process, and wait for its exit."""
@@ -269,6 +350,7 @@ class _Worker:
         except subprocess.TimeoutExpired:  # a user's code may have left a thread running
             self._process.kill()
             self._process.wait()
+        self.lifeline.close()
 
 
 def _serve_calls(descriptor: str) -> None:
@@ -277,29 +359,20 @@ def _serve_calls(descriptor: str) -> None:
     If the parent exits for any reason, the current call is interrupted as by Ctrl-C, so that it
     stops the servers that it has started.
     """
-    # The parent may have ignored SIGINT, and a child process inherits that setting.
-    signal.signal(signal.SIGINT, signal.default_int_handler)
     pipe: Connection[Any, Any] = Connection(int(descriptor))
-    calls: SimpleQueue[bytes] = SimpleQueue()
-    threading.Thread(target=_receive_calls, args=(pipe, calls), daemon=True).start()
-    with contextlib.suppress(KeyboardInterrupt, BrokenPipeError):
-        while call := calls.get():
-            reply = _execute_pickled_call(call)
-            # A run leaves reference cycles in the oldest generation, which is rarely collected.
-            # Collect before replying, because a finalizer would swallow the parent's next SIGINT.
-            gc.collect()
-            pipe.send_bytes(reply)
-
-
-def _receive_calls(pipe: Connection[Any, Any], calls: SimpleQueue[bytes]) -> None:
-    """Queue calls for the main thread, and interrupt that thread when the pipe closes."""
-    with contextlib.suppress(EOFError, OSError):
-        while True:
-            calls.put(pipe.recv_bytes())
-    main = threading.main_thread().ident
-    assert main is not None
-    signal.pthread_kill(main, signal.SIGINT)  # not os.kill: a simulation may replace os.getpid
-    calls.put(b"")  # stops the main thread even if the interrupt is swallowed
+    # When the parent exits, the pipe and the lifeline end in either order.
+    with contextlib.suppress(KeyboardInterrupt):
+        interrupt_at_eof()
+        with contextlib.suppress(EOFError, OSError):
+            while True:
+                reply = _execute_pickled_call(pipe.recv_bytes())
+                # A run leaves reference cycles in the oldest generation, which is rarely collected.
+                gc.collect()
+                pipe.send_bytes(reply)
+        signal.signal(signal.SIGINT, signal.SIG_IGN)
+    # A user's code may have left a thread running, and the parent may not be there to kill this
+    # process.
+    _start_timer(EXIT_TIMEOUT_S, partial(os._exit, 1))
 
 
 def _execute_pickled_call(call: bytes) -> bytes:

@@ -17,6 +17,7 @@ import msgspec
 from harness import errors
 from harness.errors import EnvironmentFailed, Unreachable, UsageError
 from harness.inputs.search_path import python_command, with_users_path
+from harness.lifeline import withhold_from_forks
 from harness.spec import Spec
 from harness.testing.state_file import DatabaseState, StateFile, clean_up_killed
 
@@ -54,6 +55,8 @@ class Daemon:
             stdout=subprocess.PIPE, stderr=log, text=True, encoding="utf-8",
             start_new_session=True, env=with_users_path(),
         )  # fmt: skip
+        assert self._process.stdin is not None
+        withhold_from_forks(self._process.stdin)  # the daemon's lifeline
         self.send(msgspec.to_builtins(launch))
 
     def send(self, message: Any) -> None:

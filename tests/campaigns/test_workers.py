@@ -126,6 +126,7 @@ def test_running_calls_are_stopped_at_shutdown(tmp_path: Path) -> None:
 def test_a_command_in_flight_at_the_end_receives_sigint(tmp_path: Path) -> None:
     started = tmp_path / "started"
     program = (
+        "from harness.lifeline import interrupt_at_eof; interrupt_at_eof();"
         "import signal, sys, time; signal.signal(signal.SIGINT, lambda *_: sys.exit(7));"
         f"time.sleep(0.1); open({str(started)!r}, 'w'); time.sleep(60)"
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
+import signal
 import socket
 import subprocess
 import time
@@ -18,6 +19,7 @@ import redis.exceptions as rx
 from harness.db import TARGETS
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.search_path import python_command
+from harness.lifeline import group_killed_at_exit
 from harness.redis.binaries import find_server, version_of
 from harness.registry import load
 
@@ -111,7 +113,7 @@ def free_ports(count: int) -> list[int]:
 def running(
     names: Sequence[str], where: Path, options: Sequence[str] = (), python: str | None = None
 ) -> Iterator[list[Server]]:
-    """Start empty servers, and kill them when the block ends.
+    """Start empty servers, and kill them when the block ends or this process is killed.
 
     Args:
         names: The servers to start.
@@ -124,6 +126,7 @@ def running(
         EnvironmentFailed: A server did not start.
     """
     servers: list[Server] = []
+    lifelines = contextlib.ExitStack()
     try:
         for name in names:
             folder = where / name
@@ -137,13 +140,24 @@ def running(
                 server.commands = {n: [python, *argv[1:]] for n, argv in server.commands.items()}
             servers.append(server)
             server.start()
+            for process in server.processes:
+                lifelines.enter_context(group_killed_at_exit(process.pid))
         for server in servers:
             _await_primary(server)
         yield servers
     finally:
-        for process in [p for server in servers for p in server.processes]:
-            process.kill()
-            process.wait()
+        with lifelines:
+            for process in [p for server in servers for p in server.processes]:
+                _kill_group(process)
+
+
+def _kill_group(process: subprocess.Popen[bytes]) -> None:
+    """Kill a process together with its children, such as the child that BGSAVE forks."""
+    if process.poll() is None:
+        # macOS reports EPERM for a group whose processes have just exited.
+        with contextlib.suppress(PermissionError):
+            os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
 
 
 def _configure_redis_or_valkey(name: str, folder: Path) -> Server:
@@ -232,10 +246,10 @@ def snapshot(server: Server) -> Iterator[None]:
             os.sched_setscheduler(process.pid, os.SCHED_IDLE, os.sched_param(0))
         else:
             os.setpriority(os.PRIO_PROCESS, process.pid, 19)
-        yield
+        with group_killed_at_exit(process.pid):
+            yield
     finally:
-        process.kill()
-        process.wait()
+        _kill_group(process)
         server.processes.remove(process)
         shutil.rmtree(store, ignore_errors=True)
 
