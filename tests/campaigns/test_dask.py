@@ -7,6 +7,7 @@ workers get an explicit local address, because they would otherwise look up the 
 from __future__ import annotations
 
 import json
+import subprocess
 import sys
 from collections.abc import Iterator
 from importlib.util import find_spec
@@ -19,7 +20,9 @@ from harness.environments.ports import LOOPBACK
 from harness.inputs.search_path import python_command
 from harness.results.listing import entries
 from tests.conftest import skip_unless_available
+from tests.support.conditions import wait_until
 from tests.support.daemon import Daemon
+from tests.support.gated_fault import GatedFault
 
 # The tests share one cluster, and the later tests kill its processes.
 pytestmark = [pytest.mark.real, pytest.mark.xdist_group("dask")]
@@ -81,6 +84,30 @@ def test_a_matrix_and_a_selftest_run_on_dask(
     assert run_command(["selftest", "reply-before-commit", "--seed", "1", *dask_flags]) == 0
     assert "| `reply-before-commit` | yes |" in capsys.readouterr().out
     assert [*tmp_path.glob("selftest-memorydb-1/reply-before-commit/*/*/report.html")]
+
+
+@pytest.mark.parametrize("command", ["matrix", "hunt"])
+def test_runs_on_dask_stop_when_their_command_is_killed(
+    cluster: DaskCluster, tmp_path: Path, redis_server: Path, command: str
+) -> None:
+    def has_only_dask_processes() -> bool:
+        pids = ",".join(str(worker.process.pid) for worker in cluster.daemons[1:])
+        return subprocess.run(["pgrep", "-P", pids], capture_output=True, check=False).stdout == b""
+
+    fault = GatedFault(tmp_path / "fault")
+    client = Daemon(
+        python_command("harness", command, "--nodes", "1", "--jobs", "1", "--seed", "1",
+                       *fault.options, "--scheduler", cluster.address, "--results", str(tmp_path))
+    )  # fmt: skip
+    try:
+        client.until(fault.background_pids, "no fault has begun", 60)
+        client.process.kill()
+        fault.open_gate()
+        wait_until(has_only_dask_processes, interval_s=0.1)
+        fault.assert_healed_after_one_injection()
+    finally:
+        client.stop()
+        fault.reset()
 
 
 def test_hunt_on_dask_matches_a_local_hunt_even_if_a_worker_is_killed(
