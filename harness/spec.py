@@ -26,6 +26,7 @@ from harness.inputs.fault_parameters import (
     parse_nemesis,
 )
 from harness.inputs.quantities import parse_duration_s, parse_gate, split_list
+from harness.inputs.stored_secrets import SecretHider, with_secrets
 from harness.registry import plugins
 
 DEFAULT_NODE_COUNT = 3
@@ -610,8 +611,32 @@ class Spec(msgspec.Struct, kw_only=True, frozen=True):
         """Return the changes that make the run last this long."""
         return {"time_limit_s" if self.application is None else "repeat_s": seconds}
 
+    def without_secrets(self, hider: SecretHider | None = None) -> Spec:
+        """Return the spec to store or print, in which placeholders replace the secrets."""
+        hider = hider or SecretHider()
+        fields = hider.fields(msgspec.structs.asdict(self))
+        if self.database is not None:
+            variables = hider.settings(self.database.variables)
+            fields["database"] = msgspec.structs.replace(self.database, variables=variables)
+        return self._with_fields(fields)
+
+    def with_secrets(self) -> Spec:
+        """Return the spec to execute. Raises `UsageError` if the environment lacks a secret."""
+        fields = with_secrets(msgspec.structs.asdict(self))
+        if self.database is not None:
+            variables = with_secrets(self.database.variables)
+            fields["database"] = msgspec.structs.replace(self.database, variables=variables)
+        return self._with_fields(fields)
+
+    def _with_fields(self, fields: dict[str, Any]) -> Spec:
+        changes = {name: value for name, value in fields.items() if value != getattr(self, name)}
+        return msgspec.structs.replace(self, **changes) if changes else self
+
     def command(self) -> str:
-        """Return the command line that repeats this test. It never includes a password."""
+        """Return the command line that repeats this test. It never includes a secret."""
+        return self.without_secrets()._command_line()
+
+    def _command_line(self) -> str:
         system = ["--database", self.database.file] if self.database else ["--target", self.target]
         nemesis = format_nemesis(self.nemesis, self.fault_parameters)
         args = [

@@ -27,10 +27,10 @@ from harness.history.application_events import ApplicationEnded
 from harness.history.events import Doubt, operations
 from harness.history.recorded import Recorded
 from harness.history.recorder import Recorder
+from harness.inputs.redaction import Redactor
 from harness.redis.application.running.program import Program
 from harness.redis.application.running.variables import DATABASE_VARIABLES, variables
 from harness.results import Run
-from harness.running.execution.redaction import Redactor
 from harness.spec import Spec
 from harness.topology import Shard, Topology
 

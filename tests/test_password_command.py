@@ -18,10 +18,10 @@ from harness.history.operations import LOGIN_REFUSED
 from harness.inputs import password_command
 from harness.inputs.credentials import Credentials
 from harness.inputs.password_command import MAX_AGE_S, PasswordCommand
+from harness.inputs.redaction import Redactor
 from harness.inputs.refused_logins import LINGER_NS, Refusal, RefusedLogins
 from harness.redis.application.running.program import Program
 from harness.redis.client.login import log_in, log_in_blocking
-from harness.running.execution.redaction import Redactor
 from harness.spec import Spec
 from tests.environments.conftest import harness
 from tests.environments.plans import plan_options

@@ -26,11 +26,12 @@ from harness.campaigns.workers import collect_files, run_process, unpack
 from harness.errors import UsageError
 from harness.history.sentences import format_count
 from harness.inputs.addresses import parse_server_addresses
-from harness.inputs.credentials import SENTINEL_PASSWORD_VARIABLE
+from harness.inputs.credentials import PASSWORD_VARIABLE, SENTINEL_PASSWORD_VARIABLE
 from harness.inputs.description_file import read_description
 from harness.inputs.fault_parameters import format_nemesis, parse_nemesis
 from harness.inputs.files import read_toml
 from harness.inputs.search_path import python_command
+from harness.inputs.stored_secrets import SecretHider, require_variables, with_secrets
 from harness.inputs.user_errors import describe_exception
 from harness.results import Run, write_json
 from harness.results.listing import FAILED_RUNS_FILE, Entry
@@ -40,7 +41,7 @@ from harness.verdicts import CRASH, WITHOUT_VERDICT
 FORMAT: Final = 1
 # The options that can hold a login password, with the environment variables that replace them.
 PASSWORD_VARIABLES: Final = {
-    "--password": "HARNESS_PASSWORD",
+    "--password": PASSWORD_VARIABLE,
     "--sentinel-password": SENTINEL_PASSWORD_VARIABLE,
 }
 Names = Annotated[tuple[str, ...], msgspec.Meta(min_length=1)]
@@ -78,9 +79,9 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             )  # fmt: skip
 
     def without_passwords(self) -> Matrix:
-        """Return a copy without the login passwords in options of the form `--flag=value`."""
+        """Return a copy without the login passwords."""
         options = []
-        for option in self.options:
+        for option in _with_joined_logins(self.options):
             flag, _, value = option.partition("=")
             if _password_variable(option) is None:
                 options.append(option)
@@ -103,6 +104,14 @@ class Matrix(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
             if options[i] == "--fault-command" and options[i + 1] in of_others:
                 del options[i : i + 3]
         return tuple(options)
+
+
+def _with_joined_logins(options: Sequence[str]) -> Iterator[str]:
+    """Yield the options. Those that can hold a login have the form `--flag=value`."""
+    remaining = iter(options)
+    for option in remaining:
+        is_login = option == "--nodes" or option in PASSWORD_VARIABLES
+        yield f"{option}={next(remaining, '')}" if is_login else option
 
 
 def _password_variable(option: str) -> str | None:
@@ -233,12 +242,17 @@ class MatrixState(msgspec.Struct, kw_only=True):
         return [cell for matrix in self.matrices for cell in matrix.cells()]
 
     def write(self, folder: Path) -> None:
-        """Write `matrix.json`, without login passwords."""
-        variables = [_password_variable(each) for m in self.matrices for each in m.options]
-        stored = msgspec.structs.replace(
+        """Write `matrix.json`, without secrets."""
+        replace, hider = msgspec.structs.replace, SecretHider()
+        options = (each for m in self.matrices for each in _with_joined_logins(m.options))
+        variables = filter(None, map(_password_variable, options))
+        stored = replace(
             self,
-            matrices=[matrix.without_passwords() for matrix in self.matrices],
-            password_variables=sorted({*self.password_variables, *filter(None, variables)}),
+            matrices=[
+                replace(matrix, options=tuple(hider.arguments(matrix.without_passwords().options)))
+                for matrix in self.matrices
+            ],
+            password_variables=sorted({*self.password_variables, *variables}),
         )
         STATE.write(folder, stored)
 
@@ -272,7 +286,7 @@ def read_matrix(path: Path) -> list[Matrix]:
 
 
 def read_state(folder: Path) -> MatrixState:
-    """Return the state of a matrix to resume. Raises `UsageError`."""
+    """Return the state of a matrix to resume, with its secrets. Raises `UsageError`."""
     state = STATE.read(folder)
     if len(state.runs) != len(state.cells):
         raise UsageError(
@@ -281,9 +295,14 @@ def read_state(folder: Path) -> MatrixState:
             f"{format_count(len(state.cells), 'combination')}, "
             "but must have one entry for each"
         )
-    for variable in state.password_variables:
-        if not os.environ.get(variable):
-            raise UsageError(f"--resume {folder}: passwords are not stored; set {variable}")
+    try:
+        require_variables(state.password_variables)
+        state.matrices = [
+            msgspec.structs.replace(matrix, options=with_secrets(matrix.options))
+            for matrix in state.matrices
+        ]
+    except UsageError as e:
+        raise UsageError(f"--resume {folder}: {e}, or pass its option again") from e
     return state
 
 

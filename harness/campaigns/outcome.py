@@ -21,6 +21,7 @@ from harness.history.differential_events import RoundsCompared, SweepCoverage
 from harness.history.events import ProcessEnded
 from harness.history.reasons import Reason
 from harness.history.results import Results
+from harness.inputs.credentials import PASSWORD_VARIABLE
 from harness.judging.baseline import KnownFailure
 from harness.judging.headline import violation_headline
 from harness.judging.violations import Violation
@@ -34,7 +35,7 @@ from harness.violations.checks import checks_that_warn
 from harness.violations.harm import Difference
 
 # Workers receive the password in this environment variable, since a `Spec` never contains it.
-PASSWORD_ENV_VAR = "HARNESS_PASSWORD"
+PASSWORD_ENV_VAR = PASSWORD_VARIABLE
 
 
 class Signature(msgspec.Struct, frozen=True, kw_only=True):

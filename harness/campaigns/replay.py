@@ -8,6 +8,7 @@ compared. Nondeterminism in the simulation should make the two replays differ as
 from __future__ import annotations
 
 import contextlib
+import os
 import subprocess
 import sys
 import tempfile
@@ -20,7 +21,9 @@ import msgspec
 
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.record import Hashes, RunRecord
+from harness.inputs.credentials import PASSWORD_VARIABLE
 from harness.inputs.search_path import python_command
+from harness.lifeline import Lifeline, interrupt_at_eof
 from harness.pipeline import execute
 from harness.results import Run, history_hash
 
@@ -81,7 +84,7 @@ def replay(run: Run) -> Replay:
         replayed = Run(Path(folder) / "again")
         notes = []
         try:
-            _execute_again(record, replayed)
+            _execute_again(run, replayed)
         except EnvironmentFailed as e:  # the original may have failed in the same way
             notes.append(f"the replay failed: {e}")
         second = replayed.read_hashes()
@@ -108,8 +111,10 @@ def replay(run: Run) -> Replay:
         )
 
 
-def _execute_again(record: RunRecord, into: Run) -> None:
-    execute(record.spec, into, plan=record.whole_plan, trace=True)
+def _execute_again(run: Run, into: Run) -> None:
+    record = run.read_record_to_repeat()
+    password = os.environ[PASSWORD_VARIABLE] if record.password_variables else None
+    execute(record.spec, into, plan=record.whole_plan, password=password, trace=True)
 
 
 def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> Difference | None:
@@ -118,7 +123,11 @@ def _first_trace_difference(run: Run, replayed: Run, folder: Path) -> Difference
         return first_difference("trace", run.trace, replayed.trace)
     third = Run(folder / "third")
     command = python_command("harness.campaigns.replay", str(run.path), str(third.path))
-    process = subprocess.run(command, capture_output=True, text=True, check=False)
+    with Lifeline() as lifeline:
+        process = subprocess.run(
+            command, capture_output=True, text=True, check=False,
+            env=lifeline.environment(os.environ), pass_fds=[lifeline.descriptor],
+        )  # fmt: skip
     if process.returncode != 0:
         raise EnvironmentFailed(f"the run could not be replayed: {process.stderr.strip()[-300:]}")
     return first_difference("trace of two replays", replayed.trace, third.trace)
@@ -153,8 +162,9 @@ def _changed_versions(record: RunRecord, replayed: Run) -> Iterator[str]:
 
 def _replay_into_folder(run: str, into: str) -> None:
     with contextlib.suppress(EnvironmentFailed):
-        _execute_again(Run(Path(run)).read_record(), Run(Path(into)))
+        _execute_again(Run(Path(run)), Run(Path(into)))
 
 
 if __name__ == "__main__":
+    interrupt_at_eof()
     _replay_into_folder(*sys.argv[1:])

@@ -36,6 +36,7 @@ from harness.inputs.description_file import TABLE as DATABASE
 from harness.inputs.description_file import driver_of
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.option_values import entry_text, nemesis_text
+from harness.inputs.secret_rule import is_password
 from harness.inputs.toml_file import KeyPath, TomlFile
 from harness.printing import echo
 from harness.registry import did_you_mean, names
@@ -83,14 +84,6 @@ REPLACES: Final = {
     "nemesis": ("--plan",),
     "nemeses": ("--plan",),
 }
-# A placeholder such as `{password}` or `$PASSWORD` is not a password.
-PASSWORD_KEY: Final = re.compile(
-    r"(password|requirepass|(?<!must)-pass|(master|primary)auth)$", re.IGNORECASE
-)
-PASSWORD_IN_TEXT: Final = re.compile(
-    r"://[^/@\s]*:[^@\s{$][^@\s/]*@|[?&]password=[^{$]|^--(sentinel-)?password\b(?!-command)"
-    r"|^(redis|valkey)s?://([^:{$]+|[^:]*:[^@{$].*)@"
-)
 PASSWORD_ADVICE: Final = (
     "a test file must not contain a password: set the environment variable HARNESS_PASSWORD "
     "(for Sentinels, HARNESS_SENTINEL_PASSWORD)"
@@ -494,12 +487,6 @@ def _refuse_passwords(file: TomlFile, path: KeyPath, value: Any) -> None:
             _refuse_passwords(file, path, item)
     elif is_password(path[-1], str(value)):
         raise file.error(path, PASSWORD_ADVICE)
-
-
-def is_password(key: str, value: str) -> bool:
-    """Return whether the value of a setting is, or contains, a password."""
-    is_secret_key = PASSWORD_KEY.search(key) and not value.startswith("{")
-    return bool(is_secret_key or PASSWORD_IN_TEXT.search(value))
 
 
 def _typed_faults(typed: Mapping[str, Any]) -> list[str]:

@@ -21,16 +21,19 @@ from harness.campaigns.hunt.page import write_page
 from harness.campaigns.journal import writing_to
 from harness.campaigns.outcome import PASSWORD_ENV_VAR
 from harness.campaigns.workers import workers
+from harness.cli.arguments import Argument
 from harness.cli.file_options import CommandWithTestFile
 from harness.cli.output.hunts import HuntProgress, print_hunt
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import SCHEDULER_OPTION, RenamedOption, Time
+from harness.cli.resumed_secrets import export_secrets, exported_logins
 from harness.cli.run import GROUPS as RUN_GROUPS
 from harness.cli.run import command as run_options
 from harness.cli.run import read_application, read_faults, read_login, unresolved_spec
 from harness.environments.protocol import ENVIRONMENTS
 from harness.errors import HarnessError, UsageError
 from harness.hunting import hunt_config_of
+from harness.inputs.stored_secrets import SecretHider, exporting, require_variables
 from harness.judging.baseline import read_baseline
 from harness.printing import echo
 from harness.registry import load, names
@@ -140,10 +143,15 @@ def command(
     """
     budget: dict[str, Any] = {} if runs is for_s is None else {"runs": runs, "for_s": for_s}
     if resume is not None:
-        _refuse_new_options()
+        _accept_only_secrets()
         folder = STATE.find(resume, results_dir).resolve()
         state = STATE.read(folder)
         state.asked = msgspec.structs.replace(state.asked, **budget)
+        try:
+            require_variables(state.asked.password_variables)
+            state.asked.spec.with_secrets()
+        except UsageError as e:
+            raise UsageError(f"--resume {folder}: {e}, or pass its option again") from e
     else:
         folder = plan_run(results_dir, "hunt").path
         hunt_options = _hunt_options(**params)
@@ -154,11 +162,20 @@ def command(
                 **budget or {"for_s": DEFAULT_BUDGET_S},
             )
         )  # fmt: skip
+    state.asked = _with_exported_secrets(state.asked)
     if state.asked.simulated and (code := hunt_config_of(state.asked.spec.target).unsimulated):
         state.asked = msgspec.structs.replace(state.asked, unsimulated=code.name)
     state = _run_hunt(state, folder, at_once, scheduler)
     print_hunt(state, folder)
     return state.exit_code
+
+
+def _with_exported_secrets(asked: HuntOptions) -> HuntOptions:
+    """Move the secrets of the options to the environment, so that no file of the hunt has them."""
+    hider = SecretHider()
+    spec = asked.spec.with_secrets().without_secrets(hider)
+    click.get_current_context().with_resource(exporting(hider.secrets))
+    return msgspec.structs.replace(asked, spec=spec)
 
 
 def _run_hunt(
@@ -230,7 +247,9 @@ def _hunt_options(*, seed: int | None, concurrency: str, **params: Any) -> HuntO
     fixed = _fixed_fields(spec)
     if chooses_workload and not spec.is_recorded:  # a target's own default must not limit the hunt
         fixed = [name for name in fixed if name != "workload"]
-    return HuntOptions(spec=spec, fixed=fixed, simulated=simulated)
+    return HuntOptions(
+        spec=spec, fixed=fixed, simulated=simulated, password_variables=exported_logins()
+    )
 
 
 def _survey(asked: HuntOptions) -> dict[str, str]:
@@ -287,13 +306,19 @@ def _fixed_fields(spec: Spec) -> list[str]:
     ]
 
 
-def _refuse_new_options() -> None:
-    """Raise `UsageError` for an option that cannot be combined with --resume."""
-    context = click.get_current_context()
+def _accept_only_secrets() -> None:
+    """Take the secrets of the options beside --resume. Raises `UsageError` for any other option."""
+    context, arguments = click.get_current_context(), []
     for option in context.command.params:
         typed = context.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE
-        if typed and option.name not in ALLOWED_WITH_RESUME:
-            raise UsageError(f"--resume reuses the original options: remove {option.opts[0]}")
+        # The callback of --sentinel-password has already exported its value.
+        if typed and option.name not in (*ALLOWED_WITH_RESUME, "sentinel_password"):
+            given = context.params.get(str(option.name))
+            for value in given if option.multiple and given else [given]:
+                values = value if isinstance(value, tuple) else (str(value),)
+                arguments.append(Argument(option.opts[0], values))
+    for other in export_secrets(arguments):
+        raise UsageError(f"--resume reuses the original options: remove {other.flag}")
 
 
 def _without_default(option: click.Parameter) -> click.Parameter:

@@ -13,7 +13,6 @@ from click.core import ParameterSource
 
 from harness.campaigns.engine import Executor
 from harness.campaigns.matrix import (
-    PASSWORD_VARIABLES,
     STATE,
     Matrix,
     MatrixState,
@@ -25,7 +24,7 @@ from harness.campaigns.repeat import SERIES_STOPPED, has_unmet_request
 from harness.campaigns.workers import workers
 from harness.cli.arguments import options_of, split_arguments
 from harness.cli.completion import name_completer, name_list_completer
-from harness.cli.file_options import MATRIX_AXES, WHOLE_MATRIX_OPTIONS, is_password
+from harness.cli.file_options import MATRIX_AXES, WHOLE_MATRIX_OPTIONS
 from harness.cli.gate_options import GATE_OPTION
 from harness.cli.matrix_axes import COMBINATIONS, Combination, MatrixCommand
 from harness.cli.matrix_names import named_tests
@@ -34,9 +33,11 @@ from harness.cli.output.matrix import report_matrix, uses_terminal_layout
 from harness.cli.output.results import Outputs, output_options
 from harness.cli.output.text import RESULTS, LiveLine
 from harness.cli.parameters import OUTPUT_GROUPS, SCHEDULER_OPTION, RenamedOption
+from harness.cli.resumed_secrets import export_secrets, exported_logins
 from harness.cli.run import command as run_options
 from harness.errors import UsageError
 from harness.history.sentences import format_count
+from harness.inputs.secret_rule import is_password
 from harness.results import Run, plan_run
 from harness.results.listing import entries
 from harness.running.events import DESTINATION_PREFIX
@@ -146,9 +147,9 @@ def command(
     if outputs.form == "text" and not screen.is_verbose():
         outputs.form = "brief"
     if resume is not None:
-        for option in params["options"]:
-            if variable := PASSWORD_VARIABLES.get(option.partition("=")[0]):
-                raise UsageError(f"--resume takes no password option: set {variable} instead")
+        combinations = click.get_current_context().meta[COMBINATIONS]
+        words = [word for each in combinations for word in each.params["options"]]
+        params["options"] = tuple(export_secrets(split_arguments(words, options_of("run"))))
         if any(value not in (None, ()) for value in params.values()):
             raise UsageError(
                 "--resume reuses the original options: remove --runs, --file and the options of "
@@ -194,12 +195,13 @@ def _new_state(combinations: Sequence[Combination], scheduler: str | None) -> Ma
     # Without variants, and in [[matrix]] tables, an unsupported combination fails only its own run.
     flags = {option.partition("=")[0] for test in tests for option in test.options}
     has_variants = "--variant" in flags and combinations[0].params["file"] is None
-    # Targets refuse `--option requirepass=…`, which must not reach matrix.json first.
+    # Targets refuse `--option requirepass=…`; say so once, instead of once for each run.
     arguments = (e for test in tests for e in split_arguments(test.options, options_of("run")))
     has_password = any(e.flag == "--option" and is_password(e.key, e.value) for e in arguments)
     if has_variants or has_password or flags & {"--config", "--sentinel-config"}:
         tests = with_common_schedule(tests, is_remote=scheduler is not None)
     state = MatrixState.new(tests)
+    state.password_variables = exported_logins()
     for faults, scenarios in names.items():
         if len(scenarios) == 1 and (name := scenarios.pop()):
             state.scenarios[faults] = name

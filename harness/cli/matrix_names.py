@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import itertools
-import re
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
 
 from harness.campaigns.matrix import Matrix
 from harness.cli.arguments import join_arguments, options_of, split_arguments
-from harness.cli.file_options import is_password
-from harness.inputs.credentials import SECRET_NAME_PATTERN
+from harness.inputs.secret_rule import secrets_in_command, secrets_in_setting
 from harness.printing import escape_unprintable
 
 PATH_KEYS = (
@@ -23,8 +21,6 @@ PATH_KEYS = (
     "database",
     "option.include",
 )
-# Names reach CI dashboards, so they also hide what is only likely to be a secret, and ACL rules.
-_HIDDEN_KEY = re.compile(rf"(?i)^option\.(user|rename-command)$|\..*{SECRET_NAME_PATTERN}")
 
 
 def named_tests(matrices: Sequence[Matrix]) -> list[Matrix]:
@@ -80,7 +76,7 @@ def _labels(tests: Sequence[Mapping[str, str]]) -> list[str]:
 
 
 def _describe(key: str, value: str, alternatives: set[str | None]) -> str:
-    if is_password(key, value) or _HIDDEN_KEY.search(key):
+    if _has_secret(key, value):
         value = "hidden"
     elif key in PATH_KEYS:  # a name should not depend on the location of the checkout
         folders = value.split("/")[:-1]
@@ -88,3 +84,10 @@ def _describe(key: str, value: str, alternatives: set[str | None]) -> str:
         shared = [p for p in prefixes if all((e or value).startswith(p) for e in alternatives)]
         value = value.removeprefix(shared[-1])
     return escape_unprintable(f"{key.removeprefix('option.')}={value}")
+
+
+def _has_secret(key: str, value: str) -> bool:
+    flag, _, name = key.partition(".")
+    if name and flag != "fault-command":
+        return bool(secrets_in_setting(name, value))
+    return bool(secrets_in_command(value, prints_password=flag == "password-command"))

@@ -195,7 +195,19 @@ def run_cleanup_commands(commands: Sequence[Sequence[str]], tries: int = TRIES) 
         remaining = [
             (argv, reason) for argv, _ in remaining if (reason := _run_command(argv)) is not None
         ]
-    return [f"{shlex.join(argv)[-MAX_SHOWN_CHARS:]} {reason}" for argv, reason in remaining]
+    return [
+        f"{shlex.join(_redact(word, argv) for word in argv)[-MAX_SHOWN_CHARS:]} {reason}"
+        for argv, reason in remaining
+    ]
+
+
+def _redact(text: str, argv: Sequence[str]) -> str:
+    """Remove the secrets of a failed command, and of its environment, from a text."""
+    from harness.inputs.redaction import Redactor, redact  # only after a failure, to start quickly
+    from harness.inputs.secret_rule import secrets_in_command, secrets_in_environment
+
+    secrets = [word[start:end] for word in argv for start, end in secrets_in_command(word)]
+    return Redactor(*secrets, *secrets_in_environment(os.environ)).redact_text(redact(text))
 
 
 def _pending_commands(lines: Iterable[str]) -> dict[str, list[str]]:
@@ -223,7 +235,7 @@ def _run_command(argv: Sequence[str]) -> str | None:
             if done.returncode == 0:
                 return None
             output.seek(0)
-            tail = output.read().decode(errors="replace").strip().splitlines()
+            tail = _redact(output.read().decode(errors="replace"), argv).strip().splitlines()
     except (OSError, subprocess.SubprocessError) as e:
         return f"failed: {type(e).__name__}"
     return f"failed with exit code {done.returncode}: {tail[-1][:MAX_SHOWN_CHARS] if tail else ''}"

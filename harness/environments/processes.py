@@ -31,6 +31,7 @@ from harness.environments.process_tree import (
     status,
 )
 from harness.environments.protocol import Exit, ProcessSpec, damaged_bit, newest_segment
+from harness.inputs.redaction import redact_evidence
 
 POLL_S = 0.02
 DAEMON_START_TIMEOUT_S = 10.0  # the longest wait for a daemon to listen after its launcher exits
@@ -405,5 +406,5 @@ def write_files(folder: Path, spec: ProcessSpec) -> None:
 
 def tail(text: str, lines: int) -> str:
     """Return the last lines of a log, without warnings and without Redis's line prefixes."""
-    shown = [line for line in text.strip().splitlines() if "WARNING" not in line]
+    shown = [line for line in redact_evidence(text).strip().splitlines() if "WARNING" not in line]
     return " | ".join(line.partition("# ")[2] or line for line in shown[-lines:])

@@ -14,6 +14,7 @@ from itertools import takewhile
 from typing import Final
 
 from harness.history.events import Crashed, CrashKind
+from harness.inputs.redaction import redact_evidence
 
 MAX_QUOTE_CHARS: Final = 200
 MAX_LINE_CHARS: Final = 2000  # a crash report may dump whole values
@@ -125,7 +126,7 @@ def normalize_log_line(line: str) -> str:
 
     These are times, directories, pids, addresses and other numbers. Source file positions are kept.
     """
-    line = _DIRECTORY.sub("", _TIMESTAMP.sub("", line))
+    line = _DIRECTORY.sub("", _TIMESTAMP.sub("", redact_evidence(line)))
     line = _VARYING_NUMBER.sub(lambda found: found["keep"] or "N", line)
     return " ".join(line.split())[:MAX_QUOTE_CHARS]
 
@@ -185,7 +186,7 @@ def find_crashes(
     return [
         Crashed(
             process=process, kind=kind, cause=cause, fatal=report is fatal_report,
-            quote=" ".join(" ".join(lines[at : at + 1]).split())[:MAX_QUOTE_CHARS],
+            quote=_quote(" ".join(lines[at : at + 1])),
         )
         for report in [*others.values(), *([fatal_report] if fatal_report else [])][-MAX_CRASHES:]
         for at, kind, cause in [report]
@@ -203,7 +204,11 @@ def failed_start_reason(log: Sequence[str], code: int) -> str | None:
         _ENVIRONMENT_FAILURE.search(line) or _RESOURCE_SHORTAGE.search(line) for line in lines
     ):
         return None
-    return lines[-1].strip()[:MAX_QUOTE_CHARS] if lines else f"exit code {code}"
+    return _quote(lines[-1]) if lines else f"exit code {code}"
+
+
+def _quote(line: str) -> str:
+    return " ".join(redact_evidence(line).split())[:MAX_QUOTE_CHARS]
 
 
 _LoggedCrash = tuple[int, CrashKind, str]  # (index of the log line, kind of crash, cause)
@@ -282,7 +287,7 @@ def _assertion_cause(found: re.Match[str], before: Sequence[str]) -> str:
     # Use only the source position, because a panic message may contain key names.
     if found["panic"]:
         return f"panic at {found['panic'].rpartition('/')[2]}"
-    text = found[found.lastgroup or 0]
+    text = redact_evidence(found[found.lastgroup or 0])
     # Numbers in the source text of a condition are constant; glog also prints the values.
     return normalize_log_line(text) if found["glog"] else _DIRECTORY.sub("", text)[:MAX_QUOTE_CHARS]
 

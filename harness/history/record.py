@@ -21,6 +21,7 @@ from harness.history.results import Scope as Scope
 from harness.history.results import Verdict as Verdict
 from harness.history.results import ViolationRecord as ViolationRecord
 from harness.history.results import describe_result as describe_result
+from harness.inputs.stored_secrets import SecretHider
 from harness.spec import Spec
 from harness.topology import Shard
 
@@ -259,6 +260,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
             `running.building.follow_ups`.
         deployment: Existing servers before and after a run with faults; otherwise None.
         requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
+        password_variables: The environment variables that must supply the run's login to repeat it.
     """
 
     format: int = FORMAT
@@ -287,6 +289,27 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     follow_ups: dict[str, dict[str, Any]] = {}
     deployment: DeploymentComparison | None = None
     requirements: Requirements | None = None
+    password_variables: list[str] = []
+
+    def without_secrets(self) -> RunRecord:
+        """Return the record to store or show, in which placeholders replace the secrets."""
+        replace, hider = msgspec.structs.replace, SecretHider()
+        spec = self.spec.without_secrets(hider)
+        settings = [replace(e, value=hider.setting(e.name, e.value)) for e in self.target.settings]
+        found = self.found
+        if found is not None:
+            by_node = {node: hider.settings(values) for node, values in found.settings.items()}
+            found = replace(found, settings=by_node)
+        return replace(
+            self,
+            spec=spec,
+            command=self.command if spec is self.spec else spec.command(),
+            target=replace(
+                self.target, options=hider.settings(self.target.options), settings=settings
+            ),
+            found=found,
+            follow_ups={purpose: hider.fields(each) for purpose, each in self.follow_ups.items()},
+        )
 
     @property
     def whole_plan(self) -> Plan:

@@ -15,13 +15,12 @@ if TYPE_CHECKING:
     from harness.inputs.password_command import PasswordCommand
     from harness.inputs.refused_logins import RefusedLogins
 
-# The variable also carries the password to the processes of hunts and of `harness up`.
+# The variables also carry the passwords to the processes of hunts and of `harness up`.
+PASSWORD_VARIABLE = "HARNESS_PASSWORD"
 SENTINEL_PASSWORD_VARIABLE = "HARNESS_SENTINEL_PASSWORD"
 SENTINEL_LOGIN_ADVICE = (
     f"set the Sentinels' own login with {SENTINEL_PASSWORD_VARIABLE} and --sentinel-user"
 )
-# A setting whose name contains this pattern is likely to hold a secret.
-SECRET_NAME_PATTERN = r"(?i:secret|token|pass|pwd|auth|credential|(api|access|private).?key)"
 
 
 @dataclass(frozen=True, kw_only=True)

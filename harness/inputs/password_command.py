@@ -15,6 +15,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from harness.errors import UsageError
+from harness.inputs.redaction import redact
+from harness.lifeline import group_killed_at_exit
 
 TIMEOUT_S: Final = 30.0
 # IAM tokens last 15 minutes. An early renewal in the background delays no connection.
@@ -135,7 +137,7 @@ def _run(command: str, earlier: Sequence[str]) -> str:
     else:
         return password
     secrets = [*earlier, *password[:MAX_PASSWORD_BYTES].splitlines()]
-    words = without_passwords(errors.decode(errors="replace"), secrets).split()
+    words = without_passwords(redact(errors.decode(errors="replace")), secrets).split()
     message = " ".join("(redacted)" if _POSSIBLE_SECRET.search(each) else each for each in words)
     detail = f": {message[-MAX_ERROR_CHARS:]}" if message else "; try it in a shell"
     raise UsageError(f"--password-command {problem}{detail}")
@@ -154,7 +156,8 @@ def _execute(command: str) -> tuple[int, bytes, bytes]:
 
         atexit.register(kill)  # the harness does not wait for a renewal before it exits
         try:
-            output, errors = process.communicate(timeout=TIMEOUT_S)
+            with group_killed_at_exit(process.pid):
+                output, errors = process.communicate(timeout=TIMEOUT_S)
         except BaseException:
             kill()
             raise

@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from harness.errors import EnvironmentFailed, UsageError
 from harness.inputs.quantities import parse_duration_s
+from harness.inputs.redaction import redact
 from harness.nemesis.definition import Definition, Parameter, integer
 from harness.nemesis.protocol import Arguments, Effect, Layer, NoPrimary, Skipped, Traits
 from harness.nemesis.system import System
@@ -82,7 +83,10 @@ class PendingFailover:
         self, commands: Mapping[str, str], system: System[Any, Any], timeout_s: float
     ) -> None:
         self._command, self._system, self._timeout_s = commands["request"], system, timeout_s
-        self.did: dict[str, Any] = {"command": self._command[:MAX_OUTPUT_CHARS], "requested": True}
+        self.did: dict[str, Any] = {
+            "command": redact(self._command)[:MAX_OUTPUT_CHARS],
+            "requested": True,
+        }
         self._began = system.env.now()
         self._variables = environment_variables(system)
         shards = [shard for shard in system.target.topology().shards if shard.slots]

@@ -9,7 +9,7 @@ import re
 import signal
 import subprocess
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, get_args
 
@@ -20,6 +20,7 @@ from harness.host import Address
 from harness.inputs.addresses import is_socket
 from harness.inputs.fault_parameters import is_failover_request
 from harness.inputs.files import read_toml
+from harness.inputs.redaction import redact
 from harness.nemesis import victims
 from harness.nemesis.availability import Requirement
 from harness.nemesis.definition import Definition, Parameter, victim_fields
@@ -38,6 +39,11 @@ from harness.nemesis.system import System
 COMMAND_TIMEOUT_S = 9.0
 HEAL_TIMEOUT_S = 2.0  # how long the probe command may keep succeeding after the heal command
 MAX_OUTPUT_CHARS = 200  # how much of a command's output the history stores
+# Waits until the process $1 has exited, but at most as long as a command may take.
+_AWAIT_EXIT = (
+    f"n={round(COMMAND_TIMEOUT_S * 10)}; "
+    'while [ $n -gt 0 ] && kill -0 "$1"; do sleep 0.1; n=$((n - 1)); done'
+)
 _COMMAND_LABEL = re.compile(r"(?:^|;)\s*(begin|heal|probe)=")
 _REQUEST_LABEL = re.compile(r"(?:^|;)\s*(request|heal|probe)=")
 PARTS = ("begin", "heal", "probe")
@@ -169,7 +175,7 @@ class ActiveUserFault:
         variables: Mapping[str, str],
         system: System[Any, Any],
     ) -> None:
-        self.did: dict[str, Any] = {"command": commands["begin"][:MAX_OUTPUT_CHARS]}
+        self.did: dict[str, Any] = {"command": redact(commands["begin"])[:MAX_OUTPUT_CHARS]}
         self._name = name
         self._commands = commands
         self._variables = variables
@@ -186,17 +192,42 @@ class ActiveUserFault:
             assignments = [*_pinned_kubeconfig(), *assignments]
             heal = ["env", *assignments, "HARNESS_STEP=heal", "sh", "-c", self._commands["heal"]]
             await self._guard.register(self._name, heal)
-        self.did["said"] = await run_shell_command(
-            self._commands["begin"], "begin", self._variables
-        )
+        self.did["said"] = await self._run_to_end("begin")
         self._begun = True
+
+    async def _run_to_end(self, step: str) -> str:
+        """Run `begin` or `heal`, and let it finish even if the run is interrupted or killed.
+
+        Killing the command would also kill its background processes, and a `begin` that is still
+        running could inject the fault after the guard has healed it.
+        """
+        key = f"{self._name} ({step} in flight)"
+
+        async def make_guard_wait(pid: int) -> None:
+            if self._guard is not None:  # the guard runs its newest command first
+                with contextlib.suppress(EnvironmentFailed):  # `heal` must work without a guard
+                    await self._guard.register(key, ["sh", "-c", _AWAIT_EXIT, "sh", str(pid)])
+
+        command = asyncio.ensure_future(
+            run_shell_command(self._commands[step], step, self._variables, on_start=make_guard_wait)
+        )
+        try:
+            return await asyncio.shield(command)
+        except asyncio.CancelledError:
+            with contextlib.suppress(EnvironmentFailed):  # which must not replace the cancellation
+                await command
+            raise
+        finally:
+            if self._guard is not None:
+                with contextlib.suppress(EnvironmentFailed):  # the run reports a lost guard
+                    await self._guard.withdraw(key)
 
     async def heal(self) -> Effect:
         if self._begun and self._effect is None:
             self._effect = await self._probe()
         healed = True
         try:
-            await run_shell_command(self._commands["heal"], "heal", self._variables)
+            await self._run_to_end("heal")
         except EnvironmentFailed:
             # If `begin` failed, there may be nothing to heal. The heal command stays registered
             # with the cleanup process (`_guard`), which retries it at the end of the run.
@@ -219,7 +250,7 @@ class ActiveUserFault:
             if self._system.env.now() > deadline:
                 raise EnvironmentFailed(
                     "the fault is still active: the probe command still succeeds after the heal "
-                    f"command `{self._commands['heal']}`"
+                    f"command `{redact(self._commands['heal'])}`"
                 )
             await asyncio.sleep(0.1)
 
@@ -275,12 +306,13 @@ async def run_shell_command(
     variables: Mapping[str, str],
     timeout_s: float | None = None,
     max_chars: int = MAX_OUTPUT_CHARS,
+    on_start: Callable[[int], Awaitable[None]] | None = None,
 ) -> str:
-    """Run a command, and return the end of its output. Raises `EnvironmentFailed`.
+    """Run a command, and return the redacted end of its output. Raises `EnvironmentFailed`.
 
-    Processes that it starts in the background keep running.
+    Processes that it starts in the background keep running. `on_start` receives its pid.
     """
-    timeout_s = timeout_s or COMMAND_TIMEOUT_S
+    timeout_s, shown = timeout_s or COMMAND_TIMEOUT_S, redact(command)
     # Capture the output in a file: a pipe would stay open as long as the command's background
     # processes run.
     with tempfile.TemporaryFile() as output:
@@ -293,11 +325,13 @@ async def run_shell_command(
             start_new_session=True,
         )
         try:
+            if on_start is not None:
+                await on_start(process.pid)
             async with asyncio.timeout(timeout_s):
                 await process.wait()
         except TimeoutError as e:
             raise EnvironmentFailed(
-                f"the fault command `{command}` timed out after {timeout_s:g} s"
+                f"the fault command `{shown}` timed out after {timeout_s:g} s"
             ) from e
         finally:
             if process.returncode is None:  # kill the command and the processes that it started
@@ -305,10 +339,10 @@ async def run_shell_command(
                     os.killpg(process.pid, signal.SIGKILL)
                 await process.wait()
         output.seek(0)
-        text = output.read().decode(errors="replace").strip()[-max_chars:]
+        text = redact(output.read().decode(errors="replace")).strip()[-max_chars:]
     if process.returncode:
         error = CommandFailed(
-            f"the fault command `{command}` failed with exit code {process.returncode}: {text}"
+            f"the fault command `{shown}` failed with exit code {process.returncode}: {text}"
         )
         error.code, error.output = process.returncode, text
         raise error

@@ -30,6 +30,7 @@ from harness.history.migrations import upgrade_results, upgrade_run_record
 from harness.history.operations import History
 from harness.history.record import Hashes, Results, RunRecord
 from harness.inputs.files import to_utf8
+from harness.inputs.stored_secrets import require_variables
 
 T = TypeVar("T")
 
@@ -74,10 +75,22 @@ class Run:
                 partial.replace(link)
 
     def write_record(self, record: RunRecord) -> None:
-        write_json(self.test, record)
+        write_json(self.test, record.without_secrets())
 
     def read_record(self) -> RunRecord:
-        """Read test.json, upgrading older formats. Raises `UsageError` on failure."""
+        """Read test.json, upgrading older formats. Raises `UsageError` on failure.
+
+        Earlier releases stored secrets, which the result omits.
+        """
+        return self._read_stored_record().without_secrets()
+
+    def read_record_to_repeat(self) -> RunRecord:
+        """Like `read_record`, but with the spec's secrets. A missing secret is a `UsageError`."""
+        record = self._read_stored_record()
+        require_variables(record.password_variables)
+        return msgspec.structs.replace(record, spec=record.spec.with_secrets())
+
+    def _read_stored_record(self) -> RunRecord:
         data = self._read_json(self.test, dict[str, Any], "does not describe a run")
         try:
             return msgspec.convert(

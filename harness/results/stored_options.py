@@ -17,11 +17,10 @@ from harness.history.migrations import upgrade_run_record
 from harness.history.operations import History
 from harness.history.record import RunRecord
 from harness.inputs.files import to_utf8
+from harness.inputs.stored_secrets import PLACEHOLDER
 from harness.results import Run
 
 REDACTED = "(redacted)"
-# A placeholder names the variable that supplies a secret. The name does not identify the value.
-SECRET_PLACEHOLDER = re.compile(r"\$\{HARNESS_SECRET_\w+\}")
 # The fields of a `Spec` that label a test, or that differ between the runs of one test.
 IGNORED_FIELDS = ("variant", "seed", "world")
 PATH_OPTIONS = (
@@ -109,7 +108,8 @@ def _flatten(fields: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str,
         if isinstance(value, dict):
             yield from _flatten(value, f"{prefix}{name}.")
         elif value is not None:
-            yield prefix + name, SECRET_PLACEHOLDER.sub(REDACTED, str(value))
+            # The variable that a placeholder names does not identify its secret.
+            yield prefix + name, re.sub(PLACEHOLDER, REDACTED, str(value))
 
 
 def _fits(template: str, value: str) -> bool:

@@ -65,8 +65,7 @@ class RunContext:
         self.parts, self.folder = parts, folder
         self.spec, self.env, self.target = parts.spec, parts.env, parts.target
         self.workload = parts.workload
-        options = getattr(parts.target, "options", None)  # a plug-in need not store its options
-        self.credentials: Credentials = getattr(options, "credentials", Credentials())
+        self.credentials: Credentials = parts.credentials
         self.faults, self.concern = parts.faults, parts.concern
         # Read the versions now, because a running simulation must not access the real machine.
         self.versions = versions(type(parts.target))

@@ -21,6 +21,7 @@ from harness import (
 from harness.db import AdminDriver
 from harness.environments.protocol import MAX_OUTPUT_BYTES
 from harness.inputs.description import Step
+from harness.inputs.redaction import redact
 from targets.custom.templates import Scope, Templates
 
 MAX_QUOTE_CHARS: Final = 300
@@ -61,8 +62,7 @@ class StepRunner:
         return found.groupdict("")
 
     def _quote(self, output: str) -> str:
-        if self._credentials.password:
-            output = output.replace(self._credentials.password, "(redacted)")
+        output = redact(output)
         text, half = " ".join(output.split()), MAX_QUOTE_CHARS // 2
         return text if len(text) <= MAX_QUOTE_CHARS else f"{text[:half]} … {text[-half:]}"
 

@@ -12,11 +12,11 @@ import math
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import CancelledError, Future
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
@@ -38,12 +38,14 @@ from harness.campaigns.workers import SCHEDULER_LOST, isolated, pack, unpack
 from harness.errors import ChoiceRefused, Unreachable, UsageError
 from harness.history.differential_events import SWEEP_OPTION, SweepCoverage
 from harness.history.sentences import format_count
+from harness.inputs.stored_secrets import exported_secrets, exporting
 from harness.inputs.user_errors import describe_exception
 from harness.judging.baseline import KnownFailure
 from harness.results import Run
 from harness.spec import ALL, Spec
 from harness.verdicts import CODES, UNKNOWN, VERDICT_NAMES, Valid
 
+T = TypeVar("T")
 LOG: Final = "runs.jsonl"
 FORMAT: Final = 1
 MAX_STORED_CRASHES: Final = 10
@@ -58,7 +60,8 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
     """The options of `harness hunt`.
 
     Attributes:
-        spec: The seed of the hunt, and the values of the `fixed` fields.
+        spec: The seed of the hunt, and the values of the `fixed` fields. Its secrets are
+            placeholders, whose variables are in the environment.
         fixed: The fields of `spec` that are not randomized.
         runs: The maximum number of runs.
         for_s: The time budget: CPU time for simulated runs, otherwise wall-clock time.
@@ -67,6 +70,7 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
         unsupported: The reason for each `workload=NAME` or `fault=NAME` that the server cannot run.
         baseline: Known failures. Those of the application's checks do not count as violations.
         unsimulated: The name of the target's code that the hunt cannot test, as it is simulated.
+        password_variables: The environment variables that must supply the login after --resume.
     """
 
     spec: Spec
@@ -79,6 +83,7 @@ class HuntOptions(msgspec.Struct, frozen=True, kw_only=True):
     unsupported: dict[str, str] = {}
     baseline: list[KnownFailure] = []
     unsimulated: str = ""
+    password_variables: list[str] = []
 
     @property
     def simulation_gap(self) -> str:
@@ -351,8 +356,7 @@ class Hunt:
                 group = self._groups[signature]
                 files = pack(self._groups.first_run(group))
                 progress = (self._folder / group.folder / PROGRESS).absolute()
-                call = partial(isolated, shrink_job, files, signature, progress, budget_s)
-                yield Job(signature, call)
+                yield Job(signature, _in_worker(shrink_job, files, signature, progress, budget_s))
             elif self._has_budget(number) and self._generator.is_ready():
                 spec = self._generator.next()
                 if number in self._completed:
@@ -365,7 +369,7 @@ class Hunt:
                     spec = self._sweep.apply(spec, number, self._specs.values())
                     spec = self._specs[number] = self._avoidance.apply(spec)
                     last_started = number
-                    yield Job(number, partial(isolated, run_job, spec, self._options.fixed))
+                    yield Job(number, _in_worker(run_job, spec, self._options.fixed))
                 number += 1
             else:
                 yield None
@@ -524,6 +528,16 @@ class Hunt:
 
 
 # --- jobs, which run in a worker process
+
+
+def _in_worker(job: Callable[..., T], *args: Any) -> Callable[[], T]:
+    """Return a call of a job. It carries the options' secrets, which a Dask worker lacks."""
+    return partial(isolated, _with_variables, exported_secrets(), job, *args)
+
+
+def _with_variables(variables: Mapping[str, str], job: Callable[..., T], *args: Any) -> T:
+    with exporting(variables):
+        return job(*args)
 
 
 def run_job(spec: Spec, fixed: Sequence[str] | None = None) -> tuple[Outcome, bytes]:

@@ -18,12 +18,13 @@ A run on real servers needs several trials per candidate; see `real_trials`.
 from __future__ import annotations
 
 import contextlib
+import os
 from pathlib import Path
 
 import msgspec
 
 from harness import pipeline
-from harness.campaigns.outcome import Signature
+from harness.campaigns.outcome import PASSWORD_ENV_VAR, Signature
 from harness.campaigns.shrinking.candidates import (
     Candidate,
     CandidateRunner,
@@ -103,7 +104,8 @@ def shrink(
         budget_s: The wall-clock time for the trials of a real run.
 
     Raises:
-        UsageError: The run cannot be repeated, or a simulated failure does not reproduce.
+        UsageError: The run cannot be repeated, a secret is missing, or a simulated failure does not
+            reproduce.
     """
     repeatable = can_repeat(run.read_record().spec)
     checked = pipeline.recheck_run(run) if repeatable else check_simulated(run)
@@ -115,7 +117,8 @@ def shrink(
     # The last write of a counterexample to linearizability changes as operations are removed.
     cause = "" if failures[0].witness else (wanted or failures[0]).cause
     violation = msgspec.structs.replace(failures[0], cause=cause)
-    record, ranking = checked.record, rank(checked, violation)
+    spec = run.read_record_to_repeat().spec
+    record, ranking = msgspec.structs.replace(checked.record, spec=spec), rank(checked, violation)
     original = Candidate(
         _spec_without_faults(record), (*record.plan, *record.overtime_faults), None
     )
@@ -126,7 +129,8 @@ def shrink(
             candidate = _search_simulated(trials, checked, original, ranking)
         # The search keeps no files, so run the final candidate again to store its results.
         spec = msgspec.structs.replace(candidate.spec, plan=str(into.path / PLAN))
-        results = pipeline.run(spec, into, plan=candidate.plan, say=say)
+        password = os.environ.get(PASSWORD_ENV_VAR)
+        results = pipeline.run(spec, into, plan=candidate.plan, password=password, say=say)
         _write_plan(candidate, into)
     elif violation.reproduction:
         raise UsageError(
@@ -212,7 +216,7 @@ def _spec_without_faults(record: RunRecord) -> Spec:
 
 
 def _measure_candidate(candidate: Candidate, operations: int) -> RunSize:
-    spec = candidate.spec
+    spec = candidate.spec.without_secrets()
     return RunSize(
         candidate.faults,
         spec.concurrency,

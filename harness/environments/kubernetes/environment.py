@@ -44,6 +44,7 @@ from harness.host import Address
 from harness.inputs.addresses import format_server_address
 from harness.inputs.deployment_options import Place
 from harness.inputs.quantities import parse_duration_s
+from harness.inputs.redaction import Redactor
 from harness.printing import echo
 
 BUDGET_ATTEMPTS: Final = 10  # one a second; a disruption budget lags behind the pods' readiness
@@ -304,13 +305,9 @@ class KubernetesEnvironment(RealTimeEnvironment):
 
     def _redacted(self, lines: Sequence[str]) -> str:
         """Join log lines. Start-up scripts of charts often print passwords."""
-        text, login = "".join(f"{line}\n" for line in lines), self._credentials
-        passwords = filter(
-            None, (p and p.strip() for p in (login.password, login.sentinel_password))
-        )
-        for password in sorted(passwords, key=len, reverse=True):
-            text = text.replace(password, "(redacted)")
-        return text
+        login = self._credentials
+        passwords = (each and each.strip() for each in (login.password, login.sentinel_password))
+        return Redactor(*passwords).redact_text("".join(f"{line}\n" for line in lines))
 
     def _log_of(self, process: str) -> str:
         runs = self._runs_of(process)

@@ -22,7 +22,8 @@ from harness.environments.protocol import Exit, ProcessSpec
 from harness.errors import EnvironmentFailed
 from harness.history.crash_reports import find_crashes
 from harness.history.record import SET_BY_HARNESS
-from harness.inputs.credentials import SECRET_NAME_PATTERN, Credentials
+from harness.inputs.credentials import Credentials
+from harness.inputs.secret_rule import is_secret_name
 from harness.redis.differential.connection import Interrupted, Pipeline
 from harness.redis.differential.node import Node
 from harness.running.context import RunContext
@@ -151,7 +152,7 @@ class ScratchServers:
         return {
             each.name: each.value
             for each in getattr(self._run.target, "configured_settings", tuple)()
-            if each.origin != SET_BY_HARNESS and not re.search(SECRET_NAME_PATTERN, each.name)
+            if each.origin != SET_BY_HARNESS and not is_secret_name(each.name)
         }
 
     async def _replica_log_tail(self, lines: int) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -33,7 +34,10 @@ from harness.host import Address
 from harness.inputs.addresses import format_server_addresses
 from harness.inputs.credentials import Credentials
 from harness.inputs.password_command import PasswordCommand
+from harness.inputs.redaction import Redactor, redacting
 from harness.inputs.refused_logins import RefusedLogins
+from harness.inputs.secret_rule import secrets_in_environment
+from harness.inputs.stored_secrets import SecretHider
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
 from harness.nemesis.system import System
@@ -73,6 +77,7 @@ class RunParts:
         prefix: The prefix of every key.
         faults: One instance of each kind of fault in the plan.
         concern: The acknowledgements required for each write.
+        has_given_password: Whether the user passed a password, which a repetition needs again.
     """
 
     spec: Spec
@@ -86,6 +91,13 @@ class RunParts:
     plan: Plan
     faults: Sequence[Fault]
     concern: WriteConcern | None
+    has_given_password: bool = False
+
+    @property
+    def credentials(self) -> Credentials:
+        """The login of the servers, which may come from a command or from a Kubernetes Secret."""
+        options = getattr(self.target, "options", None)  # a plug-in need not store its options
+        return getattr(options, "credentials", Credentials())
 
 
 def assemble(
@@ -103,6 +115,22 @@ def assemble(
         plan: The fault plan to use instead of the spec's own.
         trace: The file for the trace of a simulated run.
     """
+    spec = spec.with_secrets()
+    with redacting(redactor_of(spec, password)):  # errors quote the options
+        parts = _assemble(spec, folder, password, plan, trace)
+    return replace(parts, has_given_password=bool(password) and spec.password_command is None)
+
+
+def redactor_of(spec: Spec, password: str | None) -> Redactor:
+    """Return a redactor for the secrets in a run's options and in the environment."""
+    hider = SecretHider()
+    spec.without_secrets(hider)
+    return Redactor(password, *hider.secrets.values(), *secrets_in_environment(os.environ))
+
+
+def _assemble(
+    spec: Spec, folder: Path, password: str | None, plan: Plan | None, trace: Path | None
+) -> RunParts:
     where = "the plan"
     if plan is None and spec.plan is not None:
         plan, where = read_whole_plan(Path(spec.plan)), f"--plan {spec.plan}"

@@ -12,7 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from harness.environments.embedded import is_log_record
-from harness.running.execution.redaction import Redactor
+from harness.inputs.redaction import Redactor
 
 DRIVER_EXITED: Final = "the driver program exited"
 MAX_SHOWN_CHARS: Final = 80  # how much of an invalid line an error message quotes
@@ -135,7 +135,7 @@ class DriverPipes:
         text = json.dumps(reply.value)
         if SAFE_VALUE.fullmatch(text):
             return reply
-        hidden = self._redactor.redact_text(text)
+        hidden = self._redactor.for_evidence().redact_text(text)
         return reply if hidden == text else replace(reply, value=hidden)
 
     def send(self, number: int, request: object) -> asyncio.Future[DriverReply]:

@@ -8,6 +8,7 @@ import msgspec
 
 from harness.history.record import DiscoveredServers, Promise, ResolvedSpec, RunRecord
 from harness.history.shadowed_faults import SHADOWABLE, USER_COMMAND
+from harness.inputs.credentials import PASSWORD_VARIABLE
 from harness.inputs.suggestions import options_of
 from harness.judging.requirements import resolve_requirements
 from harness.running.building.assembly import key_prefix
@@ -54,6 +55,7 @@ def build_run_record(run: RunContext, *, started: bool = False) -> RunRecord:
         requirements=resolve_requirements(spec, run.workload, target.features.promises),
         asked=_resolved_spec(run),
         found=_discovered_configuration(run) if started else None,
+        password_variables=[PASSWORD_VARIABLE] if run.parts.has_given_password else [],
     )
 
 

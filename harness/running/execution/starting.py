@@ -21,6 +21,7 @@ from harness.errors import ChoiceRefused, EnvironmentFailed, HistoryError, Unrea
 from harness.history.events import encode_invocation as invocation_of
 from harness.history.operations import NEMESIS, Op
 from harness.history.sentences import format_count
+from harness.inputs.redaction import redact_evidence
 from harness.running.building.assembly import key_prefix
 from harness.running.context import RunContext
 from harness.running.execution.compatibility import check_compatibility_options, fit_to_servers
@@ -95,6 +96,7 @@ def quote_logged_error(message: str, logs: Mapping[str, str | None]) -> str:
     process = next((word for word in re.findall(r"[\w-]+", message) if word in logs), "")
     for line in reversed((logs.get(process) or "").splitlines()):
         if _ERROR_LINE.search(line) and "WARNING" not in line:
+            line = redact_evidence(line)
             text = (line.partition("# ")[2] or line).strip()[:MAX_QUOTED_CHARS]
             return "" if text in message else f"; {process} logged: {text}"
     return ""

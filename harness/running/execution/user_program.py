@@ -20,8 +20,8 @@ from pathlib import Path
 from typing import Final
 
 from harness.errors import UsageError
-from harness.inputs.credentials import SENTINEL_PASSWORD_VARIABLE
-from harness.running.execution.redaction import Redactor
+from harness.inputs.redaction import Redactor, active_redactor
+from harness.inputs.secret_rule import secrets_in_environment
 
 FLAG: Final = "--application"
 # The time that a program gets to exit after its stdin is closed, before SIGTERM.
@@ -80,7 +80,7 @@ class UserProgram:
         flag: The option to name in error messages.
 
     Attributes:
-        hide: Redacts the servers' password from the output.
+        hide: Redacts the run's secrets from the output.
     """
 
     def __init__(
@@ -95,7 +95,9 @@ class UserProgram:
         self._argv = [find_executable(command, flag), *split_command_line(command, flag)[1:]]
         self._log_path, self._guard, self._flag = log, guard, flag
         self._env = {**_TERMINAL_WIDTH_VARIABLES, **environment}
-        self.hide = Redactor(password, environment.get(SENTINEL_PASSWORD_VARIABLE))
+        self.hide = Redactor(
+            password, *active_redactor().secrets, *secrets_in_environment(environment)
+        )
 
     async def run(self) -> int:
         """Run the program and return its exit code. Cancellation terminates the program."""
@@ -126,7 +128,7 @@ class UserProgram:
                 await self._guard(process.pid, False)
 
     def log(self, line: bytes) -> None:
-        """Append a line to the program's log, with the password redacted."""
+        """Append a line to the program's log, with the secrets redacted."""
         with self._log_path.open("ab") as log:
             log.write(self.hide(line))
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
-from harness.inputs.credentials import SECRET_NAME_PATTERN
+from harness.inputs.secret_rule import is_acl_password, is_secret_name
 from targets.replicated.config.syntax import Directive
 
 ADDRESS = "the run has its own addresses"
@@ -37,11 +37,8 @@ _TEXT_SETTINGS = re.compile(
     "|rdb-version-check|repl-diskless-load|sanitize-dump-payload|save|shutdown-on-sig(int|term)"
 )
 _PLAIN_VALUE = re.compile(r"yes|no|-?\d+([kmg]?b?|%)|", re.IGNORECASE | re.ASCII)
-# With such a name, even a number may be a password or a port.
-_SENSITIVE_NAME = re.compile(
-    rf"{SECRET_NAME_PATTERN}|^require|(^|[-_.])(port|host|ip|addr|bind)$|(dir|file|name|path)$"
-)
-_ACL_PASSWORD = re.compile(r"[<>#!].*|nopass", re.IGNORECASE | re.DOTALL)
+# With such a name, even a number may be a port, or the name of a login.
+_PLACE_NAME = re.compile(r"^require|(^|[-_.])(port|host|ip|addr|bind)$|(dir|file|name|path)$")
 _ACL_RULE = re.compile(
     r"\(?\s*([-+~%&].*|db=.*|on|off|(all|no|reset)(keys|channels|commands|dbs)|reset(pass)?"
     r"|clearselectors|(skip-)?sanitize-payload|)\)?",
@@ -81,7 +78,8 @@ def require_harmless(directive: Directive) -> None:
     if any(argument.startswith("#") for argument in arguments[1:]):
         raise directive.error(f"servers accept no comment after {name}; move it to its own line")
     is_plain = len(arguments) == 1 and _PLAIN_VALUE.fullmatch(arguments[0])
-    if not _TEXT_SETTINGS.fullmatch(name) and (not is_plain or _SENSITIVE_NAME.search(name)):
+    is_sensitive = is_secret_name(name) or _PLACE_NAME.search(name)
+    if not _TEXT_SETTINGS.fullmatch(name) and (not is_plain or is_sensitive):
         raise directive.error(
             f"{name} is unknown or has an unexpected value, which may be a path, an address or a "
             f"password; correct or remove this line, or set it with --option {name}=VALUE"
@@ -90,7 +88,11 @@ def require_harmless(directive: Directive) -> None:
 
 def without_passwords(user: Directive) -> Directive:
     """Return a `user` directive for a user who cannot log in. Raises `UsageError`."""
-    rules = [rule for rule in user.arguments[1:] if not _ACL_PASSWORD.fullmatch(rule)]
+    rules = [
+        rule
+        for rule in user.arguments[1:]
+        if not is_acl_password(rule) and rule.lower() != "nopass"
+    ]
     if not all(map(_ACL_RULE.fullmatch, rules)):
         raise user.error("the user has an unknown ACL rule; correct or remove it")
     return replace(user, arguments=(user.arguments[0], *rules))

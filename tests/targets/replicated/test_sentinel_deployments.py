@@ -9,7 +9,7 @@ import pytest
 from harness.errors import LoginRefused
 from harness.history.reasons import Reason
 from harness.history.record import Plan, PlannedFault
-from harness.running.execution.redaction import Redactor
+from harness.inputs.redaction import Redactor
 from tests.conftest import require_server_binary
 from tests.support.external_servers import addresses, send_command, sentinels
 from tests.support.runs.real import run_and_check

@@ -1,0 +1,157 @@
+"""The one rule that decides which parts of the user's options are secrets.
+
+A setting is a secret if its name says so, as in `DB_PASSWORD` or `tls-key-file-pass`. A secret can
+also be part of a value: the password of a URL or of an ACL rule, the new name of a command, or an
+argument in a command line. The rule prefers false positives, which only cost a question when the
+run is repeated.
+
+`harness.inputs.stored_secrets` keeps these parts out of stored options, and
+`harness.inputs.redaction` keeps them out of the output of programs.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+# An inherited variable with a shorter value is more likely a switch than a secret.
+MIN_INHERITED_CHARS: Final = 8
+VARIABLE_PREFIX: Final = "HARNESS_SECRET_"
+
+# `re` compiles these patterns on first use, so that a command without options does not pay for it.
+# The first two apply to a name in lower case, with hyphens between its words.
+_SECRET_NAME: Final = (
+    r"(password|passwd|passphrase|(?<!by)(?<!com)(?<!must-)pass|(?<!^)(?<!^old)pwd|secrets?|token"
+    r"|credentials?|(?<!o)auth|authorization|(api|access|private|signing|encryption)-?key"
+    r"|hash-seed)\d*(-|$)"
+)
+# The name describes a secret instead of holding one, as in `password-file` or `TOKEN_TTL`.
+_DESCRIPTIVE_NAME: Final = (
+    r"^no-|-(file|path|dir|command|sock|stdin|id|name|user|username|url|uri|host|port|ttl|timeout"
+    r"|expiry|length|count|limit|ms|s|seconds|clients|method|mode|type|enabled|required)$"
+)
+_SWITCH: Final = r"(?i)|0|1|yes|no|true|false|on|off|none"
+# The value only refers to a secret, as `{password}` and `$PASSWORD` do.
+_REFERENCE: Final = r"\{[\w.]+\}|\$\{\w+\}|\$[A-Z_][A-Z_0-9]*"
+_ACL_PASSWORD: Final = r"[<>#!]"
+_WORD: Final = r"""(?:'(?P<single>[^']*)'|"(?P<double>[^"]*)"|(?P<bare>[^\s'";&|]+))"""
+# The lookahead lets matches overlap, as in `begin=PGPASSWORD=…`.
+_NAMED_WORD: Final = rf"(?<![\w.-])(?=(?P<name>[\w.-]+(?==)|--[\w-]+(?= +[^- ]))(?:=| +){_WORD})"
+_POSITIONAL_WORD: Final = (
+    r"(?:\b(?:redis|valkey)-(?:cli|benchmark)\b[^;|&\n]*?\s-a"
+    rf"|(?i:\b(?:requirepass|(?:master|primary)auth|bearer)))\s+{_WORD}"
+)
+# To redis-cli, a login without a colon is a password.
+_URL_LOGIN: Final = r"(?:://[^\s:/@]*:|\b(?:redis|valkey)s?://(?![^@]*:))(?P<bare>{}+)@"
+_PASSWORD_NAME: Final = r"(?i)(password|requirepass|(?<!must)-pass|(master|primary)auth)$"
+_PASSWORD_IN_TEXT: Final = (
+    r"://[^/@\s]*:[^@\s{$][^@\s/]*@|[?&]password=[^{$]|^--(sentinel-)?password\b(?!-command)"
+    r"|^(redis|valkey)s?://([^:{$]+|[^:]*:[^@{$].*)@"
+)
+
+
+class Span(NamedTuple):
+    """The position of a secret in a text."""
+
+    start: int
+    end: int
+
+
+def is_secret_name(name: str) -> bool:
+    """Return whether the whole value of a setting, flag or variable with this name is a secret."""
+    words = re.sub(r"(?<=[a-z])(?=[A-Z])|[_.]", "-", name.lstrip("-")).lower()
+    return bool(re.search(_SECRET_NAME, words)) and not re.search(_DESCRIPTIVE_NAME, words)
+
+
+def is_acl_password(rule: str) -> bool:
+    """Return whether an ACL rule contains a password or its hash."""
+    return bool(re.match(_ACL_PASSWORD, rule))
+
+
+def is_password(name: str, value: str) -> bool:
+    """Return whether a setting certainly contains a password.
+
+    A test file is refused only for these secrets. Files with other secrets have always been
+    accepted, and must keep working.
+    """
+    is_reference = value.startswith(("{", f"${{{VARIABLE_PREFIX}"))
+    has_password_name = re.search(_PASSWORD_NAME, name) and not is_reference
+    return bool(has_password_name or re.search(_PASSWORD_IN_TEXT, value))
+
+
+def secrets_in_setting(name: str, value: str) -> list[Span]:
+    """Return the secrets in the value of a setting, such as `--option NAME=VALUE`."""
+    if is_secret_name(name):
+        return _without_references(value, [Span(0, len(value))])
+    spans = [*_matched_words(_URL_LOGIN.format(r"\S"), value), *_command_spans(value)]
+    if name.lower() == "user":
+        rule = rf"""(?:'{_ACL_PASSWORD}(?P<single>[^']*)'|"{_ACL_PASSWORD}(?P<double>[^"]*)")"""
+        spans += _matched_words(rf"(?<!\S)(?:{rule}|{_ACL_PASSWORD}(?P<bare>\S+))", value)
+    elif name.lower() == "rename-command":
+        spans += _matched_words(rf"^\s*\S+\s+{_WORD}", value)
+    return _without_references(value, spans)
+
+
+def secrets_in_command(command: str, *, prints_password: bool = False) -> list[Span]:
+    """Return the secrets in a command line.
+
+    Args:
+        prints_password: Whether the command's output is a password, as in `echo PASSWORD`.
+    """
+    spans = list(_command_spans(command))
+    if prints_password:
+        printing = rf"""\b(?:echo(?: +-n)?|printf(?: +['"]?%s(?:\\n)?['"]?)?) +{_WORD}"""
+        spans += _literal_words(printing, command)
+    return _without_references(command, spans)
+
+
+def secrets_in_environment(variables: Mapping[str, str]) -> list[str]:
+    """Return the secrets in environment variables, which every program that we start inherits."""
+    found = []
+    for name, value in variables.items():
+        is_ours = name.startswith("HARNESS_")
+        if name.startswith(VARIABLE_PREFIX):
+            found.append(value)
+        elif is_ours or len(value) >= MIN_INHERITED_CHARS:
+            secrets = (value[start:end] for start, end in secrets_in_setting(name, value))
+            found += [each for each in secrets if is_ours or len(each) >= MIN_INHERITED_CHARS]
+    return found
+
+
+def _command_spans(command: str) -> Iterator[Span]:
+    # A password in a command line ends where the shell would end the word.
+    yield from _matched_words(_URL_LOGIN.format(r"""[^\s'";]"""), command)
+    yield from _literal_words(_POSITIONAL_WORD, command)
+    yield from _literal_words(_NAMED_WORD, command)
+
+
+def _literal_words(pattern: str, command: str) -> Iterator[Span]:
+    """Like `_matched_words`, but skip the words that a shell computes."""
+    for span in _matched_words(pattern, command):
+        is_literal = command[: span.start].endswith("'")
+        if is_literal or not command.startswith(("$", "`"), span.start):
+            yield span
+
+
+def _matched_words(pattern: str, text: str) -> Iterator[Span]:
+    """Yield the word of each match, without its quotes. A matched name must denote a secret."""
+    for match in re.finditer(pattern, text):
+        groups = match.groupdict()
+        if "name" not in groups or is_secret_name(groups["name"]):
+            word = next(g for g in ("bare", "single", "double") if groups.get(g) is not None)
+            yield Span(*match.span(word))
+
+
+def _without_references(text: str, spans: Iterable[Span]) -> list[Span]:
+    """Return the spans that hold a secret, in order. Overlapping spans are merged."""
+    merged: list[Span] = []
+    for span in sorted(spans):
+        part = text[span.start : span.end]
+        if re.fullmatch(_SWITCH, part) or re.fullmatch(_REFERENCE, part):
+            continue
+        if merged and span.start <= merged[-1].end:
+            merged[-1] = Span(merged[-1].start, max(merged[-1].end, span.end))
+        else:
+            merged.append(span)
+    return merged

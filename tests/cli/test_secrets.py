@@ -1,0 +1,188 @@
+"""No secret reaches a stored file or an output, and a repetition takes its secrets again."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import redis
+
+from tests.support import live_redis
+
+CANARY = "Zq7Canary"  # the start of every secret, so that a shortened secret is found too
+APPLICATION = """
+import os, sys, time, redis
+print(sys.argv, {name: value for name, value in os.environ.items() if "Zq7" in value})
+client = redis.Redis.from_url(os.environ["REDIS_URL"])
+for number in range(60):
+    client.set(f"key:{number}", number)
+    time.sleep(0.05)
+sys.exit(1)
+"""
+# The history stores the last 200 characters of the output, so that limit falls inside a secret.
+FAULT_SCRIPT = """
+set -x
+env | grep Zq7
+: "$@" $FROM_FILE
+touch active
+set +x
+printf '%s%0180d' "$CI_JOB_TOKEN" 0
+"""
+OUTPUTS = ["--junit", "junit.xml", "--summary", "summary.md"]
+COMMANDS = {
+    "run": ["run", "--seed", "1", *OUTPUTS],
+    "matrix": ["matrix", *OUTPUTS],
+    "hunt": ["hunt", "--seed", "1", "--runs", "1", "--no-shrink"],
+}
+
+
+def harness(folder, *args, **variables):
+    """Run the command in `folder`, and store what it prints there."""
+    env = os.environ | {"GITHUB_STEP_SUMMARY": str(folder / "job-summary.md")} | variables
+    done = subprocess.run(
+        [sys.executable, "-m", "harness", *map(str, args)],
+        cwd=folder, env=env, capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    with (folder / "printed.txt").open("a") as printed:
+        printed.write(done.stdout + done.stderr)
+    return done
+
+
+def files_with_a_secret(folder: Path):
+    files = [path for path in folder.rglob("*") if path.is_file()]
+    return [str(p.relative_to(folder)) for p in files if CANARY.encode() in p.read_bytes()]
+
+
+def programs(inputs: Path):
+    """Return the options for an application and a fault that print every secret that they get."""
+    (inputs / "application.py").write_text(APPLICATION)
+    (inputs / "fault.sh").write_text(FAULT_SCRIPT)
+    application = [sys.executable, str(inputs / "application.py"), f"--api-key={CANARY}Argument"]
+    begin = f"FROM_FILE=$(cat {inputs}/known) sh {inputs}/fault.sh --password {CANARY}Fault"
+    return [
+        "--application", shlex.join(application), "--application-must-pass",
+        "--application-variable", f"DB_PASSWORD={CANARY}Variable",
+        "--application-variable", f"QUEUE_URL=amqp://app:{CANARY}Url@queue",
+        "--nemesis", "noisy", "--interval", "0.3",
+        "--fault-command", "noisy", f"begin={begin};heal=rm -f active;probe=ls active || ! env",
+    ]  # fmt: skip
+
+
+def assert_no_secret_is_stored(folder, command, options):
+    inherited = {"CI_JOB_TOKEN": f"{CANARY}Inherited{'9' * 20}"}
+    inherited["HARNESS_SENTINEL_PASSWORD"] = f"{CANARY}Sentinel"
+    done = harness(folder, *COMMANDS[command], *options, **inherited)
+    assert done.returncode == 1, done.stdout + done.stderr
+    run = next(folder.rglob("history.jsonl")).parent
+    assert "(redacted)" in (run / "history.jsonl").read_text()
+    assert "(redacted)" in (run / "logs" / "application.log").read_text()
+    # Neither command gets a secret.
+    assert harness(folder, "check", run, "--json").returncode == 1
+    assert harness(folder, "report", run).returncode == 0
+    assert files_with_a_secret(folder) == []
+
+
+@pytest.fixture
+def folders(tmp_path):
+    for name in ("inputs", "outputs"):
+        (tmp_path / name).mkdir()
+    return tmp_path / "inputs", tmp_path / "outputs"
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("redis_server")
+@pytest.mark.parametrize("command", COMMANDS)
+def test_servers_that_the_harness_starts(folders, command):
+    inputs, outputs = folders
+    (inputs / "known").write_text(f"{CANARY}Login {CANARY}Rule {CANARY}Name {CANARY}Key")
+    (inputs / "redis.conf").write_text(f"requirepass {CANARY}File\nuser bob on >{CANARY}Bob\n")
+    options = [
+        "--target", "redis", "--nodes", "1", "--password", f"{CANARY}Login",
+        "--config", inputs / "redis.conf",
+        "--option", f"user=alice on >{CANARY}Rule ~* +@all",
+        "--option", f"rename-command=LOLWUT {CANARY}Name",
+        "--option", f"tls-key-file-pass={CANARY}Key",
+    ]  # fmt: skip
+    assert_no_secret_is_stored(outputs, command, [*options, *programs(inputs)])
+
+
+@pytest.mark.real
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize("source", ["url", "command"])
+def test_existing_servers(folders, command, source):
+    inputs, outputs = folders
+    password = f"{CANARY}Login"
+    (inputs / "known").write_text(password)
+    with live_redis.redis_server(inputs) as port:
+        with redis.Redis("127.0.0.1", port) as client:
+            client.config_set("requirepass", password)
+        login = {
+            "url": ["--nodes", f"redis://:{password}@127.0.0.1:{port}"],
+            "command": ["--nodes", f"127.0.0.1:{port}", "--password-command", f"echo {password}"],
+        }
+        assert_no_secret_is_stored(outputs, command, [*login[source], *programs(inputs)])
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("redis_server")
+def test_a_server_that_quotes_its_refused_setting(tmp_path):
+    option = f"user=alice on >{CANARY}Rule no-such-rule"
+    done = harness(tmp_path, "run", "--target", "redis", "--nodes", "1", "--option", option)
+    assert done.returncode > 2
+    assert "(redacted)" in "".join(log.read_text() for log in tmp_path.rglob("n1.log"))
+    assert files_with_a_secret(tmp_path) == []
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("redis_server")
+@pytest.mark.parametrize("command", ["matrix", "hunt"])
+def test_resuming_takes_the_secrets_again(tmp_path, command):
+    secrets = ["--option", f"user=alice on >{CANARY}Rule", "--password", f"{CANARY}Login"]
+    test = ["--target", "redis", "--nodes", "1", "--workload", "set", "--nemesis", "none"]
+    harness(tmp_path, command, *test, "--time-limit", "1", "--runs", "1", *secrets)
+
+    def resume(*options, **variables):
+        runs = []
+        if command == "hunt":
+            runs = ["--runs", len(next(tmp_path.rglob("runs.jsonl")).read_text().splitlines()) + 1]
+        else:
+            for results in list(tmp_path.rglob("results.json")):
+                results.unlink()
+        return harness(tmp_path, command, *runs, *options, "--resume", **variables)
+
+    assert "set HARNESS_PASSWORD" in resume().stderr
+    assert "set HARNESS_SECRET_USER" in resume(*secrets[2:]).stderr
+    assert "--resume reuses" in resume(*secrets, "--option", "hz=20").stderr
+    assert resume(*secrets).returncode == 0
+    variables = {"HARNESS_PASSWORD": f"{CANARY}Login", "HARNESS_SECRET_USER": f"{CANARY}Rule"}
+    assert resume(**variables).returncode == 0
+    assert files_with_a_secret(tmp_path) == []
+
+
+@pytest.mark.system
+def test_a_replay_takes_the_password_again(tmp_path):
+    login = {"HARNESS_PASSWORD": f"{CANARY}Login"}
+    test = ["--target", "memorydb", "--env", "simulated", "--time-limit", "2", "--rate", "50"]
+    assert harness(tmp_path, "run", *test, **login).returncode == 0
+    assert "set HARNESS_PASSWORD" in harness(tmp_path, "replay", "results/latest").stderr
+    assert harness(tmp_path, "replay", "results/latest", **login).returncode == 0
+    assert files_with_a_secret(tmp_path) == []
+
+
+@pytest.mark.system
+def test_a_secret_that_an_earlier_release_stored_is_not_shown(tmp_path):
+    test = ["--target", "redis-model", "--env", "simulated", "--time-limit", "2", "--rate", "50"]
+    assert harness(tmp_path, "run", *test).returncode == 0
+    path = tmp_path / "results" / "latest" / "test.json"
+    record = json.loads(path.read_text())
+    record["spec"]["options"] = record["target"]["options"] = {"user": f"alice >{CANARY}Rule"}
+    record["command"] += f" --option 'user=alice >{CANARY}Rule'"
+    path.write_text(json.dumps(record))
+    assert harness(tmp_path, "check", "results/latest", "--json").returncode == 0
+    assert harness(tmp_path, "report", "results/latest").returncode == 0
+    assert {Path(each).name for each in files_with_a_secret(tmp_path)} == {"test.json"}

@@ -1,0 +1,182 @@
+"""The rule that finds secrets, and the placeholders that replace them."""
+
+from __future__ import annotations
+
+import shlex
+
+import pytest
+
+from harness import Spec
+from harness.errors import EnvironmentFailed, UsageError
+from harness.history.crash_reports import MAX_QUOTE_CHARS, find_crashes
+from harness.inputs.redaction import Redactor, redact, redact_evidence, redacting
+from harness.inputs.secret_rule import is_secret_name, secrets_in_environment
+from harness.inputs.stored_secrets import SecretHider, exporting, with_secrets
+from harness.nemesis.user_command import parse_command
+from tests.support.exploration import amount, random_for
+
+SETTINGS = [
+    ("user", "alice on >@ ~* +@all"),
+    ("USER", 'alice on ">@" #0123abcd'),
+    ("rename-command", "FLUSHALL @"),
+    ("tls-key-file-pass", "@"),
+    ("DB_PASSWORD", "@"),
+    ("DATABASE_URL", "postgres://app:@@db/shop"),
+    ("DSN", "host=db password=@ user=app"),
+    ("loadmodule", "module.so --api-key @"),
+]
+COMMANDS = [
+    "redis-cli -h db -a @ client pause 100",
+    "sh -c \"valkey-cli -a '@' ping\"",
+    "PGPASSWORD=@ psql -c 'select 1'",
+    "./app --token=@ --verbose",
+    './app --db-password "@"',
+    "redis-cli -u redis://@@db ping",
+    "redis-cli config set requirepass @",
+    "curl -H 'Authorization: Bearer @' db",
+]
+
+
+def filled(template, secret):
+    return template.replace("@", secret, 1)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "requirepass",
+        "masterauth",
+        "PGPASSWORD",
+        "dbPassword",
+        "DB_PASS",
+        "MYSQL_PWD",
+        "AWS_SECRET_ACCESS_KEY",
+        "SECRET_KEY_BASE",
+        "GITHUB_TOKEN",
+        "api_key",
+        "REDISCLI_AUTH",
+        "DB_PASSWORD_2",
+        "hash-seed",
+    ],
+)
+def test_secret_names(name):
+    assert is_secret_name(name)
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "PWD",
+        "OLDPWD",
+        "BYPASS_CACHE",
+        "TOKEN_TTL",
+        "MAX_TOKENS",
+        "AUTHOR",
+        "SSH_AUTH_SOCK",
+        "tls-auth-clients",
+        "tls-key-file",
+        "password-file",
+        "application-must-pass",
+        "--no-auth-warning",
+        "maxmemory",
+    ],
+)
+def test_other_names(name):
+    assert not is_secret_name(name)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        'redis-cli -a "$HARNESS_PASSWORD" --no-auth-warning client pause 100',
+        "./app --password $(cat file) --token={password} --auth --verbose",
+        "ls -a /tmp; curl http://db:8080/stop; ssh root@db true",
+        "redis-cli -u redis://app:${REDIS_PASSWORD}@db",
+    ],
+)
+def test_a_reference_to_a_secret_stays(command):
+    assert SecretHider().command("fault", command) == command
+
+
+def test_any_secret_is_hidden_once_and_restored():
+    rng = random_for("secrets")
+    for _ in range(amount(30, 3000)):
+        hider, secrets = SecretHider(), []
+
+        def new_secret(secrets=secrets):
+            secrets.append("Zq" + "".join(rng.choices("abcXYZ019+/=%.,_-!#*ä", k=8)))
+            return secrets[-1]
+
+        words = []
+        for name, template in SETTINGS:
+            flag = rng.choice(["--option", "--application-variable", "--env-option"])
+            value = f"{name}={filled(template, new_secret())}"
+            words += rng.choice([[flag, value], [f"{flag}={value}"]])
+        for template in COMMANDS:
+            command = filled(template, new_secret())
+            words += rng.choice(
+                [
+                    ["--application", command],
+                    [f"--driver={command}"],
+                    ["--fault-command", "rotate-password", f"begin={command};heal=a;probe=b"],
+                ]
+            )
+        words += ["--password-command", f"echo {new_secret()}"]
+        hidden = hider.arguments(words)
+        assert [each for each in secrets if each[:6] in " ".join(hidden)] == []
+        assert SecretHider().arguments(hidden) == hidden
+        for word in hidden:
+            if word.startswith("begin="):
+                assert parse_command("fault", word).keys() == {"begin", "heal", "probe"}
+        with exporting(hider.secrets):
+            assert with_secrets(hidden) == words
+
+
+def test_the_printed_command_names_the_variable_of_its_secret():
+    spec = Spec(options={"user": "alice on >hunter22 ~*"})
+    assert shlex.split(spec.command())[-1] == "user=alice on >${HARNESS_SECRET_USER} ~*"
+    with pytest.raises(UsageError, match="set HARNESS_SECRET_USER"):
+        spec.without_secrets().with_secrets()
+    with exporting({"HARNESS_SECRET_USER": "hunter22"}):
+        assert spec.without_secrets().with_secrets() == spec
+
+
+def test_a_placeholder_makes_any_value_a_secret():
+    spec = Spec(options={"licence": "${HARNESS_SECRET_MINE}"})
+    with exporting({"HARNESS_SECRET_MINE": "0123456789"}):
+        assert spec.with_secrets().options == {"licence": "0123456789"}
+        assert spec.with_secrets().without_secrets() == spec
+
+
+def test_inherited_variables():
+    variables = {
+        "HARNESS_SSH_PASSWORD": "pw",
+        "GITHUB_TOKEN": "0123456789",
+        "USE_AUTH": "basic",
+        "PWD": "/home/someone",
+        "DATABASE_URL": "postgres://app:abcdefgh@db",
+    }
+    assert secrets_in_environment(variables) == ["pw", "0123456789", "abcdefgh"]
+
+
+def test_secrets_are_redacted_only_during_their_run_and_in_its_error():
+    with redacting(Redactor("hunter22")):
+        assert redact("a hunter22") == "a (redacted)"
+    with pytest.raises(EnvironmentFailed) as raised, redacting(Redactor("hunter22")):
+        raise EnvironmentFailed("refused hunter22")
+    assert str(raised.value) == "refused (redacted)"
+    assert redact("a hunter22") == "a hunter22"
+
+
+def test_a_short_secret_changes_no_evidence():
+    with redacting(Redactor("error")):
+        assert redact("disk error") == "disk (redacted)"
+        assert redact_evidence("disk error") == "disk error"
+
+
+@pytest.mark.parametrize("padding", range(MAX_QUOTE_CHARS - 30, MAX_QUOTE_CHARS, 5))
+def test_a_crash_is_found_in_the_original_log_and_redacted_before_it_is_shortened(padding):
+    log = [f"panicked {'x' * padding} ZqZqZqZqZqZq"]
+    with redacting(Redactor("panicked", "ZqZqZqZqZqZq")):
+        (crash,) = find_crashes("n1", log, code=None, exited=False, patterns=["panicked"])
+    assert "Zq" not in crash.quote + crash.cause
