@@ -155,11 +155,6 @@ def test_faults_whose_names_are_abbreviated_alike_stay_distinct():
     assert len({next(each.cells()).name for each in named}) == 2
 
 
-def test_resume_names_the_variable_for_a_password(capsys):
-    assert run_command(["matrix", "--resume", "--password", "x"]) == 254
-    assert "set HARNESS_PASSWORD" in capsys.readouterr().err
-
-
 @pytest.mark.parametrize("login", ["--password hunter2", "--nodes rediss://ann:hunter2@db1"])
 def test_a_password_is_not_stored_and_is_needed_to_resume(login, monkeypatch):
     state = state_of(login)

@@ -12,11 +12,11 @@ import math
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import CancelledError, Future
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol
 
 import msgspec
 
@@ -45,7 +45,6 @@ from harness.results import Run
 from harness.spec import ALL, Spec
 from harness.verdicts import CODES, UNKNOWN, VERDICT_NAMES, Valid
 
-T = TypeVar("T")
 LOG: Final = "runs.jsonl"
 FORMAT: Final = 1
 MAX_STORED_CRASHES: Final = 10
@@ -356,7 +355,8 @@ class Hunt:
                 group = self._groups[signature]
                 files = pack(self._groups.first_run(group))
                 progress = (self._folder / group.folder / PROGRESS).absolute()
-                yield Job(signature, _in_worker(shrink_job, files, signature, progress, budget_s))
+                arguments = files, signature, progress, budget_s, exported_secrets()
+                yield Job(signature, partial(isolated, shrink_job, *arguments))
             elif self._has_budget(number) and self._generator.is_ready():
                 spec = self._generator.next()
                 if number in self._completed:
@@ -369,7 +369,10 @@ class Hunt:
                     spec = self._sweep.apply(spec, number, self._specs.values())
                     spec = self._specs[number] = self._avoidance.apply(spec)
                     last_started = number
-                    yield Job(number, _in_worker(run_job, spec, self._options.fixed))
+                    yield Job(
+                        number,
+                        partial(isolated, run_job, spec, self._options.fixed, exported_secrets()),
+                    )
                 number += 1
             else:
                 yield None
@@ -528,21 +531,14 @@ class Hunt:
 
 
 # --- jobs, which run in a worker process
+# `secrets` has the variables of the options' placeholders, which a Dask worker does not inherit.
 
 
-def _in_worker(job: Callable[..., T], *args: Any) -> Callable[[], T]:
-    """Return a call of a job. It carries the options' secrets, which a Dask worker lacks."""
-    return partial(isolated, _with_variables, exported_secrets(), job, *args)
-
-
-def _with_variables(variables: Mapping[str, str], job: Callable[..., T], *args: Any) -> T:
-    with exporting(variables):
-        return job(*args)
-
-
-def run_job(spec: Spec, fixed: Sequence[str] | None = None) -> tuple[Outcome, bytes]:
+def run_job(
+    spec: Spec, fixed: Sequence[str] | None = None, secrets: Mapping[str, str] = {}
+) -> tuple[Outcome, bytes]:
     """Return the outcome of a run, and its files if they may be stored."""
-    with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
+    with exporting(secrets), tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
         outcome = run_one(spec, Path(folder) / "run", fixed)
         # A simulated run can be repeated, but a real run's files are its only evidence.
         is_unexplained = outcome.is_inconclusive and spec.environment != SIMULATED
@@ -551,7 +547,11 @@ def run_job(spec: Spec, fixed: Sequence[str] | None = None) -> tuple[Outcome, by
 
 
 def shrink_job(
-    files: bytes, signature: Signature, progress: Path, budget_s: float = REAL_BUDGET_S
+    files: bytes,
+    signature: Signature,
+    progress: Path,
+    budget_s: float = REAL_BUDGET_S,
+    secrets: Mapping[str, str] = {},
 ) -> Minimized:
     """Minimize an archived run.
 
@@ -568,7 +568,7 @@ def shrink_job(
 
     began_cpu, began = cpu_time(), time.monotonic()
     smaller, rate = None, None
-    with tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
+    with exporting(secrets), tempfile.TemporaryDirectory(prefix="harness-hunt-") as folder:
         original, minimized = Run(Path(folder) / "run"), Run(Path(folder) / "small")
         unpack(files, original.path)
         try:

@@ -96,6 +96,7 @@ declare namespace data {
    *         `running.building.follow_ups`.
    *     deployment: Existing servers before and after a run with faults; otherwise None.
    *     requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
+   *     password_variables: The environment variables that must supply the run's login to repeat it.
    */
   interface RunRecord {
     format: number;
@@ -124,6 +125,7 @@ declare namespace data {
     follow_ups: Record<string, Record<string, any>>;
     deployment: DeploymentComparison | null;
     requirements: Requirements | null;
+    password_variables: Array<string>;
   }
 
   /**
