@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from harness.checkers.guarantees import applicable_record
@@ -19,7 +19,6 @@ from harness.formats.run_history import read_run_history
 from harness.history.files import read_history
 from harness.history.record import Hashes, Plan, Results, RunRecord
 from harness.history.recorded import Recorded
-from harness.inputs.redaction import Redactor, redact_logs, redacting
 from harness.inputs.user_errors import locate_user_error
 from harness.judging.checked_run import CheckedRun as CheckedRun
 from harness.judging.judge import judge as judge_recorded
@@ -28,7 +27,7 @@ from harness.recordings import confirm_by_replay, redacted_afterwards
 from harness.report.page import write_report
 from harness.results import Run, history_hash
 from harness.results.fingerprint import PACKAGES, Fingerprint
-from harness.running.building.assembly import RunParts, assemble, redactor_of
+from harness.running.building.assembly import assemble, redacting_run
 from harness.running.events import Listener
 from harness.running.execution.progress import Notify
 from harness.running.execution.runner import Runner
@@ -117,7 +116,7 @@ def execute(
     runner = Runner(parts, folder, say=say, listeners=listeners, phases=phases)
     env = parts.env
     try:
-        with _without_secrets(parts, folder):
+        with redacting_run(parts, folder.path):
             env.run(runner.execute())
     except EnvironmentFailed:
         if isinstance(env, CanReplay) and folder.history.exists():
@@ -125,20 +124,6 @@ def execute(
         raise
     if isinstance(env, CanReplay):
         _write_hashes(folder, env)
-
-
-@contextlib.contextmanager
-def _without_secrets(parts: RunParts, folder: Run) -> Iterator[None]:
-    """Keep a run's secrets out of the output that the block stores, and out of its error."""
-    login = parts.credentials
-    passwords = Redactor(login.password, login.sentinel_password)
-    if login.command is not None:
-        passwords.renewed = login.command.passwords
-    with redacting(redactor_of(parts.spec, None)), redacting(passwords):
-        try:
-            yield
-        finally:
-            redact_logs(folder.path / "logs")
 
 
 def _write_hashes(folder: Run, env: CanReplay) -> None:

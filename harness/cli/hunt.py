@@ -6,6 +6,7 @@ import contextlib
 import copy
 import os
 import secrets
+import shlex
 from collections.abc import Collection
 from pathlib import Path
 from typing import Any
@@ -143,10 +144,10 @@ def command(
     """
     budget: dict[str, Any] = {} if runs is for_s is None else {"runs": runs, "for_s": for_s}
     if resume is not None:
-        _accept_only_secrets()
         folder = STATE.find(resume, results_dir).resolve()
         state = STATE.read(folder)
         state.asked = msgspec.structs.replace(state.asked, **budget)
+        export_secrets(_options_beside_resume(), shlex.split(state.asked.spec.command()))
         try:
             require_variables(state.asked.password_variables)
             state.asked.spec.with_secrets()
@@ -306,8 +307,8 @@ def _fixed_fields(spec: Spec) -> list[str]:
     ]
 
 
-def _accept_only_secrets() -> None:
-    """Take the secrets of the options beside --resume. Raises `UsageError` for any other option."""
+def _options_beside_resume() -> list[Argument]:
+    """Return the options of the runs that the user has passed together with --resume."""
     context, arguments = click.get_current_context(), []
     for option in context.command.params:
         typed = context.get_parameter_source(str(option.name)) is ParameterSource.COMMANDLINE
@@ -317,8 +318,7 @@ def _accept_only_secrets() -> None:
             for value in given if option.multiple and given else [given]:
                 values = value if isinstance(value, tuple) else (str(value),)
                 arguments.append(Argument(option.opts[0], values))
-    for other in export_secrets(arguments):
-        raise UsageError(f"--resume reuses the original options: remove {other.flag}")
+    return arguments
 
 
 def _without_default(option: click.Parameter) -> click.Parameter:

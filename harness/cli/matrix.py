@@ -147,15 +147,16 @@ def command(
     if outputs.form == "text" and not screen.is_verbose():
         outputs.form = "brief"
     if resume is not None:
-        combinations = click.get_current_context().meta[COMBINATIONS]
-        words = [word for each in combinations for word in each.params["options"]]
-        params["options"] = tuple(export_secrets(split_arguments(words, options_of("run"))))
-        if any(value not in (None, ()) for value in params.values()):
+        if any(value not in (None, ()) for name, value in params.items() if name != "options"):
             raise UsageError(
                 "--resume reuses the original options: remove --runs, --file and the options of "
                 "`harness run`"
             )
         folder = STATE.find(resume, results_dir)
+        combinations = click.get_current_context().meta[COMBINATIONS]
+        words = [word for each in combinations for word in each.params["options"]]
+        stored = [word for matrix in STATE.read(folder).matrices for word in matrix.options]
+        export_secrets(split_arguments(words, options_of("run")), stored)
         state, folder = read_state(folder), folder.resolve()
     else:
         state = _new_state(click.get_current_context().meta[COMBINATIONS], scheduler)

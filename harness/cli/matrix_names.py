@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import re
 from collections.abc import Mapping, Sequence
 
 from msgspec.structs import replace
@@ -20,6 +21,11 @@ PATH_KEYS = (
     "plan",
     "database",
     "option.include",
+)
+# Baselines refer to names, so a label that release 0.6 hid stays hidden, even without a secret.
+_ALWAYS_HIDDEN_KEY = re.compile(
+    r"(?i)^option\.(user|rename-command)$"
+    r"|\..*(secret|token|pass|pwd|auth|credential|(api|access|private).?key)"
 )
 
 
@@ -76,7 +82,7 @@ def _labels(tests: Sequence[Mapping[str, str]]) -> list[str]:
 
 
 def _describe(key: str, value: str, alternatives: set[str | None]) -> str:
-    if _has_secret(key, value):
+    if _has_secret(key, value) or _ALWAYS_HIDDEN_KEY.search(key):
         value = "hidden"
     elif key in PATH_KEYS:  # a name should not depend on the location of the checkout
         folders = value.split("/")[:-1]
@@ -90,4 +96,4 @@ def _has_secret(key: str, value: str) -> bool:
     flag, _, name = key.partition(".")
     if name and flag != "fault-command":
         return bool(secrets_in_setting(name, value))
-    return bool(secrets_in_command(value, prints_password=flag == "password-command"))
+    return bool(secrets_in_command(value, f"--{flag}"))

@@ -30,6 +30,8 @@ DRAIN_TIMEOUT_S: Final = 1.0
 # Checks read server logs and drivers' replies. A shorter secret, such as `error` or `1`, can occur
 # there by accident, and replacing it could change a verdict.
 MIN_CHARS_IN_EVIDENCE: Final = 6
+_SHORT_WORD: Final = r"[a-z]{1,8}|\d{1,8}"
+_WORD_START: Final = rb"(?:(?<![A-Za-z0-9])|(?<=%..)|(?<=\\x..)|(?<=\\[nrt]))"  # or after an escape
 
 _active: list[Redactor] = []
 
@@ -157,12 +159,20 @@ def _plain_words(secret: str) -> list[bytes]:
 @lru_cache(maxsize=16)
 def _pattern(secrets: frozenset[str]) -> re.Pattern[bytes]:
     variants = (
-        b"".join(_character_pattern(each, backslash) for each in secret)
+        _secret_pattern(secret, backslash)
         # The longest comes first, because one password may begin with another.
         for secret in sorted(secrets, key=len, reverse=True)
         for backslash in (b"\\", b"\\\\")
     )
     return re.compile(b"|".join(dict.fromkeys(variants)))
+
+
+def _secret_pattern(secret: str, backslash: bytes) -> bytes:
+    """Return a regex for a secret. A short word, such as `test`, is not matched within others."""
+    pattern = b"".join(_character_pattern(each, backslash) for each in secret)
+    if not re.fullmatch(_SHORT_WORD, secret):
+        return pattern
+    return _WORD_START + pattern + rb"(?![A-Za-z0-9])"
 
 
 def _character_pattern(character: str, backslash: bytes) -> bytes:

@@ -11,7 +11,9 @@ run is repeated.
 
 from __future__ import annotations
 
+import contextlib
 import re
+import shlex
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
@@ -29,21 +31,31 @@ _SECRET_NAME: Final = (
 # The name describes a secret instead of holding one, as in `password-file` or `TOKEN_TTL`.
 _DESCRIPTIVE_NAME: Final = (
     r"^no-|-(file|path|dir|command|sock|stdin|id|name|user|username|url|uri|host|port|ttl|timeout"
-    r"|expiry|length|count|limit|ms|s|seconds|clients|method|mode|type|enabled|required)$"
+    r"|expiry|length|count|limit|ms|s|seconds|clients"
+    r"|method|mode|type|enabled|required|prefix|size|db)$"
 )
-_SWITCH: Final = r"(?i)|0|1|yes|no|true|false|on|off|none"
+_SWITCH: Final = r"(?i)|\d{1,3}|yes|no|true|false|on|off|none"
 # The value only refers to a secret, as `{password}` and `$PASSWORD` do.
 _REFERENCE: Final = r"\{[\w.]+\}|\$\{\w+\}|\$[A-Z_][A-Z_0-9]*"
 _ACL_PASSWORD: Final = r"[<>#!]"
-_WORD: Final = r"""(?:'(?P<single>[^']*)'|"(?P<double>[^"]*)"|(?P<bare>[^\s'";&|]+))"""
-# The lookahead lets matches overlap, as in `begin=PGPASSWORD=…`.
-_NAMED_WORD: Final = rf"(?<![\w.-])(?=(?P<name>[\w.-]+(?==)|--[\w-]+(?= +[^- ]))(?:=| +){_WORD})"
-_POSITIONAL_WORD: Final = (
-    r"(?:\b(?:redis|valkey)-(?:cli|benchmark)\b[^;|&\n]*?\s-a"
-    rf"|(?i:\b(?:requirepass|(?:master|primary)auth|bearer)))\s+{_WORD}"
+# A word of a command line. `{}` stands for the characters that end it, besides spaces.
+_WORD: Final = r"""(?P<word>(?:'[^']*'|"(?:[^"\\]|\\.)*"|\\.|[^\s'"\\{}])+)"""
+_SHELL_OPERATORS: Final = ";&|"
+# The harness splits the commands of these options itself, so they have no shell operators.
+_OPTIONS_WITHOUT_SHELL: Final = ("--application", "--driver", "--command")
+# What precedes a word that may be a secret. A matched name must denote a secret.
+_NAME_BEFORE: Final = (
+    r"""(?<![\w.-])(?<!['"](?=--[\w-]+=))(?P<name>[\w.-]+(?==)|--[\w-]+(?= +[^- ]))(?:=| +)"""
 )
+_KEYWORD_BEFORE: Final = (
+    r"(?:\b(?:redis|valkey)-(?:cli|benchmark)\b[^;|&\n]*?\s-a"
+    r"|(?i:\b(?:requirepass|(?:master|primary)auth|bearer)))\s+"
+)
+_PRINTING_BEFORE: Final = r"""\b(?:echo(?: +-n)?|printf(?: +['"]?%s(?:\\n)?['"]?)?) +"""
+# A whole argument in quotes. Within single quotes, a shell writes a single quote as `'"'"'`.
+_QUOTED_FLAG: Final = r"""(['"])(?P<name>--[\w-]+)=(?P<word>(?:'"'"'|(?!\1).)+)\1"""
 # To redis-cli, a login without a colon is a password.
-_URL_LOGIN: Final = r"(?:://[^\s:/@]*:|\b(?:redis|valkey)s?://(?![^@]*:))(?P<bare>{}+)@"
+_URL_LOGIN: Final = r"(?:://[^\s:/@]*:|\b(?:redis|valkey)s?://(?![^@]*:))(?P<word>{}+)@"
 _PASSWORD_NAME: Final = r"(?i)(password|requirepass|(?<!must)-pass|(master|primary)auth)$"
 _PASSWORD_IN_TEXT: Final = (
     r"://[^/@\s]*:[^@\s{$][^@\s/]*@|[?&]password=[^{$]|^--(sentinel-)?password\b(?!-command)"
@@ -84,26 +96,37 @@ def secrets_in_setting(name: str, value: str) -> list[Span]:
     """Return the secrets in the value of a setting, such as `--option NAME=VALUE`."""
     if is_secret_name(name):
         return _without_references(value, [Span(0, len(value))])
-    spans = [*_matched_words(_URL_LOGIN.format(r"\S"), value), *_command_spans(value)]
+    spans = [*_matched_words(_URL_LOGIN.format(r"\S"), value), *_command_spans(value, ";&")]
     if name.lower() == "user":
-        rule = rf"""(?:'{_ACL_PASSWORD}(?P<single>[^']*)'|"{_ACL_PASSWORD}(?P<double>[^"]*)")"""
-        spans += _matched_words(rf"(?<!\S)(?:{rule}|{_ACL_PASSWORD}(?P<bare>\S+))", value)
+        rules = _matched_words(r"""(?P<word>'[^']*'(?!\S)|"[^"]*"(?!\S)|\S+)""", value)
+        spans += (Span(start + 1, end) for start, end in rules if is_acl_password(value[start:end]))
     elif name.lower() == "rename-command":
-        spans += _matched_words(rf"^\s*\S+\s+{_WORD}", value)
+        spans += list(_matched_words(_WORD.format(""), value))[1:]
     return _without_references(value, spans)
 
 
-def secrets_in_command(command: str, *, prints_password: bool = False) -> list[Span]:
-    """Return the secrets in a command line.
-
-    Args:
-        prints_password: Whether the command's output is a password, as in `echo PASSWORD`.
-    """
-    spans = list(_command_spans(command))
-    if prints_password:
-        printing = rf"""\b(?:echo(?: +-n)?|printf(?: +['"]?%s(?:\\n)?['"]?)?) +{_WORD}"""
-        spans += _literal_words(printing, command)
+def secrets_in_command(command: str, option: str = "") -> list[Span]:
+    """Return the secrets in a command line, given the option that has supplied it."""
+    operators = "" if option in _OPTIONS_WITHOUT_SHELL else _SHELL_OPERATORS
+    spans = list(_command_spans(command, operators))
+    if option == "--password-command":
+        spans += _literal_words(_PRINTING_BEFORE, command, operators)
     return _without_references(command, spans)
+
+
+def received_forms(secret: str) -> list[str]:
+    """Return the texts that a program may receive for a secret in an option."""
+    # An option without a shell may still start one, and a variable's braces are escaped.
+    forms = [secret, secret.rstrip(_SHELL_OPERATORS), secret.replace("{{", "{").replace("}}", "}")]
+    with contextlib.suppress(ValueError):  # an unbalanced quote
+        forms.append(" ".join(shlex.split(secret)))
+    return list(dict.fromkeys([*forms, *_lines_of(secret)]))
+
+
+def _lines_of(secret: str) -> list[str]:
+    """Return the lines of a secret such as a private key, as output is redacted line by line."""
+    lines = secret.split("\n") if "\n" in secret else []
+    return [line.strip() for line in lines if len(line.strip()) >= MIN_INHERITED_CHARS]
 
 
 def secrets_in_environment(variables: Mapping[str, str]) -> list[str]:
@@ -116,38 +139,41 @@ def secrets_in_environment(variables: Mapping[str, str]) -> list[str]:
         elif is_ours or len(value) >= MIN_INHERITED_CHARS:
             secrets = (value[start:end] for start, end in secrets_in_setting(name, value))
             found += [each for each in secrets if is_ours or len(each) >= MIN_INHERITED_CHARS]
-    return found
+    return [*found, *(line for secret in found for line in _lines_of(secret))]
 
 
-def _command_spans(command: str) -> Iterator[Span]:
-    # A password in a command line ends where the shell would end the word.
+def _command_spans(command: str, operators: str) -> Iterator[Span]:
     yield from _matched_words(_URL_LOGIN.format(r"""[^\s'";]"""), command)
-    yield from _literal_words(_POSITIONAL_WORD, command)
-    yield from _literal_words(_NAMED_WORD, command)
+    yield from _matched_words(_QUOTED_FLAG, command)
+    yield from _literal_words(_KEYWORD_BEFORE, command, operators)
+    yield from _literal_words(_NAME_BEFORE, command, operators)
 
 
-def _literal_words(pattern: str, command: str) -> Iterator[Span]:
-    """Like `_matched_words`, but skip the words that a shell computes."""
-    for span in _matched_words(pattern, command):
+def _literal_words(before: str, command: str, operators: str) -> Iterator[Span]:
+    """Yield the words that follow a pattern, except those that a shell computes."""
+    computed = ("$", "`") if operators else ("$(", "`")
+    # The lookahead lets matches overlap, as in `begin=PGPASSWORD=…`.
+    for span in _matched_words(f"(?={before}{_WORD.format(operators)})", command):
         is_literal = command[: span.start].endswith("'")
-        if is_literal or not command.startswith(("$", "`"), span.start):
+        if is_literal or not command.startswith(computed, span.start):
             yield span
 
 
 def _matched_words(pattern: str, text: str) -> Iterator[Span]:
-    """Yield the word of each match, without its quotes. A matched name must denote a secret."""
+    """Yield the group `word` of each match, without the quotes that enclose it."""
     for match in re.finditer(pattern, text):
-        groups = match.groupdict()
-        if "name" not in groups or is_secret_name(groups["name"]):
-            word = next(g for g in ("bare", "single", "double") if groups.get(g) is not None)
-            yield Span(*match.span(word))
+        name = match.groupdict().get("name")
+        if name is None or is_secret_name(name):
+            start, end = match.span("word")
+            is_quoted = re.fullmatch(r"""'[^']*'|"[^"]*\"""", match["word"])
+            yield Span(start + 1, end - 1) if is_quoted else Span(start, end)
 
 
 def _without_references(text: str, spans: Iterable[Span]) -> list[Span]:
     """Return the spans that hold a secret, in order. Overlapping spans are merged."""
     merged: list[Span] = []
     for span in sorted(spans):
-        part = text[span.start : span.end]
+        part = text[span.start : span.end].rstrip(_SHELL_OPERATORS)
         if re.fullmatch(_SWITCH, part) or re.fullmatch(_REFERENCE, part):
             continue
         if merged and span.start <= merged[-1].end:

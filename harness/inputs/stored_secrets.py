@@ -62,8 +62,7 @@ class SecretHider:
     def command(self, name: str, text: str) -> str:
         """Return a command line without its secrets. `name` is its option or its fault."""
         text = self._hide_exported(text)
-        spans = secrets_in_command(text, prints_password=name == "--password-command")
-        return self._replace(name, text, spans)
+        return self._replace(name, text, secrets_in_command(text, name))
 
     def fields(self, fields: Mapping[str, Any]) -> dict[str, Any]:
         """Return some fields of a `Spec` without their secrets."""
@@ -136,14 +135,25 @@ def with_secrets(value: Any) -> Any:
 
     Raises `UsageError` if the environment lacks one of their variables.
     """
+    require_variables(re.findall(PLACEHOLDER, repr(value)))
+    return _restored(value)
+
+
+def _restored(value: Any) -> Any:
     if isinstance(value, str):
-        require_variables(re.findall(PLACEHOLDER, value))
         return restore(value, os.environ)
     if isinstance(value, dict):
-        return {name: with_secrets(each) for name, each in value.items()}
+        return {name: _restored(each) for name, each in value.items()}
     if isinstance(value, list | tuple):
-        return type(value)(map(with_secrets, value))
+        return type(value)(map(_restored, value))
     return value
+
+
+def secrets_by_template(template: str, text: str) -> dict[str, str]:
+    """Return the secrets, by variable, that turn a stored text into `text`; none if it differs."""
+    parts = re.split(PLACEHOLDER, template)
+    found = re.fullmatch("(.+)".join(map(re.escape, parts[::2])), text, re.DOTALL)
+    return dict(zip(parts[1::2], found.groups(), strict=True)) if found else {}
 
 
 def require_variables(variables: Iterable[str]) -> None:

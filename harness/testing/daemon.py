@@ -36,7 +36,7 @@ from harness.history.record import Plan
 from harness.inputs.user_errors import describe_exception, locate_user_error
 from harness.registry import load
 from harness.results import Run, plan_run
-from harness.running.building.assembly import assemble
+from harness.running.building.assembly import assemble, redacting_run
 from harness.running.context import RunContext
 from harness.running.events import print_messages
 from harness.running.execution.preservation import possible_faults, preserve_deployment
@@ -283,7 +283,8 @@ def _run_fixture(launch: LaunchRequest, parent: ParentPipe) -> None:
     parent.send(ready=True)
     if sys.stdin.readline():  # the parent sends a line when the fixture's `with` block begins
         run = RunContext(parts, Run(Path(launch.folder)), [print_messages])
-        asyncio.run(_run_until_eof(run, parent))
+        with redacting_run(parts, run.folder.path):
+            asyncio.run(_run_until_eof(run, parent))
 
 
 async def _run_until_eof(run: RunContext, parent: ParentPipe) -> None:

@@ -156,7 +156,6 @@ def test_a_run_in_which_a_node_crashed_is_kept(
         ),
         (["--resume"], "no hunt found in results/hunt"),
         (["--resume", "."], "cannot read hunt.json"),
-        (["--resume", "--workload", "set"], "remove --workload"),
         (["--runs", "0"], "--runs"),
     ],
 )

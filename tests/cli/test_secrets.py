@@ -9,9 +9,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import click
 import pytest
 import redis
 
+from harness.cli.arguments import Argument
+from harness.cli.resumed_secrets import export_secrets
 from tests.support import live_redis
 
 CANARY = "Zq7Canary"  # the start of every secret, so that a shortened secret is found too
@@ -32,6 +35,16 @@ env | grep Zq7
 touch active
 set +x
 printf '%s%0180d' "$CI_JOB_TOKEN" 0
+"""
+FIXTURE_TEST = """
+import pytest
+
+FAULT = "begin=echo $CI_JOB_TOKEN; false --token Zq7" + "CanaryFault;heal=true;probe=true"
+
+@pytest.mark.harness_target(target="redis", nodes=1, fault_command=[("bad", FAULT)])
+def test_failing_fault(harness_database):
+    with harness_database.fault("bad"):
+        pass
 """
 OUTPUTS = ["--junit", "junit.xml", "--summary", "summary.md"]
 COMMANDS = {
@@ -162,6 +175,32 @@ def test_resuming_takes_the_secrets_again(tmp_path, command):
     variables = {"HARNESS_PASSWORD": f"{CANARY}Login", "HARNESS_SECRET_USER": f"{CANARY}Rule"}
     assert resume(**variables).returncode == 0
     assert files_with_a_secret(tmp_path) == []
+
+
+def test_resuming_matches_each_secret_with_its_own_option():
+    stored = [
+        "--application=a --token ${HARNESS_SECRET_A}",
+        "--application=b --token ${HARNESS_SECRET_B}",
+    ]
+    given = [Argument("--application", (text,)) for text in ("b --token two", "a --token one")]
+    given.append(Argument("--nodes", ("redis://:login@127.0.0.1:1",)))
+    with click.Context(click.Command("resume")):
+        export_secrets(given, stored)
+        names = "HARNESS_SECRET_A", "HARNESS_SECRET_B", "HARNESS_PASSWORD"
+        assert [os.environ[name] for name in names] == ["one", "two", "login"]
+
+
+@pytest.mark.real
+@pytest.mark.usefixtures("redis_server")
+def test_the_database_of_a_pytest_fixture(tmp_path):
+    (tmp_path / "test_fixture.py").write_text(FIXTURE_TEST)
+    done = subprocess.run(
+        [sys.executable, "-m", "pytest", "--tb=line", "--basetemp=folders"],
+        cwd=tmp_path, env=os.environ | {"CI_JOB_TOKEN": f"{CANARY}Inherited"},
+        capture_output=True, text=True, check=False,
+    )  # fmt: skip
+    assert "(redacted)" in done.stdout
+    assert CANARY not in done.stdout + done.stderr
 
 
 @pytest.mark.system

@@ -10,8 +10,8 @@ from harness import Spec
 from harness.errors import EnvironmentFailed, UsageError
 from harness.history.crash_reports import MAX_QUOTE_CHARS, find_crashes
 from harness.inputs.redaction import Redactor, redact, redact_evidence, redacting
-from harness.inputs.secret_rule import is_secret_name, secrets_in_environment
-from harness.inputs.stored_secrets import SecretHider, exporting, with_secrets
+from harness.inputs.secret_rule import is_secret_name, received_forms, secrets_in_environment
+from harness.inputs.stored_secrets import SecretHider, exporting, restore, with_secrets
 from harness.nemesis.user_command import parse_command
 from tests.support.exploration import amount, random_for
 
@@ -130,6 +130,32 @@ def test_any_secret_is_hidden_once_and_restored():
                 assert parse_command("fault", word).keys() == {"begin", "heal", "probe"}
         with exporting(hider.secrets):
             assert with_secrets(hidden) == words
+
+
+@pytest.mark.parametrize(
+    "secret", ["Zq&tail", "Zq;tail", "Zq tail", "Zq'tail", "$Zqtail", "Zq\\tail"]
+)
+@pytest.mark.parametrize("separator", ["=", " "])
+def test_an_argument_is_hidden_whole(secret, separator):
+    if separator == "=":
+        command = shlex.join(["./app", f"--password={secret}", "--verbose"])
+    else:
+        command = shlex.join(["./app", "--password", secret, "--verbose"])
+    hider = SecretHider()
+    hidden = hider.command("--application", command)
+    assert "tail" not in hidden
+    assert hidden.endswith(" --verbose")
+    assert restore(hidden, hider.secrets) == command
+
+
+def test_each_line_of_a_secret_is_redacted():
+    redactor = Redactor(*received_forms("BEGIN\nZq7first\nZq7second"))
+    assert redactor(b"Zq7second\n") == b"(redacted)\n"
+
+
+def test_a_short_word_is_redacted_only_as_a_word():
+    redactor = Redactor("test")
+    assert redactor(b"tests latest :test@ %3Atest") == b"tests latest :(redacted)@ %3A(redacted)"
 
 
 def test_the_printed_command_names_the_variable_of_its_secret():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -34,9 +34,9 @@ from harness.host import Address
 from harness.inputs.addresses import format_server_addresses
 from harness.inputs.credentials import Credentials
 from harness.inputs.password_command import PasswordCommand
-from harness.inputs.redaction import Redactor, redacting
+from harness.inputs.redaction import Redactor, redact_logs, redacting
 from harness.inputs.refused_logins import RefusedLogins
-from harness.inputs.secret_rule import secrets_in_environment
+from harness.inputs.secret_rule import received_forms, secrets_in_environment
 from harness.inputs.stored_secrets import SecretHider
 from harness.inputs.unknown_names import UnknownName
 from harness.nemesis.protocol import Fault
@@ -116,16 +116,31 @@ def assemble(
         trace: The file for the trace of a simulated run.
     """
     spec = spec.with_secrets()
-    with redacting(redactor_of(spec, password)):  # errors quote the options
+    with redacting(_redactor_of(spec, password)):  # errors quote the options
         parts = _assemble(spec, folder, password, plan, trace)
     return replace(parts, has_given_password=bool(password) and spec.password_command is None)
 
 
-def redactor_of(spec: Spec, password: str | None) -> Redactor:
+@contextlib.contextmanager
+def redacting_run(parts: RunParts, folder: Path) -> Iterator[None]:
+    """Keep a run's secrets out of the output that the block stores, and out of its error."""
+    login = parts.credentials
+    passwords = Redactor(login.password, login.sentinel_password)
+    if login.command is not None:
+        passwords.renewed = login.command.passwords
+    with redacting(_redactor_of(parts.spec, None)), redacting(passwords):
+        try:
+            yield
+        finally:
+            redact_logs(folder / "logs")
+
+
+def _redactor_of(spec: Spec, password: str | None) -> Redactor:
     """Return a redactor for the secrets in a run's options and in the environment."""
     hider = SecretHider()
     spec.without_secrets(hider)
-    return Redactor(password, *hider.secrets.values(), *secrets_in_environment(os.environ))
+    in_options = (form for secret in hider.secrets.values() for form in received_forms(secret))
+    return Redactor(password, *in_options, *secrets_in_environment(os.environ))
 
 
 def _assemble(
