@@ -17,11 +17,15 @@ EVIDENCE_CHECKS: Final = ("coverage", "judged-keys", "error-replies")
 
 
 class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
-    """The result of a check without the allowances that it makes by default."""
+    """The result of a check without the allowances that it makes by default.
+
+    Its fields have the same meaning as those of `Verdict`.
+    """
 
     valid: Valid
     why: str
     reasons: tuple[str, ...] = ()
+    headline: str | None = None
 
 
 class Verdict(msgspec.Struct, kw_only=True):
@@ -56,7 +60,7 @@ class Verdict(msgspec.Struct, kw_only=True):
         result = self.strict or self
         return msgspec.structs.replace(
             self, valid=result.valid, why=result.why, judged=not self.of_application,
-            headline=None if self.strict else self.headline, reasons=result.reasons, strict=None,
+            headline=result.headline, reasons=result.reasons, strict=None,
         )  # fmt: skip
 
     def assert_valid(self) -> None:
@@ -246,6 +250,7 @@ class Results(msgspec.Struct, kw_only=True):
         tested: The run's coverage; None if no run was checked, and in earlier releases.
         headline: The verdict in a short sentence, followed by the application's result if there is
             one; None in earlier releases.
+        database_headline: `headline` without the application's result; None in earlier releases.
         violations: The violations, most severe first. A check may list only a sample.
         application: The application's result; None for a built-in workload without a driver, and
             in earlier releases.
@@ -267,6 +272,7 @@ class Results(msgspec.Struct, kw_only=True):
     by_settings: bool = False
     tested: Scope | None = None
     headline: str | None = None
+    database_headline: str | None = None
     violations: list[ViolationRecord] = []
     application: ApplicationResult | None = None
     measurements: list[PrincipalResult] = []

@@ -11,10 +11,12 @@ histories.
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec import ValidationError
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
@@ -49,7 +51,8 @@ _CLAUSE_ENDS: Final = (("; ", 0), (r": |, (?!but )(?=[a-z]{2})| \([^()]*\)$", 10
 def with_headlines(results: Results, recorded: Recorded) -> Results:
     """Return the results with their violations and one-sentence summaries (headlines) added.
 
-    The run gets a headline, and so does each check that failed or whose verdict is unknown.
+    The run gets a headline, and so does each check that failed, and each required check whose
+    verdict is unknown.
     """
     claims = dict(results.claims)
     why = results.why
@@ -69,13 +72,37 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
             claims[name] = replace(
                 claim, headline=_first_that_fits([f"{INCONCLUSIVE}: {claim.why}", INCONCLUSIVE])
             )
+    for name in claims.keys() - headlines.keys():
+        claims[name] = _with_headline_if_required(name, claims[name], results, recorded)
     first = next(iter(headlines.values()), "")
     if found and found[0].rank == "lost":
         first = _with_size_of_loss(first, found[0], results)
     headline = _run_headline(results, first, claims)
     records = [each.record() for each in found]
     results = replace(results, claims=claims, why=why, headline=headline, violations=records)
-    return with_short_names(results, recorded)
+    results = with_short_names(results, recorded)
+    return replace(results, database_headline=results.headline)
+
+
+def _with_headline_if_required(
+    name: str, check: Verdict, results: Results, recorded: Recorded
+) -> Verdict:
+    """Add the headlines of failures that do not affect the verdict, but that --gate can require."""
+    if check.strict is not None and check.strict.valid is False:
+        headline = _failure_headline(name, check.as_required(), results, recorded)
+        check = replace(check, strict=replace(check.strict, headline=headline))
+    if check.valid is False and check.headline is None:
+        check = replace(check, headline=_failure_headline(name, check, results, recorded))
+    return check
+
+
+def _failure_headline(name: str, check: Verdict, results: Results, recorded: Recorded) -> str:
+    """Return the headline that a failed check would have if it decided the verdict."""
+    if not check.of_application:
+        alone = replace(results, claims={name: replace(check, judged=True)})
+        with contextlib.suppress(ValidationError):  # a user's evidence may have any shape
+            return violation_headline(violations(alone, recorded)[0], recorded)
+    return _first_that_fits([check.why])
 
 
 def _cite_worst_violation(why: str, found: Sequence[Violation]) -> str:
@@ -122,9 +149,8 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
         )
     if results.valid == UNKNOWN:
         # The check `coverage` and blind spots name causes. Other checks often report symptoms.
-        names = sorted(
-            claims, key=lambda n: (n != "coverage", "blind_spots" not in claims[n].evidence)
-        )
+        names = [name for name, check in claims.items() if check.judged and check.valid == UNKNOWN]
+        names.sort(key=lambda n: (n != "coverage", "blind_spots" not in claims[n].evidence))
         return next(filter(None, (claims[name].headline for name in names)), INCONCLUSIVE)
     claimed = claims["consistency"].evidence if "consistency" in claims else {}
     model = claimed.get("level") or (

@@ -20,6 +20,7 @@ from harness.history.events import FaultBegan, FaultEnded, NodeRole, Primaries, 
 from harness.history.operations import wrong_reply
 from harness.history.record import DiscoveredServers, FaultCoverage, NodeCoverage, Results, Scope
 from harness.history.recorded import Recorded
+from harness.history.results import StrictResult
 from harness.judging.headline import MAX_HEADLINE_CHARS, _first_that_fits, with_headlines
 from harness.judging.impact import summarize_impact
 from harness.models.register import CasRegister
@@ -356,3 +357,33 @@ def test_a_shortened_headline_has_both_sides_of_a_contrast_or_neither(size: int)
     start = "A mismatch" + " of data" * 13
     whole = f"{start}: n1 had 0, but n2 had {'1' * size} ({'reproduced ' * 8})"
     assert _first_that_fits([whole]) in (start, whole.rpartition(" (")[0])
+
+
+def test_a_failed_measurement_has_the_headline_that_it_would_have_if_required() -> None:
+    recorded = lost_write_history()
+    failed = Linearizable(CasRegister()).check(recorded)
+    required = check_history(recorded, {"linearizable": failed})
+    passed = Verdict(valid=True, why="")
+    measured = check_history(
+        recorded, {"ok": passed, "linearizable": replace(failed, judged=False)}
+    )
+    assert measured.claims["linearizable"].headline == required.headline
+    assert measured.violations == []
+    assert measured.headline == measured.database_headline == "No violations found"
+
+
+def test_a_failed_strict_result_has_a_headline_that_a_gate_keeps() -> None:
+    check = Verdict(valid=True, why="", strict=StrictResult(valid=False, why="3 is lost"))
+    results = check_history(lost_write_history(), {"mine": check})
+    assert results.claims["mine"].headline is None
+    gated = results.with_gate(["mine"]).gated_claims["mine"]
+    assert gated.headline == "The check mine failed: 3 is lost"
+
+
+def test_a_failed_measurement_does_not_explain_an_unknown_verdict() -> None:
+    measured = Verdict(valid=False, why="too slow", judged=False, evidence={"findings": 3})
+    claims = {"mine": measured, "other": Verdict(valid=UNKNOWN, why="no reads")}
+    results = Results(valid=UNKNOWN, why="", expect="valid", claims=claims)
+    results = with_headlines(results, lost_write_history())
+    assert results.headline == "Inconclusive: no reads"
+    assert results.claims["mine"].headline == "too slow"
