@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from harness.history.deployment import DeploymentComparison
-from harness.history.requirements import Requirements
+from harness.history.requirements import AppliedRule, Requirements
 from harness.history.results import ApplicationResult as ApplicationResult
 from harness.history.results import FailoverRecord as FailoverRecord
 from harness.history.results import FaultCoverage as FaultCoverage
@@ -261,6 +261,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
         deployment: Existing servers before and after a run with faults; otherwise None.
         requirements: What the run must satisfy; None in earlier releases, where `spec` implies it.
         password_variables: The environment variables that must supply the run's login to repeat it.
+        applied: The options besides `spec` that decided the exit code.
     """
 
     format: int = FORMAT
@@ -290,6 +291,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     deployment: DeploymentComparison | None = None
     requirements: Requirements | None = None
     password_variables: list[str] = []
+    applied: AppliedRule = AppliedRule()
 
     def without_secrets(self) -> RunRecord:
         """Return the record to store or show, in which placeholders replace the secrets."""

@@ -22,3 +22,20 @@ class Requirements(msgspec.Struct, frozen=True, kw_only=True):
     tolerated: tuple[str, ...] = ()
     application: tuple[str, ...] = ()
     gate: tuple[str, ...] = ()
+
+
+class AppliedRule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The options that a command applied to a run's results to obtain its exit code.
+
+    They are stored so that the run's page and tables agree with that exit code. A later command
+    applies only its own options.
+
+    Attributes:
+        gate: A gate that replaced the run's own, as in `harness down --gate`.
+        known: The failed checks that a baseline accepted.
+        allow_unknown: Whether --allow-unknown accepted an unknown result.
+    """
+
+    gate: tuple[str, ...] = ()
+    known: tuple[str, ...] = ()
+    allow_unknown: bool = False

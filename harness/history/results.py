@@ -14,6 +14,7 @@ from harness.verdicts import CODES, PASSED, UNKNOWN, VERDICT_NAMES, Basis, Valid
 
 # These checks decide whether a run tested enough, so no gate passes without them.
 EVIDENCE_CHECKS: Final = ("coverage", "judged-keys", "error-replies")
+EXPECTED_INVALID: Final = "expected-invalid"  # see `Results.deciding_checks`
 
 
 class StrictResult(msgspec.Struct, frozen=True, kw_only=True):
@@ -329,7 +330,7 @@ class Results(msgspec.Struct, kw_only=True):
                 why=f"expected to be invalid: {why}",
             )
             others = {name: check for name, check in checks.items() if name not in database}
-            checks = {"expected-invalid": expected, **others}
+            checks = {EXPECTED_INVALID: expected, **others}
         return checks | {n: c for n, c in self.claims.items() if Reason.CHECKER_ERROR in c.reasons}
 
     def _default_checks(self) -> dict[str, Verdict]:

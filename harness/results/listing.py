@@ -11,7 +11,9 @@ from typing import Literal
 import msgspec
 
 from harness.errors import HarnessError
+from harness.history.conclusion import conclude
 from harness.history.record import FORMAT, ApplicationResult, Results, Scope
+from harness.history.requirements import AppliedRule
 from harness.history.sentences import rounded_share
 from harness.history.wording import label_faults
 from harness.inputs.description import Description
@@ -54,6 +56,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
         variant: The label of the settings that distinguish this test from similar tests, if any.
         exit_code: The result under the pass rule; see `Results.exit_code`. None without results.
         failed_by_rule: The checks that fail the run under the pass rule.
+        label, tone, outcome: See `Conclusion`. They are empty for a run without results.
     """
 
     path: str
@@ -85,6 +88,9 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     variant: str = ""
     exit_code: int | None = None
     failed_by_rule: list[str] = []
+    label: str = ""
+    tone: str = ""
+    outcome: str = ""
 
     @property
     def shown_available(self) -> float | None:
@@ -128,6 +134,7 @@ class _RecordFields(msgspec.Struct):
     spec: _SpecFields
     started: str = ""
     target: _TargetFields = _TargetFields()
+    applied: AppliedRule = AppliedRule()
 
 
 class _LatencyFields(msgspec.Struct):
@@ -252,23 +259,29 @@ def entry(path: Path, root: Path) -> Entry | None:
         complete = run.read_results()
     except (HarnessError, RecursionError):  # the verdict is readable, but some details are not
         return None if spec.gate else summary
-    summary = _with_pass_rule(summary, complete)
+    summary = _with_pass_rule(summary, complete, record.applied)
     return _with_gate(summary, complete) if spec.gate else summary
 
 
-def _with_pass_rule(summary: Entry, results: Results) -> Entry:
+def _with_pass_rule(summary: Entry, results: Results, applied: AppliedRule) -> Entry:
     failed = [name for name, code in results.exit_codes().items() if code == FAILED]
-    return msgspec.structs.replace(summary, exit_code=results.exit_code, failed_by_rule=failed)
+    conclusion = conclude(results, applied)
+    return msgspec.structs.replace(
+        summary,
+        exit_code=results.exit_code,
+        failed_by_rule=failed,
+        label=conclusion.label,
+        tone=conclusion.tone,
+        outcome=conclusion.outcome,
+        why=conclusion.reason,
+    )
 
 
 def _with_gate(summary: Entry, results: Results) -> Entry:
-    code, why = results.exit_code, summary.why
+    code = results.exit_code
     causes = [name for name, each in results.exit_codes().items() if each == code != PASSED]
-    if causes and results.valid is True:
-        check = results.deciding_checks[causes[0]]
-        why = check.headline or check.why
     gate = {PASSED: "passed", FAILED: "failed"}.get(code, "unknown")
-    return msgspec.structs.replace(summary, gate=gate, gate_checks=causes, why=why)
+    return msgspec.structs.replace(summary, gate=gate, gate_checks=causes)
 
 
 def _count_lost_writes(claims: Mapping[str, _CheckFields], loss: _EvidenceFields) -> int | None:
@@ -288,10 +301,7 @@ def _with_results(summary: Entry, results: _ResultFields) -> Entry:
         for name in ("performance", "availability", "loss")
     )
     faults = label_faults(summary.nemesis, results.tested)
-    why = results.headline or results.why
     if (found := results.application) is not None:
-        # A list has room for only one reason.
-        why = found.headline if results.valid is True and found.valid is not True else why
         summary = msgspec.structs.replace(
             summary, application=found.result, subject=found.subject,
             application_checks=found.checks, application_required=found.required,
@@ -305,7 +315,7 @@ def _with_results(summary: Entry, results: _ResultFields) -> Entry:
         summary,
         faults=faults if faults != summary.nemesis else "",
         verdict=VERDICT_NAMES[results.valid],
-        why=why,
+        why=results.headline or results.why,
         failed=[n for n, claim in claims.items() if claim.judged and claim.valid is False],
         undecided=[n for n, claim in claims.items() if claim.judged and claim.valid == UNKNOWN],
         ops_per_s=performance.ops_per_s,

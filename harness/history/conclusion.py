@@ -1,0 +1,176 @@
+"""Decides what a run's outputs lead with: the exit code, what set it, and the check that shows why.
+
+The verdict describes the database, whereas the exit code also depends on a gate, a baseline,
+`--expect`, `--allow-unknown` and the application. Where the two differ, the exit code leads.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+import msgspec
+
+from harness.history.requirements import AppliedRule
+from harness.history.results import EXPECTED_INVALID, Results
+from harness.verdicts import (
+    CODES,
+    FAILED,
+    PASSED,
+    UNDECIDED,
+    UNKNOWN,
+    VERDICT_NAMES,
+    worst_code,
+)
+
+_LABELS: Final = {PASSED: "passed", FAILED: "failed", UNDECIDED: "unknown"}
+_TONES: Final = {PASSED: "valid", FAILED: "invalid", UNDECIDED: "unknown"}
+
+
+class Conclusion(msgspec.Struct, frozen=True, kw_only=True):
+    """The outcome of a run under the pass rule, and its reason.
+
+    Attributes:
+        code: The exit code.
+        verdict: `valid`, `invalid` or `unknown`.
+        label: The word that leads: the verdict, or else `passed`, `failed`, `unknown` or `error`.
+        tone: The verdict whose colour the exit code has.
+        qualifier: What decided besides the verdict, such as `the gate failed`; may be empty.
+        outcome: The verdict with its qualifier, such as `valid, but the gate failed`.
+        check: The check whose counterexample leads; empty if no check failed.
+        headline: What that check, or else the run, has found.
+        reason: The headline, after the qualifier if the label is not the verdict.
+    """
+
+    code: int
+    verdict: str
+    label: str
+    tone: str
+    qualifier: str
+    outcome: str
+    check: str
+    headline: str
+    reason: str
+
+    @property
+    def overrides_verdict(self) -> bool:
+        """Whether the verdict alone would mislead, so that it is shown second."""
+        return self.label != self.verdict
+
+
+def conclude(results: Results, rule: AppliedRule | None = None) -> Conclusion:
+    """Return the outcome of a run, given the options that the command applied to its results."""
+    rule = rule or AppliedRule()
+    results = results.with_gate(rule.gate)
+    codes = results.exit_codes(rule.known, allow_unknown=rule.allow_unknown)
+    code, verdict = worst_code(codes.values()), VERDICT_NAMES[results.valid]
+    cause = deciding_check(results, codes)
+    if code == PASSED:
+        qualifier = _why_it_passes(results, rule)
+    else:
+        qualifier = _why_it_does_not_pass(results, rule, cause, code)
+    application = results.application
+    ignores_application = code == PASSED and application is not None and application.valid is False
+    agrees = code == CODES[results.valid] and not ignores_application
+    check = _leading_check(results, rule, cause)
+    headline = _headline(results, cause, check)
+    # The application's own headline already begins with its result.
+    is_stated = bool(cause) and not results.gate and results.deciding_checks[cause].of_application
+    lead = "" if agrees or is_stated else f"{qualifier[:1].upper()}{qualifier[1:]}. "
+    joint = "and" if agrees or (code == PASSED and results.valid is True) else "but"
+    return Conclusion(
+        code=code,
+        verdict=verdict,
+        label=verdict if agrees else _LABELS.get(code, "error"),
+        tone=_TONES.get(code, "invalid"),
+        qualifier=qualifier,
+        outcome=f"{verdict}, {joint} {qualifier}" if qualifier else verdict,
+        check=check,
+        headline=headline,
+        reason=lead + headline,
+    )
+
+
+def deciding_check(results: Results, codes: Mapping[str, int]) -> str:
+    """Return the check that explains the worst of the exit codes; "" if all are 0."""
+    worst = worst_code(codes.values())
+    if worst == PASSED:
+        return ""
+    return _most_severe(results, [name for name, code in codes.items() if code == worst])
+
+
+def _most_severe(results: Results, names: list[str]) -> str:
+    """Choose among checks in the order of the run's headline: violations, then symptoms."""
+    ranked = [each.claim for each in results.violations]
+    if results.application is not None:
+        of_database = [n for n in names if n in results.claims and results.claims[n].judged]
+        ranked += [*of_database, *results.application.checks]
+    return next((name for name in ranked if name in names), next(iter(names), ""))
+
+
+def _leading_check(results: Results, rule: AppliedRule, cause: str) -> str:
+    """Return the failed check that set the exit code, or else the most severe failed check."""
+    checks = results.gated_claims
+    if cause in checks and checks[cause].valid is False:
+        return cause
+    failed = [name for name, check in checks.items() if check.valid is False]
+    deciding = [name for name in failed if name in results.gate or name in rule.known]
+    counted = [name for name in failed if checks[name].judged or checks[name].of_application]
+    return _most_severe(results, deciding or counted)
+
+
+def _why_it_does_not_pass(results: Results, rule: AppliedRule, cause: str, code: int) -> str:
+    if code not in _LABELS:
+        return "a checker raised an exception"
+    if cause == EXPECTED_INVALID and code == FAILED:
+        expected = "the gate was expected to fail" if results.gate else "a violation was expected"
+        return f"the run fails because {expected}"
+    if results.gate:
+        return "the gate failed" if code == FAILED else "the gate is unknown"
+    if results.deciding_checks[cause].of_application and results.application is not None:
+        subject = results.application.subject
+        return f"the {subject} failed" if code == FAILED else f"the {subject}'s result is unknown"
+    if rule.known and code == FAILED:
+        return f"the baseline does not accept the failure of {cause}"
+    if rule.known and results.valid is False:
+        return f"the baseline accepts that, and {cause} is unknown"
+    return ""
+
+
+def _why_it_passes(results: Results, rule: AppliedRule) -> str:
+    checks, application = results.deciding_checks, results.application
+    allowances = []
+    if EXPECTED_INVALID in checks and checks[EXPECTED_INVALID].valid is True:
+        allowances.append("a violation was expected")
+    if rule.known:
+        allowances.append(f"the baseline accepts the failure of {', '.join(rule.known)}")
+    if any(check.valid == UNKNOWN for check in checks.values()):
+        allowances.append("--allow-unknown accepts an unknown result")
+    if allowances:
+        return f"the run passes because {' and '.join(allowances)}"
+    if results.gate:
+        return "the gate passed"
+    if application is not None and application.valid is False:
+        return f"the run passes because the {application.subject} is not required to pass"
+    return ""
+
+
+def _headline(results: Results, cause: str, check: str) -> str:
+    """Return the run's headline, unless another check than its subject has decided."""
+    of_run = results.headline or results.why
+    checks, application = results.gated_claims | results.deciding_checks, results.application
+    subject = check if cause in ("", EXPECTED_INVALID) else cause
+    if cause == EXPECTED_INVALID and results.gate and checks[cause].valid == UNKNOWN:
+        return checks[cause].why
+    if not subject:
+        return of_run
+    if subject == (results.violations[0].claim if results.violations else "verdict"):
+        return of_run
+    result = checks[subject]
+    if result.of_application and application is not None and subject in application.checks[:1]:
+        return of_run if results.valid is True else application.headline
+    if results.valid == result.valid == UNKNOWN and not results.gate and not results.error_code:
+        return of_run
+    if results.valid is result.valid is False and not results.violations and not results.gate:
+        return of_run  # an earlier release stored no violations
+    return result.headline or f"{subject}: {result.why}"
