@@ -36,7 +36,7 @@ def with_application_result(results: Results, spec: Spec) -> Results:
     result = _result_of(checks, spec)
     # A shared check may already be the subject of the verdict's headline.
     is_repeated = any(checks[name].judged for name in result.checks[:1]) and results.headline
-    sentence = result.headline.partition(": ")[0] if is_repeated else result.headline
+    sentence = _outcome_clause(result.subject, result.result) if is_repeated else result.headline
     unused = [
         f"--fail-on {name} has no effect, because this run has no such check"
         for name in spec.fail_on
@@ -88,7 +88,8 @@ def _result_of(checks: Mapping[str, Verdict], spec: Spec) -> ApplicationResult:
         for text in possible_of(check)
     ]
     was_stopped = APPLICATION in checks and checks[APPLICATION].evidence.get("unfinished", False)
-    start = _outcome_clause(subject, valid, was_stopped=was_stopped)
+    result = result_name(valid, was_stopped=was_stopped)
+    start = _outcome_clause(subject, result)
     if decisive:
         why = "; ".join(f"{name}: {checks[name].why}" for name in decisive)
         headline = _fit_headline(start, [_short_reason(checks[name]) for name in decisive])
@@ -101,7 +102,7 @@ def _result_of(checks: Mapping[str, Verdict], spec: Spec) -> ApplicationResult:
         headline = f"{start}: {why}"
     return ApplicationResult(
         valid=valid,
-        result=result_name(valid, was_stopped=was_stopped),
+        result=result,
         subject=subject,
         headline=headline,
         why=why,
@@ -130,12 +131,12 @@ def check_result(name: str, check: Verdict) -> str:
     return result_name(check.valid, was_stopped=check.evidence.get("unfinished", False))
 
 
-def _outcome_clause(subject: str, valid: Valid, *, was_stopped: bool) -> str:
-    if valid == UNKNOWN:
+def _outcome_clause(subject: str, result: str) -> str:
+    if result == UNKNOWN:
         return f"The {subject}'s result is unknown"
-    if valid and was_stopped:
+    if result == "stopped":
         return f"The {subject} passed every check and ran until --for ended"
-    return f"The {subject} {result_name(valid)}"
+    return f"The {subject} {result}"
 
 
 def _short_reason(check: Verdict) -> str:

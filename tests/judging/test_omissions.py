@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from harness.history.events import ReplicasCompared
-from harness.judging.judge import _omissions
+from harness.judging.caveats import _omissions
 from tests.support.history_builders import make_run_record
 from tests.support.timelines import timeline
 
