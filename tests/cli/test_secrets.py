@@ -206,7 +206,18 @@ def test_the_database_of_a_pytest_fixture(tmp_path):
 @pytest.mark.system
 def test_a_replay_takes_the_password_again(tmp_path):
     login = {"HARNESS_PASSWORD": f"{CANARY}Login"}
-    test = ["--target", "memorydb", "--env", "simulated", "--time-limit", "2", "--rate", "50"]
+    test = [
+        "--target",
+        "memorydb",
+        "--env",
+        "simulated",
+        "--seed",
+        "1",
+        "--time-limit",
+        "5",
+        "--rate",
+        "100",
+    ]
     assert harness(tmp_path, "run", *test, **login).returncode == 0
     assert "set HARNESS_PASSWORD" in harness(tmp_path, "replay", "results/latest").stderr
     assert harness(tmp_path, "replay", "results/latest", **login).returncode == 0
@@ -215,7 +226,18 @@ def test_a_replay_takes_the_password_again(tmp_path):
 
 @pytest.mark.system
 def test_a_secret_that_an_earlier_release_stored_is_not_shown(tmp_path):
-    test = ["--target", "redis-model", "--env", "simulated", "--time-limit", "2", "--rate", "50"]
+    test = [
+        "--target",
+        "redis-model",
+        "--env",
+        "simulated",
+        "--seed",
+        "1",
+        "--time-limit",
+        "5",
+        "--rate",
+        "100",
+    ]
     assert harness(tmp_path, "run", *test).returncode == 0
     path = tmp_path / "results" / "latest" / "test.json"
     record = json.loads(path.read_text())

@@ -259,7 +259,7 @@ def test_a_later_clean_up_uses_the_kubeconfig_of_the_killed_run(tmp_path, monkey
     fault._guard = guard = AsyncMock()
     asyncio.run(fault.begin())
     monkeypatch.setenv("KUBECONFIG", "another")
-    _, heal = guard.register.call_args.args
+    _, heal = guard.register.call_args_list[0].args
     assert subprocess.check_output(heal, text=True) == f"{tmp_path}/config\n"
 
 

@@ -44,7 +44,7 @@ def hunt(tmp_path: Path, monkeypatch, files: bytes):
     def run(fields, shrunk: bytes | None = None, **options) -> HuntState:
         def isolated(job, *args):
             if job is campaign.shrink_job:
-                return Minimized(shrunk, ReproductionRate(3, 4), wall_s=args[-1])
+                return Minimized(shrunk, ReproductionRate(3, 4), wall_s=args[3])
             scripted = {"verdict": True, **fields(args[0].seed // 1000 - 1)}
             return Outcome(spec=args[0], cpu_s=2, wall_s=10, **scripted), files
 
