@@ -252,6 +252,8 @@ class Results(msgspec.Struct, kw_only=True):
         headline: The verdict in a short sentence, followed by the application's result if there is
             one; None in earlier releases.
         database_headline: `headline` without the application's result; None in earlier releases.
+        untested: What the run did not test, the most important first, such as `no failover
+            occurred`. A valid run's headline names the first. Empty in earlier releases.
         violations: The violations, most severe first. A check may list only a sample.
         application: The application's result; None for a built-in workload without a driver, and
             in earlier releases.
@@ -274,6 +276,7 @@ class Results(msgspec.Struct, kw_only=True):
     tested: Scope | None = None
     headline: str | None = None
     database_headline: str | None = None
+    untested: list[str] = []
     violations: list[ViolationRecord] = []
     application: ApplicationResult | None = None
     measurements: list[PrincipalResult] = []

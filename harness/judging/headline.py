@@ -2,8 +2,8 @@
 
 A headline names the most severe violation: the anomaly, the key, and the fault or promotion that
 preceded it. After data loss, the run's headline adds the size of the loss and the number of
-failovers. Every headline is shorter than `MAX_HEADLINE_CHARS`, however long its keys and values
-are.
+failovers. A valid run's headline ends with the run's main limit. Every headline is shorter than
+`MAX_HEADLINE_CHARS`, however long its keys and values are.
 
 tests/judging/test_headline_accuracy.py verifies each statement of a headline against random invalid
 histories.
@@ -14,18 +14,19 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import ValidationError
 from msgspec.structs import replace
 
 from harness.account.faults import Faults
-from harness.history.record import Results, Scope, Verdict
+from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
 from harness.history.sentences import format_count, join_with_and
 from harness.history.wording import label_faults
 from harness.judging.causes import likely_cause
 from harness.judging.impact import lost_of_acknowledged
+from harness.judging.limits import limits
 from harness.judging.short_names import with_short_names
 from harness.judging.violation_time import (
     Replacement,
@@ -42,10 +43,47 @@ INCONCLUSIVE: Final = "Inconclusive"
 # the most kinds of fault that the one-sentence summary of a valid run names
 MAX_FAULT_KINDS: Final = 3
 OUTAGE_CAUSE_WINDOW_NS: Final = 250_000_000  # a fault this close to an outage's start is its cause
-_AT_STALE_PRIMARY: Final = " at the stale primary"
 # Where a long headline may end, best first, with the least length that keeps enough of the reason.
 # A cut before "but" would state the expected value without the wrong one.
 _CLAUSE_ENDS: Final = (("; ", 0), (r": |, (?!but )(?=[a-z]{2})| \([^()]*\)$", 100))
+
+
+class _Cause(NamedTuple):
+    """The likely cause of a violation.
+
+    Attributes:
+        clause: Continues a heading, such as ` after n2 was promoted`; empty if no cause is known.
+        at_stale_primary: The violation occurred at a primary that had been replaced.
+    """
+
+    clause: str = ""
+    at_stale_primary: bool = False
+
+
+class _Wording(NamedTuple):
+    """The parts from which the longer and shorter headlines of a violation are composed.
+
+    Attributes:
+        anomaly: The shortest statement, such as `A lost write on key 4`.
+        with_cause: The anomaly with its likely cause, if any.
+        detail: The counterexample.
+        keeps_cause: If the headline is too long, the cause says more than the end of `detail`.
+    """
+
+    anomaly: str
+    with_cause: str
+    detail: str
+    keeps_cause: bool = False
+
+    def headline(self) -> str:
+        whole, without_cause = f"{self.with_cause}: {self.detail}", f"{self.anomaly}: {self.detail}"
+        if _fits(whole):
+            return whole
+        if _fits(without_cause) and not self.keeps_cause:
+            return without_cause
+        if _fits(self.with_cause):
+            return _abbreviate(whole, beyond=len(self.with_cause))
+        return self.anomaly if _fits(self.anomaly) else _abbreviate(whole)
 
 
 def with_headlines(results: Results, recorded: Recorded) -> Results:
@@ -54,6 +92,7 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
     The run gets a headline, and so does each check that failed, and each required check whose
     verdict is unknown.
     """
+    results = replace(results, untested=[each.value for each in limits(results, recorded.record)])
     claims = dict(results.claims)
     why = results.why
     headlines: dict[str, str] = {}
@@ -69,14 +108,13 @@ def with_headlines(results: Results, recorded: Recorded) -> Results:
         claims[name] = replace(claim, headline=headline, why=cited)
     for name, claim in claims.items():
         if claim.judged and claim.valid == UNKNOWN:
-            claims[name] = replace(
-                claim, headline=_first_that_fits([f"{INCONCLUSIVE}: {claim.why}", INCONCLUSIVE])
-            )
+            headline = _abbreviate(f"{INCONCLUSIVE}: {claim.why}", beyond=len(INCONCLUSIVE))
+            claims[name] = replace(claim, headline=headline)
     for name in claims.keys() - headlines.keys():
         claims[name] = _with_headline_if_required(name, claims[name], results, recorded)
     first = next(iter(headlines.values()), "")
     if found and found[0].rank == "lost":
-        first = _with_size_of_loss(first, found[0], results)
+        first = _with_size_of_loss(_wording(found[0], recorded), results)
     headline = _run_headline(results, first, claims)
     records = [each.record() for each in found]
     results = replace(results, claims=claims, why=why, headline=headline, violations=records)
@@ -102,7 +140,7 @@ def _failure_headline(name: str, check: Verdict, results: Results, recorded: Rec
         alone = replace(results, claims={name: replace(check, judged=True)})
         with contextlib.suppress(ValidationError):  # a user's evidence may have any shape
             return violation_headline(violations(alone, recorded)[0], recorded)
-    return _first_that_fits([check.why])
+    return _abbreviate(check.why)
 
 
 def _cite_worst_violation(why: str, found: Sequence[Violation]) -> str:
@@ -117,11 +155,12 @@ def _cite_worst_violation(why: str, found: Sequence[Violation]) -> str:
     return why.removesuffix(max(endings, key=len)) + found[0].sentence if endings else why
 
 
-def _with_size_of_loss(headline: str, worst: Violation, results: Results) -> str:
+def _with_size_of_loss(worst: _Wording, results: Results) -> str:
     """Append the number of lost writes to a run's summary, if a check counted them.
 
     If the result is too long, the details of the counterexample are dropped.
     """
+    headline = worst.headline()
     counts = lost_of_acknowledged(results)
     if counts is None:
         return headline
@@ -129,10 +168,8 @@ def _with_size_of_loss(headline: str, worst: Violation, results: Results) -> str
     failovers = len(results.tested.failovers or ()) if results.tested else 0
     had = f"had {format_count(failovers, 'failover')} and " if failovers else ""
     size = f"The run {had}lost {lost_count:,} of {format_count(total, 'acknowledged write')}"
-    starts = (headline, headline.partition(": ")[0], worst.heading or headline)
-    return next(
-        (each for start in starts if len(each := f"{start}. {size}") < MAX_HEADLINE_CHARS), headline
-    )
+    options = (f"{start}. {size}" for start in (headline, worst.with_cause, worst.anomaly))
+    return next(filter(_fits, options), headline)
 
 
 def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdict]) -> str:
@@ -142,28 +179,13 @@ def _run_headline(results: Results, worst_headline: str, claims: dict[str, Verdi
     """
     if results.valid is False:
         with_caveat = f"{worst_headline}; the persistence settings may explain this"
-        return (
-            with_caveat
-            if results.by_settings and len(with_caveat) < MAX_HEADLINE_CHARS
-            else worst_headline
-        )
+        return with_caveat if results.by_settings and _fits(with_caveat) else worst_headline
     if results.valid == UNKNOWN:
         # The check `coverage` and blind spots name causes. Other checks often report symptoms.
         names = [name for name, check in claims.items() if check.judged and check.valid == UNKNOWN]
         names.sort(key=lambda n: (n != "coverage", "blind_spots" not in claims[n].evidence))
         return next(filter(None, (claims[name].headline for name in names)), INCONCLUSIVE)
-    claimed = claims["consistency"].evidence if "consistency" in claims else {}
-    model = claimed.get("level") or (
-        f"{claimed['model']} consistency" if "model" in claimed else ""
-    )
-    # An operation of the workload `differential` is a whole batch, so its commands are counted.
-    commands = claims["execution"].evidence.get("commands", 0) if "execution" in claims else 0
-    clean = _valid_run_headline(results.tested, accepted_losses(results), model, commands)
-    # If writes are acknowledged with WAIT or WAITAOF, linearizability is only measured, unless the
-    # user requires it. In that case, its violation makes the run invalid.
-    if {"acknowledged", "linearizable"} <= claims.keys() and claims["linearizable"].valid is False:
-        return f"{clean}. The history is not linearizable, which WAIT does not guarantee"
-    return clean
+    return _valid_run_headline(results)
 
 
 def accepted_losses(results: Results) -> str:
@@ -184,32 +206,56 @@ def accepted_losses(results: Results) -> str:
     return " and ".join(parts)
 
 
-def _valid_run_headline(
-    tested: Scope | None, losses: str = "", model: str = "", commands: int = 0
-) -> str:
+def _valid_run_headline(results: Results) -> str:
     """Return a headline such as `No violations in 14,587 operations under 8 network partitions`.
 
-    Args:
-        losses: The description of the lost writes that the user's options accept, if any.
-        model: The checked consistency model, if it is weaker than linearizability.
-        commands: The number of commands, if it is to replace the number of operations.
+    If it is too long, the description of the run is shortened. The finding and the limit stay.
     """
+    claims = results.claims
+    losses = accepted_losses(results)
     finding = f"{losses}; no other violations" if losses else "No violations"
-    finding += f" of {model}" if model else ""
+    claimed = claims["consistency"].evidence if "consistency" in claims else {}
+    if claimed.get("level"):
+        finding += f" of {claimed['level']}"
+    elif "model" in claimed:
+        finding += f" of {claimed['model']} consistency"
+    remarks = [""]
+    # If writes are acknowledged with WAIT or WAITAOF, linearizability is only measured, unless the
+    # user requires it. In that case, its violation makes the run invalid.
+    if {"acknowledged", "linearizable"} <= claims.keys() and claims["linearizable"].valid is False:
+        remark = ". The history is not linearizable"
+        remarks = [f"{remark}, which WAIT does not guarantee", remark]
+    limit = f"; {results.untested[0]}" if results.untested else ""
+    options = [
+        f"{finding}{extent}{remark}{limit}" for remark in remarks for extent in _extents(results)
+    ]
+    shortest = _abbreviate(finding, room=MAX_HEADLINE_CHARS - len(remarks[-1] + limit))
+    return next(filter(_fits, options), f"{shortest}{remarks[-1]}{limit}")
+
+
+def _extents(results: Results) -> list[str]:
+    """Return the clauses that describe a run's operations and faults, the longest first."""
+    tested = results.tested
     if tested is None:
-        return f"{finding} found"
-    operations = format_count(sum(tested.operations.values()), "operation")
-    clean = f"{finding} in {format_count(commands, 'command') if commands else operations}"
+        return [" found"]
+    # An operation of the workload `differential` is a whole batch, so its commands are counted.
+    execution = results.claims.get("execution")
+    if execution is not None and execution.evidence.get("commands"):
+        load = f" in {format_count(execution.evidence['commands'], 'command')}"
+    else:
+        load = f" in {format_count(sum(tested.operations.values()), 'operation')}"
     kinds = [name for name, each in tested.faults.items() if each.effective]
     if not kinds:
-        injected = any(each.injected for each in tested.faults.values())
-        return f"{clean}; no fault {'had an effect' if injected else 'was injected'}"
+        return [load]
     noun = "network partition" if all(map(_is_partition, kinds)) else "injected fault"
-    clean += f" under {format_count(sum(each.effective for each in tested.faults.values()), noun)}"
-    names = join_with_and([label_faults(kind, tested) for kind in kinds], MAX_FAULT_KINDS)
-    if kinds == ["partition"] and tested.faults["partition"].only_clients:
-        return f"{clean} between clients and servers only"
-    return clean if names == "partition" else _first_that_fits([f"{clean}: {names}", clean])
+    count = sum(each.effective for each in tested.faults.values())
+    under_faults = f"{load} under {format_count(count, noun)}"
+    if kinds != ["partition"]:
+        names = join_with_and([label_faults(kind, tested) for kind in kinds], MAX_FAULT_KINDS)
+        return [f"{under_faults}: {names}", under_faults, load]
+    if tested.faults["partition"].only_clients:
+        return [f"{under_faults} between clients and servers only", load]
+    return [under_faults, load]
 
 
 def _is_partition(fault: str) -> bool:
@@ -218,24 +264,30 @@ def _is_partition(fault: str) -> bool:
 
 def violation_headline(violation: Violation, recorded: Recorded) -> str:
     """Return a one-sentence summary of a violation and its likely cause."""
-    cause = _cause_clause(violation, recorded)
+    return _wording(violation, recorded).headline()
+
+
+def _wording(violation: Violation, recorded: Recorded) -> _Wording:
+    cause = _cause_of(violation, recorded)
     if not violation.heading:
-        return _headline_from_sentence(violation, cause)
-    heading, summary = violation.heading, violation.summary or violation.sentence
-    if violation.id == "availability":
+        return _wording_from_sentence(violation, cause)
+    is_outage = violation.id == "availability"
+    summary = violation.summary or violation.sentence
+    if is_outage:
         summary = summary.partition("; ")[0]  # the first clause describes the longest outage
-    # For an outage or a stale primary, the cause says more than the end of the summary.
-    needs_cause = violation.id == "availability" or cause.startswith(_AT_STALE_PRIMARY)
-    without_cause = [] if needs_cause else [f"{heading}: {summary}"]
-    return _first_that_fits([f"{heading}{cause}: {summary}", *without_cause, f"{heading}{cause}"])
+    return _Wording(
+        anomaly=violation.heading,
+        with_cause=f"{violation.heading}{cause.clause}",
+        detail=summary,
+        keeps_cause=is_outage or cause.at_stale_primary,
+    )
 
 
-def _cause_clause(violation: Violation, recorded: Recorded) -> str:
-    """Return the likely cause of a violation as a clause, such as ` after n2 was promoted`."""
+def _cause_of(violation: Violation, recorded: Recorded) -> _Cause:
     if violation.start_ns is None or violation.end_ns is None:
-        return ""
+        return _Cause()
     if violation.id == "unfenced-update-lost":
-        return ""  # the workload's own pauses suffice, so a concurrent fault is a coincidence
+        return _Cause()  # the workload's own pauses suffice, so a concurrent fault is a coincidence
     if violation.id == "availability":
         found = likely_cause(
             recorded,
@@ -245,7 +297,7 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
     elif pairs := endpoints(violation, recorded):
         first, exposing = pairs
         if replaced := lost_at_stale_primary(violation, first, exposing, recorded):
-            return _stale_primary_clause(replaced)
+            return _Cause(_stale_primary_clause(replaced), at_stale_primary=True)
         begin, end = (
             min(first.invoke.time, exposing.invoke.time),
             (exposing.done or exposing.invoke).time,
@@ -268,16 +320,17 @@ def _cause_clause(violation: Violation, recorded: Recorded) -> str:
         )
         successor = node_of(exposing)
         if found and successor is not None and found.promoted == successor:
-            return f" {found.clause}{_partition_clause(recorded, node, successor, found.time)}"
+            partition = _partition_clause(recorded, node, successor, found.time)
+            return _Cause(f" {found.clause}{partition}")
     else:
-        return ""
-    return "" if found is None else f" {found.clause}"
+        return _Cause()
+    return _Cause() if found is None else _Cause(f" {found.clause}")
 
 
 def _stale_primary_clause(replaced: Replacement) -> str:
     """Name a replaced primary, its successor, and the fault that led to the failover."""
     old, new, _, fault = replaced
-    clause = f"{_AT_STALE_PRIMARY} {old}, which {new} had replaced"
+    clause = f" at the stale primary {old}, which {new} had replaced"
     return clause if fault is None else f"{clause} after {fault.label}"
 
 
@@ -290,44 +343,42 @@ def _partition_clause(recorded: Recorded, old: str | None, new: str | None, time
     return f" while partitioned from {old}" if is_blocked else ""
 
 
-def _headline_from_sentence(violation: Violation, cause: str) -> str:
+def _wording_from_sentence(violation: Violation, cause: _Cause) -> _Wording:
     """Summarize a violation whose type has no predefined heading, using the checker's message.
 
     Example: `On key 4, an element was read that was never added: …`.
-
-    Args:
-        cause: The likely cause, as a clause such as ` after n2 was promoted`.
     """
     type = violation.type
     if not type.one:  # a user-defined check
         failed = f"The check {violation.claim} failed"
-        return _first_that_fits([f"{failed}: {violation.sentence}", failed])
+        return _Wording(anomaly=failed, with_cause=failed, detail=violation.sentence)
     anomaly = f"{'an' if type.one[0] in 'aeiou' else 'a'} {type.one}"
     rest = violation.sentence.removeprefix(f"{type.noun} {violation.key}: ")
     if rest != violation.sentence:
         where, starts = subject(type.noun, violation.keys), type.one.startswith(type.noun)
         anomaly = type.one.replace(type.noun, where, 1) if starts else f"on {where}, {anomaly}"
     # The cause goes first: at the end, it would seem to belong to the last clause.
-    whole = f"{cause.strip()}, {anomaly}" if cause else anomaly
-    whole, anomaly = (each[0].upper() + each[1:] for each in (whole, anomaly))
-    return _first_that_fits([f"{whole}: {rest}", whole, anomaly])
+    with_cause = f"{cause.clause.strip()}, {anomaly}" if cause.clause else anomaly
+    anomaly, with_cause = (each[0].upper() + each[1:] for each in (anomaly, with_cause))
+    return _Wording(anomaly=anomaly, with_cause=with_cause, detail=rest, keeps_cause=True)
 
 
-def _first_that_fits(options: Sequence[str]) -> str:
-    """Return the first of `options`, longest first, that fits into a headline.
+def _fits(headline: str) -> bool:
+    return len(headline) < MAX_HEADLINE_CHARS
 
-    If that option is only the start of the longest one, or if no option fits, the longest is
-    abbreviated instead, so that the headline still gives a reason.
+
+def _abbreviate(text: str, *, beyond: int = 0, room: int = MAX_HEADLINE_CHARS) -> str:
+    """Truncate a text to less than `room` characters, if possible at the end of a clause.
+
+    The clause must end after the first `beyond` characters, so that a headline keeps a reason.
     """
-    longest = options[0]
-    fits = next((each for each in options if len(each) < MAX_HEADLINE_CHARS), "")
-    if fits == longest or not longest.startswith(fits):
-        return fits
+    if len(text) < room:
+        return text
     for pattern, least in _CLAUSE_ENDS:
-        for found in reversed([*re.finditer(pattern, longest)]):
-            start = longest[: found.start()]
-            if max(least, len(fits)) < len(start) < MAX_HEADLINE_CHARS and all(
+        for found in reversed([*re.finditer(pattern, text)]):
+            start = text[: found.start()]
+            if max(least, beyond) < len(start) < room and all(
                 start.count(left) == start.count(right) for left, right in ("[]", "()", "{}")
             ):
                 return start
-    return f"{longest[: MAX_HEADLINE_CHARS - 2].rpartition(' ')[0].rstrip(',:')}…"
+    return f"{text[: room - 2].rpartition(' ')[0].rstrip(',:')}…"

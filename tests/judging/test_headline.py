@@ -21,7 +21,7 @@ from harness.history.operations import wrong_reply
 from harness.history.record import DiscoveredServers, FaultCoverage, NodeCoverage, Results, Scope
 from harness.history.recorded import Recorded
 from harness.history.results import StrictResult
-from harness.judging.headline import MAX_HEADLINE_CHARS, _first_that_fits, with_headlines
+from harness.judging.headline import MAX_HEADLINE_CHARS, _abbreviate, with_headlines
 from harness.judging.impact import summarize_impact
 from harness.models.register import CasRegister
 from harness.models.transactions import Transactions
@@ -159,8 +159,12 @@ def test_valid_and_unknown_runs_have_a_headline() -> None:
         ({}, "; no fault was injected"),
         ({"kill": FaultCoverage(injected=2)}, "; no fault had an effect"),
         ({"kill": two}, " under 2 injected faults: kill"),
-        ({"partition": two}, " under 2 network partitions"),
-        ({"partition": weaker}, " under 1 network partition between clients and servers only"),
+        ({"partition": two}, " under 2 network partitions; crash recovery was not tested"),
+        (
+            {"partition": weaker},
+            " under 1 network partition between clients and servers only; crash recovery was not "
+            "tested",
+        ),
         ({"kill": two, "partition-one": two}, " under 4 injected faults: kill and partition-one"),
     ):
         tested = Scope(
@@ -356,7 +360,7 @@ def test_a_promotion_that_the_node_reports_late_counts_once() -> None:
 def test_a_shortened_headline_has_both_sides_of_a_contrast_or_neither(size: int) -> None:
     start = "A mismatch" + " of data" * 13
     whole = f"{start}: n1 had 0, but n2 had {'1' * size} ({'reproduced ' * 8})"
-    assert _first_that_fits([whole]) in (start, whole.rpartition(" (")[0])
+    assert _abbreviate(whole) in (start, whole.rpartition(" (")[0])
 
 
 def test_a_failed_measurement_has_the_headline_that_it_would_have_if_required() -> None:
