@@ -84,7 +84,7 @@ from harness.verdicts import FAILED, worst_code
 
 GROUPS = {
     "Common options": "--target --workload --nemesis --time-limit --nodes --env --application "
-    "--binary --seed --junit",
+    "--gate --junit",
     "Workload and clients": "--concurrency --rate --timeout --write-concern --keys --value-size "
     "--clients --client-processes --driver --workload-option",
     "Your application": "--application-must-pass --fail-on --for --application-variable --may-lose "
@@ -94,7 +94,7 @@ GROUPS = {
     "Thresholds": "--consistency --max-loss --max-unavailable --max-recovery --max-degraded "
     "--max-p99 "
     "--require-ok --require-fault",
-    "Repetition and debugging": "--runs --until-invalid --variant --trace",
+    "Repetition and debugging": "--seed --runs --until-invalid --variant --trace",
     **SERVER_GROUPS,
     **OUTPUT_GROUPS,
 }
@@ -720,12 +720,17 @@ def _execute_run(
     Raises `Interrupted` if the run was cut short, or if its checks were skipped.
     """
     from harness import pipeline
+    from harness.running.events import Event, Hint
+
+    def show_hint(event: Event) -> None:
+        if isinstance(event, Hint) and outputs.form == "text" and not outputs.finished:
+            line(f"{event.text}\n")
 
     try:
         with LiveLine(quiet=outputs.form != "text") as line, Interrupts(line.interrupted) as ctrl_c:
             results = pipeline.run(
-                spec, folder, password=password, say=line, trace=trace, listeners=[ctrl_c.listen],
-                before_checking=ctrl_c.before_checking,
+                spec, folder, password=password, say=line, trace=trace,
+                listeners=[ctrl_c.listen, show_hint], before_checking=ctrl_c.before_checking,
             )  # fmt: skip
     except KeyboardInterrupt as e:
         # Only a complete run can be valid, so Ctrl-C must have come while its servers were

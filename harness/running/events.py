@@ -34,13 +34,20 @@ class Message:
 
 
 @dataclass(frozen=True, slots=True)
+class Hint:
+    """Advice on the chosen options. It is the same for every seed, so a command shows it once."""
+
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
 class StatusUpdate:
     """Text for the progress line, in a phase whose operations reach the history only later."""
 
     text: str
 
 
-Event = Op | PhaseBegan | Message | StatusUpdate
+Event = Op | PhaseBegan | Message | Hint | StatusUpdate
 Listener = Callable[[Event], None]
 
 

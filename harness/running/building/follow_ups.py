@@ -8,10 +8,11 @@ against the run's own objects before it starts, and those that pass are stored i
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from harness.environments.protocol import CanStart
 from harness.history.remedies import LOSS_LIMIT, Purpose
 from harness.running.building.assembly import RunParts, validate_variant
 from harness.spec import ALL, NONE, Spec
@@ -41,6 +42,39 @@ def follow_ups(
                 validate_variant(parts, spec, folder)
                 found[str(purpose)] = changes
     return found
+
+
+def failover_hint(parts: RunParts, valid_changes: Mapping[str, Changes]) -> str | None:
+    """Return the command that tests a failover, if the run's faults certainly cannot cause one.
+
+    Args:
+        valid_changes: The result of `follow_ups`.
+    """
+    changes = valid_changes.get(Purpose.FAILOVER)
+    if not parts.faults or changes is None or not _promotes_only_on_request(parts):
+        return None
+    if any(
+        fault.traits.moves_primary or "roles" in fault.traits.disturbs for fault in parts.faults
+    ):
+        return None
+    spec = parts.spec.changed(**changes)
+    if spec is None:
+        return None
+    return (
+        f"these faults cannot cause a failover, because {spec.system} never promotes a replica by "
+        f"itself; to test one, run: {spec.command()}"
+    )
+
+
+def _promotes_only_on_request(parts: RunParts) -> bool:
+    """Return whether it is certain that nothing but a fault promotes a replica.
+
+    An operator may manage servers that the harness did not start, and a user's program may hold
+    elections that the harness knows nothing about.
+    """
+    if not isinstance(parts.env, CanStart) or parts.spec.program is not None:
+        return False
+    return not getattr(parts.target, "elects", True)  # only some targets declare this
 
 
 def _candidates(parts: RunParts) -> Iterator[tuple[str, Changes]]:

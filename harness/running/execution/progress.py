@@ -1,4 +1,4 @@
-"""The progress line of a run: time left, operations per second, and active faults."""
+"""The progress line of a run: time left, operations per second, and the faults so far."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from harness.history import events
 from harness.history.events import FaultBegan
 from harness.history.faults import has_tag
 from harness.history.operations import NEMESIS, Op
+from harness.history.sentences import format_count
 from harness.running.events import Event, Message, PhaseBegan, StatusUpdate
 
 Notify = Callable[[str], None]
@@ -32,6 +33,7 @@ class Progress:
         self._wait_ends: float | None = None  # by the monotonic clock
         self._counts = {"invoke": 0, "ok": 0, "fail": 0, "info": 0}
         self._faults: dict[str, None] = {}  # kinds that are active now
+        self._injected = 0
 
     def __call__(self, event: Event) -> None:
         if isinstance(event, Op):
@@ -68,6 +70,7 @@ class Progress:
                 self._faults.setdefault(found[1])
             return
         if found[0] is FaultBegan and op.error is None and not events.was_skipped(op):
+            self._injected += 1
             self._faults.setdefault(found[1])
         else:
             self._faults.pop(found[1], None)
@@ -77,7 +80,9 @@ class Progress:
         done = counts["ok"] + counts["fail"] + counts["info"]
         rate = (done - self._done_when_shown) * 1e9 / (now - self._shown_at)
         left = f"{max(0.0, self._time_limit_s - now / 1e9):3.0f} s left"
-        faults = f"faults: {', '.join(self._faults) or 'none'}"
+        faults = f"{format_count(self._injected, 'fault')} so far"
+        if self._faults:
+            faults += f", now {', '.join(self._faults)}"
         self._display(
             f"{self._phase() or left}  {rate:6.0f} ops/s  ok {counts['ok']}  "
             f"fail {counts['fail']}  info {counts['info']}  {faults}"

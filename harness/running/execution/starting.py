@@ -23,7 +23,9 @@ from harness.history.operations import NEMESIS, Op
 from harness.history.sentences import format_count
 from harness.inputs.redaction import redact_evidence
 from harness.running.building.assembly import key_prefix
+from harness.running.building.follow_ups import failover_hint
 from harness.running.context import RunContext
+from harness.running.events import Hint
 from harness.running.execution.compatibility import check_compatibility_options, fit_to_servers
 from harness.running.execution.failover_watch import FailoverWatch
 from harness.running.execution.preservation import preserve_deployment, restrict_advice
@@ -49,6 +51,8 @@ async def start(run: RunContext) -> None:
     why = data_loss_warning(run)
     if why is not None:
         run.tell(why)
+    if hint := failover_hint(run.parts, run.follow_ups):
+        run.emit(Hint(hint))
     begin_recording(run)
 
 
