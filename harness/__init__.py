@@ -4,8 +4,8 @@ This module exports the library's public names, and imports each on first use.
 
     import harness
 
-    spec = harness.Spec(target="redis-model", environment="simulated", nemesis="partition")
-    results = harness.run(spec, harness.plan_run(Path("results"), spec.directory_name))
+    spec = harness.Spec(target="redis-model", env="simulated", nemesis="partition")
+    results = harness.run(spec)
 
     history, warnings = harness.read_history(path)
     verdict = harness.check_linearizable(history, harness.load("harness.models", "register")())

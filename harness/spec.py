@@ -7,6 +7,7 @@ import math
 import re
 import shlex
 import zlib
+from collections.abc import Iterable
 from pathlib import PurePath
 from typing import Any, Literal
 
@@ -15,9 +16,9 @@ import msgspec
 from harness.errors import UsageError
 from harness.inputs.addresses import PORT, parse_server_addresses, refuse_misplaced_url
 from harness.inputs.credentials import merge_credentials
+from harness.inputs.deployment_options import DECLARED_OPTIONS, named_node_count, node_naming_option
 from harness.inputs.deployment_options import Place as Place  # re-exported for compatibility
 from harness.inputs.deployment_options import environment_of as environment_of
-from harness.inputs.deployment_options import named_node_count, node_naming_option
 from harness.inputs.description import EMBEDDED_DRIVER, Description
 from harness.inputs.fault_parameters import (
     format_nemesis,
@@ -91,6 +92,12 @@ FLAGS = {
     "acl_file": "acl-file",
     "variant": "variant",
 }
+# Maps the name of an option, with underscores instead of hyphens, to its field of `Spec`.
+_FIELD_BY_OPTION_NAME = {
+    **{flag.replace("-", "_"): field for field, flag in FLAGS.items()},
+    **{name: f"{name}s" for name in (*PAIR_TABLES, "fault_command", "application_service")},
+}
+_PLACE_OPTION_BY_NAME = {each.flag.strip("-").replace("-", "_"): each for each in DECLARED_OPTIONS}
 
 
 class SimulatorConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -131,8 +138,51 @@ class SimulatorConfig(msgspec.Struct, frozen=True, kw_only=True):
             )
 
 
-class Spec(msgspec.Struct, kw_only=True, frozen=True):
+class _TakesOptionNames(msgspec.StructMeta):
+    """Lets `Spec(...)` take the command line's names. A struct cannot define `__init__`."""
+
+    def __call__(cls, *args: Any, **given: Any) -> Any:
+        return super().__call__(*args, **_fields_from_option_names(given))
+
+
+def _fields_from_option_names(given: dict[str, Any]) -> dict[str, Any]:
+    """Rename arguments such as `env` to their fields. The struct rejects unknown names."""
+    fields: dict[str, Any] = {}
+    place: dict[str, Any] = {}
+    for name, value in given.items():
+        if name in _PLACE_OPTION_BY_NAME and name not in Spec.__struct_fields__:
+            option = _PLACE_OPTION_BY_NAME[name]
+            if option.several:
+                value = _repeated_values(value)
+            elif isinstance(value, list | tuple):
+                value = ",".join(value)
+            place[option.name] = value
+            continue
+        field = _FIELD_BY_OPTION_NAME.get(name, name)
+        if field in fields:
+            raise UsageError(
+                f"the option {name} is set twice, under two different names; remove one of them"
+            )
+        if field != name and isinstance(value, str) and field.endswith("_s"):
+            value = parse_duration_s(value, name)
+        elif name in PAIR_TABLES and not isinstance(value, dict):
+            value = parse_options(_repeated_values(value), name)
+        elif name == "application_service":
+            value = _repeated_values(value)
+        fields[field] = value
+    if place:
+        fields["place"] = msgspec.structs.replace(fields.get("place", Place()), **place)
+    return fields
+
+
+def _repeated_values(value: str | Iterable[str]) -> tuple[str, ...]:
+    return (value,) if isinstance(value, str) else tuple(value)
+
+
+class Spec(msgspec.Struct, metaclass=_TakesOptionNames, kw_only=True, frozen=True):
     """The configuration of a test. Most fields correspond to an option of `harness run`.
+
+    The constructor also takes the options' names, such as `env="simulated"` or `time_limit="30s"`.
 
     Attributes:
         workload: Empty for the default workload.
