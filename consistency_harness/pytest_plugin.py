@@ -106,20 +106,21 @@ def _run_harness(item: pytest.Item, options: Mapping[str, Any]) -> None:
                 item.warn(pytest.PytestWarning(f"{application['headline']} (see {run['report']})"))
     if process.returncode == 0:
         return
-    failures = [
-        f"{_failure_label(run)}: {run['why']}\nreport  {run['report']}\nagain   {run['again']}"
-        for run in runs
-        if run["exit_code"] != 0
-    ]
+    failures = [_describe_failure(run) for run in runs if run["exit_code"] != 0]
     why = (
         "\n\n".join(failures) or process.stderr.strip() or "`harness run` failed without any output"
     )
     pytest.fail(why, pytrace=False)
 
 
-def _failure_label(run: Mapping[str, Any]) -> str:
-    has_gate = (run.get("requirements") or {}).get("gate")
-    return "the gate did not pass" if has_gate and run["verdict"] == "valid" else run["verdict"]
+def _describe_failure(run: Mapping[str, Any]) -> str:
+    """Return the summary of a run, given its line of JSON."""
+    lines = [f"{run['outcome']}: {run['headline']}", f"reason  {run['why']}"]
+    lines += [f"result  {each['label']}: {each['text']}" for each in run["principal"]]
+    lines += [f"limit   {each}" for each in run["untested"]]
+    if step := run["next"]:
+        lines.append(f"next    {step['text']} {step['command']}".rstrip())
+    return "\n".join([*lines, f"report  {run['report']}", f"again   {run['again']}"])
 
 
 @cache

@@ -11,6 +11,9 @@ import contextlib
 import sys
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from pathlib import Path
+
+import msgspec
 
 from harness.checkers.guarantees import applicable_record
 from harness.environments.protocol import CanReplay
@@ -19,13 +22,15 @@ from harness.formats.run_history import read_run_history
 from harness.history.files import read_history
 from harness.history.record import Hashes, Plan, Results, RunRecord
 from harness.history.recorded import Recorded
+from harness.history.requirements import AppliedRule
 from harness.inputs.user_errors import locate_user_error
 from harness.judging.checked_run import CheckedRun as CheckedRun
 from harness.judging.judge import judge as judge_recorded
+from harness.judging.principal import under_gate
 from harness.judging.stored_results import with_stored_results
 from harness.recordings import confirm_by_replay, redacted_afterwards
 from harness.report.page import write_report
-from harness.results import Run, history_hash
+from harness.results import Run, history_hash, plan_run
 from harness.results.fingerprint import PACKAGES, Fingerprint
 from harness.running.building.assembly import assemble, redacting_run
 from harness.running.events import Listener
@@ -43,7 +48,7 @@ WORKLOAD_MISMATCH_ERRORS = (ValueError, TypeError, LookupError, AttributeError)
 
 def run(
     spec: Spec,
-    folder: Run,
+    folder: Run | None = None,
     *,
     plan: Plan | None = None,
     password: str | None = None,
@@ -60,8 +65,10 @@ def run(
     later. A checker's exception is raised after the other results and the report are written.
 
     `before_checking` is called once the run has stopped, and may raise `KeyboardInterrupt` to skip
-    the checks. See `execute` for the other arguments.
+    the checks. The default `folder` is a new one under `results`, as on the command line. See
+    `execute` for the other arguments.
     """
+    folder = folder or plan_run(Path("results"), spec.directory_name)
     with redacted_afterwards(folder, ignored=(HarnessError, *WORKLOAD_MISMATCH_ERRORS)):
         try:
             execute(
@@ -240,4 +247,11 @@ def _mismatch(folder: Run, error: Exception) -> UsageError:
 def report(judged: CheckedRun) -> None:
     """Write report.html; raises `HistoryError` if it can't be written."""
     keys_of = judged.workload.keys_of
-    write_report(judged.run.report, judged.record, judged.results, judged.recorded, keys_of)
+    results = under_gate(judged.results, judged.record.applied.gate)
+    write_report(judged.run.report, judged.record, results, judged.recorded, keys_of)
+
+
+def store_applied_rule(folder: Run, rule: AppliedRule) -> None:
+    """Store the options that decided a run's exit code, and let its report lead with them."""
+    folder.write_record(msgspec.structs.replace(folder.read_record(), applied=rule))
+    report(load_checked_run(folder))

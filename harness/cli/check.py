@@ -395,9 +395,9 @@ class _BatchChecker:
                 from harness.report.page import write_report
 
                 live("writing the report")
-                write_report(
-                    self._report, run.record, under_gate(run.results, self._rule.gate), run.recorded
-                )
+                record = self._rule.applied_to(run.record, run.results)
+                results = under_gate(run.results, self._rule.gate)
+                write_report(self._report, record, results, run.recorded)
             self.error = self.error or run.error
             row = Row(file=str(path), results=run.results, operations=len(run.recorded.table))
             return self._rule.apply(row, run.record.spec)

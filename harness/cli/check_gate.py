@@ -16,6 +16,7 @@ from harness.cli.output.checks import Row
 from harness.history.results import Results, Verdict
 
 if TYPE_CHECKING:
+    from harness.history.record import RunRecord
     from harness.judging.baseline import KnownFailure
     from harness.spec import Spec
 
@@ -32,6 +33,13 @@ class PassRule:
 
             self._baseline = read_baseline(baseline)
 
+    def applied_to(self, record: RunRecord, results: Results) -> RunRecord:
+        """Return a run's record with this rule in place of the rule of the original command."""
+        from harness.judging.baseline import Gate
+
+        rule = Gate(baseline=self._baseline).applied_to(record, results.with_gate(self.gate))
+        return replace(record, applied=rule)
+
     def apply(self, row: Row, spec: Spec | None) -> Row:
         """Return the row of a run, or of a file (which has no spec), with the rule applied."""
         if spec is None and not self.gate and not self._baseline:
@@ -42,7 +50,7 @@ class PassRule:
         results = row.results.with_gate(self.gate) if spec else self._gated_file(row)
         outcome = Gate(baseline=self._baseline).outcome(spec, results)
         required = [f"Required: {describe_requirements(results)}"] if spec else []
-        lines = *required, *outcome.notes, describe_gate(results, outcome.code, outcome.headline)
+        lines = *required, *outcome.notes, describe_gate(results, outcome.code)
         return replace(row, results=results, known=[*outcome.known], rule=[*filter(None, lines)])
 
     def _gated_file(self, row: Row) -> Results:

@@ -16,13 +16,15 @@ from pathlib import Path
 import msgspec
 
 from harness.errors import UsageError
+from harness.history.conclusion import conclude, deciding_check
 from harness.history.migrations import reject_newer_format
-from harness.history.record import Results
+from harness.history.record import Results, RunRecord
+from harness.history.requirements import AppliedRule
 from harness.inputs.fault_parameters import parse_nemesis
 from harness.inputs.files import read_toml
 from harness.judging.application_result import possible_of
 from harness.spec import Spec
-from harness.verdicts import PASSED, worst_code
+from harness.verdicts import UNKNOWN, worst_code
 
 
 class KnownFailure(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -142,6 +144,15 @@ class Gate:
     allow_unknown: bool = False
     baseline: Sequence[KnownFailure] = ()
 
+    def applied_to(self, record: RunRecord, results: Results) -> AppliedRule:
+        """Return the options that have affected a run's exit code, besides those of its spec."""
+        is_unknown = any(check.valid == UNKNOWN for check in results.deciding_checks.values())
+        return AppliedRule(
+            gate=() if results.gate == record.spec.gate else results.gate,
+            known=tuple(self.outcome(record.spec, results).known),
+            allow_unknown=self.allow_unknown and is_unknown,
+        )
+
     def outcome(self, spec: Spec | None, results: Results) -> Outcome:
         """Return the outcome of a run, or of a history file, which has no spec."""
         claims = results.deciding_checks
@@ -149,22 +160,20 @@ class Gate:
         matches = [(k, k.claims(claims)) for k in entries]
         known = {name: k for k, ids in matches for name in ids if claims[name].valid is False}
         clean = {n for n, claim in claims.items() if claim.valid is True and not possible_of(claim)}
-        codes = results.exit_codes(known)
-        worst = worst_code(codes.values())
-        cause = "" if worst == PASSED else next(name for name in codes if codes[name] == worst)
-        why, headline = results.why, results.headline or results.why
-        application = results.application
+        rule = AppliedRule(known=tuple(known))
+        conclusion, cause = (
+            conclude(results, rule),
+            deciding_check(results, results.exit_codes(known)),
+        )
+        why, application = results.why, results.application
         if cause and (known or results.gate or results.error_code):
-            claim = claims[cause]
-            why, headline = f"{cause}: {claim.why}", f"{cause}: {claim.headline or claim.why}"
-            if application is not None and not claim.of_application:
-                headline += f". {application.headline}"
+            why = f"{cause}: {claims[cause].why}"
         elif cause and application is not None and claims[cause].of_application:
             why = f"{application.label}: {application.why}"
         return Outcome(
             code=worst_code(results.exit_codes(known, allow_unknown=self.allow_unknown).values()),
             why=why,
-            headline=headline,
+            headline=conclusion.headline,
             known=known,
             passed=[k for k, ids in matches if ids and clean.issuperset(ids)],
             absent=[k for k in entries if not k.claims(results.claims)],

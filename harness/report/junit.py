@@ -10,6 +10,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
+from typing import TYPE_CHECKING
 from xml.etree import ElementTree as ET
 
 from harness.checkers.verdict import Verdict
@@ -21,6 +22,9 @@ from harness.printing import escape_unprintable
 from harness.report.scope import lines
 from harness.results import write_whole
 from harness.verdicts import FAILED, PASSED
+
+if TYPE_CHECKING:
+    from harness.report.run_summary import Summary
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -37,6 +41,7 @@ class Suite:
         seconds: The duration of a run. If it is set, the run itself is also a test case.
         forgiven: Checks that are allowed to fail. Their failures are reported as skipped.
         allow_unknown: Whether unknown verdicts are reported as skipped.
+        summary: The summary of a run, which begins the suite's output.
     """
 
     name: str
@@ -46,6 +51,7 @@ class Suite:
     seconds: float | None = None
     forgiven: Container[str] = ()
     allow_unknown: bool = False
+    summary: Summary | None = None
 
 
 def write_junit(path: Path, suites: Sequence[Suite]) -> None:
@@ -73,6 +79,8 @@ def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     claims = {n: v for n, v in results.claims.items() if v.judged and results.expect != "invalid"}
     claims |= results.deciding_checks
     claims |= {n: v for n, v in results.claims.items() if v.of_application and n not in claims}
+    if suite.summary is not None and (leading := suite.summary.check) in claims:
+        claims = {leading: claims[leading]} | claims
     element = ET.Element(
         "testsuite", name=name, id=id, package="harness", hostname="localhost",
         timestamp=suite.began.strftime("%Y-%m-%dT%H:%M:%S"), time=f"{suite.seconds or 0:.3f}",
@@ -83,7 +91,8 @@ def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     if suite.seconds is not None and "run" not in claims:
         ET.SubElement(element, "testcase", classname=name, name="run", time=f"{suite.seconds:.3f}")
     counts = {"failure": 0, "error": 0, "skipped": 0}
-    output = [
+    output = [] if suite.summary is None else _summary_lines(suite.summary)
+    output += [
         f"tested: {line}" for line in (lines(results.tested, results) if results.tested else ())
     ]
     output += [f"warning: {warning}" for warning in results.warnings]
@@ -106,6 +115,16 @@ def _suite_element(suite: Suite, name: str, id: str) -> ET.Element:
     for kind, attribute in (("failure", "failures"), ("error", "errors"), ("skipped", "skipped")):
         element.set(attribute, str(counts[kind]))
     return element
+
+
+def _summary_lines(summary: Summary) -> list[str]:
+    step = summary.next
+    return [
+        f"{summary.outcome}: {summary.headline}",
+        *(f"result: {each}" for each in summary.principal),
+        *(f"limit: {each}" for each in summary.untested),
+        *([] if step is None else [f"next: {step.text} {step.command}".rstrip()]),
+    ]
 
 
 def _problem_tag(verdict: Verdict, code: int) -> str | None:

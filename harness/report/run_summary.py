@@ -8,7 +8,6 @@ from harness.history.conclusion import Conclusion, conclude
 from harness.history.record import Results, RunRecord
 from harness.history.results import PrincipalResult, Scope
 from harness.history.sentences import format_count
-from harness.judging.principal import under_gate
 from harness.report.advice import Advice, next_step
 
 
@@ -31,12 +30,14 @@ class Summary(Conclusion, frozen=True, kw_only=True):
 
 def summarize(record: RunRecord, results: Results) -> Summary:
     """Return the summary of a run, under the options in `record.applied`."""
+    from harness.judging.principal import under_gate  # too slow to import for `harness run --help`
+
     results = under_gate(results, record.applied.gate)
     return Summary(
         **msgspec.structs.asdict(conclude(results, record.applied)),
         principal=results.principal,
         failovers=_describe_failovers(results.tested),
-        untested=getattr(results, "untested", []),
+        untested=results.untested,
         next=next_step(record, results),
     )
 

@@ -3,85 +3,87 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 from harness.errors import UsageError
 from harness.history.record import ApplicationResult
-from harness.history.results import PrincipalResult
 from harness.printing import escape_unprintable
+from harness.verdicts import PASSED
 
 if TYPE_CHECKING:
-    from harness.report.advice import Advice
+    from harness.report.run_summary import Summary
 
 MAX_CELL_CHARS = 300
 
 
-class Row(NamedTuple):
-    """A run in the summary table.
+@dataclass(frozen=True, kw_only=True)
+class Row:
+    """A run in the summary table. It has either a `summary` or an `error`.
 
     Attributes:
         seed: None if the run did not start.
         report: The path of the report; empty if there is none.
         again: The command that reproduces the run; empty if there is none.
-        passes: Whether the job passes regardless of the verdict, as for a known failure.
+        notes: Remarks on the faults and on the baseline.
         findings: The details of the application's result.
-        next: What a valid run did not exercise.
         required: The run's requirements.
         gate: The result of --gate, if that option was passed.
     """
 
     name: str
-    seed: int | None
-    verdict: str
-    why: str
-    report: str
+    seed: int | None = None
+    summary: Summary | None = None
+    error: str = ""
+    report: str = ""
     again: str = ""
-    passes: bool = False
     application: ApplicationResult | None = None
+    notes: Sequence[str] = ()
     findings: Sequence[str] = ()
-    principal: Sequence[PrincipalResult] = ()
-    next: Advice | None = None
     required: str = ""
     gate: str = ""
 
 
-def append_summary(path: Path, row: Row, notes: Sequence[str] = (), *, header: bool = True) -> None:
-    """Append a run's row to the summary file. Raises `UsageError`.
-
-    Args:
-        notes: Remarks to put before the reason for the verdict.
-        header: Whether to write the table header first.
-    """
+def append_summary(path: Path, row: Row, *, header: bool = True) -> None:
+    """Append a run's row to the summary file, after the table's header. Raises `UsageError`."""
     lines = ["", "| run | seed | verdict | reason | report |", "|---|---|---|---|---|"]
     lines = lines if header else []
-    mark = f"{row.verdict} (allowed)" if row.passes else f"**{row.verdict}**"
-    mark = row.verdict if row.verdict == "valid" else mark
-    if (application := row.application) is not None:
-        label = application.description
-        if application.valid is not True:
-            is_allowed = row.passes or not (application.required or row.gate)
-            label = f"**{label}**{' (allowed)' if is_allowed else ''}"
-        mark += f", {label}"
-    if not row.passes and (row.gate or "**" not in mark or mark.endswith("(allowed)")):
-        mark += ", **fails the job**"
+    if row.summary is None:
+        verdict, reason = "**error**", _format_cell(row.error)
+    else:
+        verdict, reason = _verdict_cell(row.summary, row), _reason_cell(row.summary, row)
     seed = "" if row.seed is None else str(row.seed)
+    cells = _format_cell(row.name), seed, verdict, reason, _format_cell(row.report)
+    _append_lines(path, [*lines, f"| {' | '.join(cells)} |"])
+
+
+def _verdict_cell(summary: Summary, row: Row) -> str:
+    """Return the outcome, in bold if it fails the job."""
+    text = _format_cell(summary.outcome)
+    if summary.overrides_verdict:
+        text = f"{summary.label}: {text}"
+    elif row.application is not None and not summary.qualifier:
+        text += f", {row.application.description}"
+    return text if summary.code == PASSED else f"**{text}**"
+
+
+def _reason_cell(summary: Summary, row: Row) -> str:
     # The headline of a run with an application has two sentences.
-    why = _format_cell(
-        "; ".join(filter(None, [row.gate, *notes, row.why])), 1 if application is None else 2
-    )
-    why += "".join(f"<br>{_format_cell(str(each))}" for each in row.principal)
-    why += "".join(f"<br>{_format_cell(finding, 2)}" for finding in row.findings)
-    why += f"<br>Required: {_format_cell(row.required)}" if row.required else ""
-    if row.next is not None:
-        why += f"<br>Next: {_format_cell(row.next.text)}"
-        why += f" <code>{_escape_markdown(row.next.command)}</code>" if row.next.command else ""
+    lines = [_format_cell(summary.headline, 1 if row.application is None else 2)]
+    lines += [_format_cell(str(each)) for each in summary.principal]
+    lines += [_format_cell(each) for each in (row.gate, *row.notes) if each]
+    lines += [_format_cell(finding, 2) for finding in row.findings]
+    if summary.untested:
+        lines.append(f"Limits: {_format_cell('; '.join(summary.untested))}")
+    if row.required:
+        lines.append(f"Required: {_format_cell(row.required)}")
+    if (step := summary.next) is not None:
+        command = f" <code>{_escape_markdown(step.command)}</code>" if step.command else ""
+        lines.append(f"Next: {_format_cell(step.text)}{command}")
     if row.again:
-        why += f"<br>Reproduce: <code>{_escape_markdown(row.again)}</code>"
-    lines.append(
-        f"| {_format_cell(row.name)} | {seed} | {mark} | {why} | {_format_cell(row.report)} |"
-    )
-    _append_lines(path, lines)
+        lines.append(f"Reproduce: <code>{_escape_markdown(row.again)}</code>")
+    return "<br>".join(lines)
 
 
 def append_tables(

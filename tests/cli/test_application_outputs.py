@@ -87,13 +87,13 @@ def test_failed_application_is_shown_everywhere_but_fails_ci_only_on_request(run
         f"{form} --junit j.xml --summary s.md {MUST_PASS * required}", FAILED
     )
     assert code == required
-    assert out.split()[0] == "valid"
-    assert "; application failed" in out.splitlines()[0]
+    assert out.startswith("valid, but the application failed  " if required else "valid  ")
+    assert "application failed" in out.splitlines()[0]
     for text in (out, Path("s.md").read_text(), checked.run.report.read_text()):
         assert "application failed: 7 jobs waited" in text
         assert "exit code 1" in text
         assert (GUIDE in text) != (text is out and form == "--quiet")
-    assert ("(allowed)" in Path("s.md").read_text()) != required
+    assert ("| passed: valid, " in Path("s.md").read_text()) != required
     suite = ET.parse("j.xml").find("testsuite")
     problems = {case.get("name"): case[0] for case in suite.iter("testcase") if len(case)}
     assert {name: each.tag for name, each in problems.items()} == dict.fromkeys(
@@ -124,7 +124,7 @@ def test_service_that_ran_until_the_end_is_shown_as_passed(run):
     service = {**PASSED, "application": exit_check(9, stopped=True)}
     code, out, stored = run("--for 9s --quiet --runs 2 --summary s.md", service, service)
     assert code == 0
-    assert out.splitlines()[0].endswith("; application passed (ran until --for ended)")
+    assert "; application passed (ran until --for ended)" in out.splitlines()[0]
     for text in (out, Path("s.md").read_text(), stored[0].run.report.read_text()):
         assert "application passed" in text
         assert "application stopped" not in text

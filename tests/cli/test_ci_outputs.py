@@ -202,9 +202,12 @@ def test_control_characters_and_markup_are_escaped_in_every_output(
 def test_the_summary_distinguishes_known_failures_from_new_ones(folder: Path) -> None:
     outputs = ["--quiet", "--summary", "s.md"]
     assert run_command(["run", *LOSSY_RUN, *outputs, "--baseline", "known.toml"]) == 0
-    assert "| invalid (allowed) |" in (folder / "s.md").read_text()
+    assert (
+        "| passed: invalid, but the run passes because the baseline"
+        in (folder / "s.md").read_text()
+    )
     assert run_command(["run", *LOSSY_RUN, *outputs, "--baseline", "half.toml"]) == 1
-    assert "| **invalid** |" in (folder / "s.md").read_text()
+    assert "| **invalid, and the baseline does not accept" in (folder / "s.md").read_text()
 
 
 @pytest.mark.parametrize(
@@ -302,7 +305,7 @@ def test_mismatches_between_baseline_and_run_are_explained(
     assert run_command(["run", *LOSSY_RUN, "--baseline", "half.toml", "--quiet"]) == 1
     output = capsys.readouterr().out
     assert "the baseline lists sets, but this run has no such check" in output
-    assert "\n  not known linearizable: " in output
+    assert "the baseline does not accept the failure of linearizable" in output
 
 
 @pytest.mark.system

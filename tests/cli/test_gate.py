@@ -64,7 +64,7 @@ def test_a_request_changes_the_verdict_and_a_gate_only_the_exit_code(
 ):
     assert run_command([*RUN, *anomaly[1], *options.split()]) == code
     lines = capsys.readouterr().out.splitlines()
-    assert lines[0].split()[0] == verdict
+    assert lines[0].split()[0].removesuffix(",") == verdict
     marks = [line.split()[0] for line in lines[2:]]
     assert "required" in marks
     checks = [mark for mark in marks if mark in ("invalid", "unknown", "valid")]

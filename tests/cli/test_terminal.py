@@ -194,8 +194,9 @@ def test_several_runs_end_with_the_first_failure() -> None:
     Path("known.toml").write_text('[[known]]\nclaim = "*"')
     code, lines = run_on_terminal(f"{INVALID} --test-count 2 --baseline known.toml")
     assert code == 0
-    assert closing_block(lines).startswith("invalid 2 runs: 2 invalid First invalid run (")
-    assert "Invalid seeds: 1 and 2. Every run passes" in closing_block(lines)
+    assert closing_block(lines).startswith("passed 2 runs: 2 invalid Worst run (")
+    assert "The run passes because the baseline accepts" in closing_block(lines)
+    assert "Invalid seeds: 1 and 2." in closing_block(lines)
     assert "--seed 1 " in [line for line in lines if line.startswith("again")][-1]
 
 

@@ -17,12 +17,14 @@ import msgspec
 from harness.checkers.verdict import UNKNOWN, Valid, Verdict
 from harness.checkers.witness import strongest_satisfied_models, witness_size, witnesses
 from harness.cli.output import screen
-from harness.cli.output.screen import closing_block, copyable_line, paragraph
-from harness.cli.output.text import colour_of
+from harness.cli.output.conclusion import conclusion_block, piped_lead, print_closing_line
+from harness.cli.output.screen import copyable_line, paragraph
+from harness.history.conclusion import Conclusion, conclude
+from harness.history.requirements import AppliedRule
 from harness.history.results import Results
 from harness.history.sentences import format_count
 from harness.printing import COLOUR, Styled, echo, echo_data, escape_unprintable
-from harness.verdicts import USAGE, VERDICT_NAMES, worst_code
+from harness.verdicts import PASSED, USAGE, VERDICT_NAMES, worst_code
 
 NUMERIC_COLUMNS: Final = (2, 4)  # indices of the right-aligned table columns
 MAX_COLUMN_WIDTH: Final = 60  # A longer file name misaligns only its own row.
@@ -53,6 +55,15 @@ class Row(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def verdict(self) -> str:
         return "error" if self.failed else VERDICT_NAMES[self.results.valid]
+
+    @property
+    def conclusion(self) -> Conclusion:
+        found = conclude(self.results, AppliedRule(known=tuple(self.known)))
+        if not self.failed:
+            return found
+        return msgspec.structs.replace(
+            found, code=USAGE, verdict="error", label="error", tone="invalid", outcome="error"
+        )
 
     @property
     def why(self) -> str:
@@ -123,12 +134,28 @@ def print_rows(rows: Sequence[Row], report: Path | None = None) -> None:
         screen.show(
             [] if report is None else copyable_line("report", str(report)), _closing_block(rows)
         )
+    elif any(row.conclusion.overrides_verdict for row in rows):
+        worst = _worst_row(rows)
+        print_closing_line(worst.exit_code, f"{worst.file} is {worst.conclusion.outcome}")
 
 
 def print_single_result(row: Row) -> None:
     """Print the verdict and explanation when only one file was checked."""
-    echo(row.verdict, "  ", row.file, "  ", row.why)
+    echo(piped_lead(row.conclusion), "  ", row.file, "  ", _reason(row))
     _print_details(row)
+
+
+def _reason(row: Row) -> str:
+    """Return why a history has its verdict, or else the finding that has failed its gate."""
+    conclusion = row.conclusion
+    is_other_check = conclusion.code != PASSED and (row.results.gate or row.known)
+    return conclusion.headline if is_other_check else row.why
+
+
+def _worst_row(rows: Sequence[Row]) -> Row:
+    code = worst_code(row.exit_code for row in rows)
+    with_code = [row for row in rows if row.exit_code == code]
+    return max(with_code, key=lambda row: (row.conclusion.label != "valid", not row.passed))
 
 
 def _has_multiple_checks(row: Row) -> bool:
@@ -147,11 +174,11 @@ def _print_details(row: Row, *, whole: bool = False) -> None:
         if whole or (not row.failed and (screen.is_verbose() or is_long)):
             from harness.cli.output.verdict import check_lines
 
-            screen.show(check_lines(row.results.claims))
+            screen.show(check_lines(row.results.gated_claims))
     elif screen.is_verbose() and not row.failed:
         from harness.cli.output.verdict import print_checks
 
-        print_checks(row.results.claims)
+        print_checks(row.results.gated_claims)
     for line in (*row.explanation, *row.rule):
         first, *others = screen.wrap_text(line, 6) if screen.is_terminal() else [line]
         echo("    ", first)
@@ -160,20 +187,19 @@ def _print_details(row: Row, *, whole: bool = False) -> None:
 
 
 def _closing_block(rows: Sequence[Row]) -> list[screen.Line]:
-    order = ("valid", "unknown", "invalid", "error")
-    worst = max(rows, key=lambda row: (order.index(row.verdict), not row.passed))
-    reason = worst.results.headline or worst.why
-    colour = colour_of(row.results for row in rows) if worst.verdict == "valid" else None
+    worst = _worst_row(rows)
+    conclusion = worst.conclusion
     if len(rows) > 1:
-        first = "" if worst.passed else f"{worst.file}: {reason}"
-        return closing_block(worst.verdict, _format_verdict_totals(rows), first, colour=colour)
+        is_plain = worst.passed and conclusion.code == PASSED
+        first = "" if is_plain else f"{worst.file}: {conclusion.headline}"
+        return conclusion_block(conclusion, _format_verdict_totals(rows), first)
     size = "" if worst.operations is None else f", {format_count(worst.operations, 'operation')}"
     counts = ""
     if _has_multiple_checks(worst):
         from harness.cli.output.verdict import check_counts
 
-        counts = check_counts(worst.results.claims)
-    return closing_block(worst.verdict, worst.file + size, reason, counts, colour=colour)
+        counts = check_counts(worst.results.gated_claims)
+    return conclusion_block(conclusion, worst.file + size, conclusion.headline, counts)
 
 
 def _format_verdict_totals(rows: Sequence[Row]) -> str:
@@ -190,7 +216,7 @@ def print_table(rows: Sequence[Row]) -> None:
     cells = [("verdict", "file", "operations", "holds", "counterexample")]
     cells += [
         (
-            r.verdict,
+            piped_lead(r.conclusion),
             escape_unprintable(r.file),
             _format_optional_number(r.operations),
             ", ".join(r.strongest_models),
@@ -206,14 +232,15 @@ def print_table(rows: Sequence[Row]) -> None:
             row[i].rjust(width[i]) if i in NUMERIC_COLUMNS else row[i].ljust(width[i])
             for i in visible_columns
         ]
-        colour = COLOUR.get(row[0], "red") if n else None
+        colour = COLOUR[rows[n - 1].conclusion.tone] if n else None
         echo(Styled(verdict, colour), "  ", "  ".join(others).rstrip())
     for r in rows:
         if not r.passed or r.exit_code or screen.is_verbose():
-            text = r.why if r.why.startswith(f"{r.file}:") else f"{r.file}: {r.why}"
+            why, conclusion = _reason(r), r.conclusion
+            text = why if why.startswith(f"{r.file}:") else f"{r.file}: {why}"
             echo()
             if screen.is_terminal():
-                screen.show(paragraph(Styled(r.verdict, COLOUR.get(r.verdict, "red")), text))
+                screen.show(paragraph(Styled(conclusion.label, COLOUR[conclusion.tone]), text))
             else:
                 echo(text)
             _print_details(r)
@@ -233,6 +260,7 @@ def print_json(row: Row) -> None:
     document = {
         "file": row.file,
         "verdict": row.verdict,
+        "outcome": row.conclusion.outcome,
         "why": row.why,
         "exit_code": row.exit_code,
         "requirements": msgspec.to_builtins(row.results.requirements),

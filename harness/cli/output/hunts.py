@@ -13,6 +13,7 @@ from harness.campaigns.hunt.page import PAGE
 from harness.campaigns.journal import read_entries
 from harness.campaigns.selftest import NO_BUG, SearchResult
 from harness.cli.output import screen
+from harness.cli.output.conclusion import print_closing_line
 from harness.cli.output.differences import (
     MAX_DETAILED,
     MORE_DETAILS,
@@ -108,6 +109,18 @@ def print_hunt(state: HuntState, folder: Path, *, interrupted: bool = False) -> 
     if state.lack_of_evidence and not state.groups:
         _print_rows("verdict", [f"unknown: {_why_unknown(state)}"])
     echo(f"report      {display_path(folder / PAGE)}")
+    if not interrupted:
+        print_closing_line(state.exit_code, f"{state.label()}. {_reason(state)}")
+
+
+def _reason(state: HuntState) -> str:
+    if state.groups:
+        kinds = format_count(len(state.groups), "distinct failure")
+        worst = state.groups[0]
+        return f"Found {kinds}. The worst: {worst.what if worst.difference else worst.headline}"
+    if state.lack_of_evidence:
+        return _why_unknown(state)
+    return f"No {'unexpected ' if state.by_design else ''}violation was found."
 
 
 def _why_unknown(state: HuntState) -> str:
@@ -219,16 +232,7 @@ def _print_for_terminal(state: HuntState, folder: Path, crashes: str, *, interru
     _print_cost_and_gaps(state)
     _print_unknown_and_error(state, folder)
     verdict = state.label(interrupted=interrupted)
-    if state.groups:
-        kinds = format_count(len(state.groups), "distinct failure")
-        worst = state.groups[0]
-        reason = f"Found {kinds}. The worst: {worst.what if worst.difference else worst.headline}"
-    elif state.lack_of_evidence:
-        reason = _why_unknown(state)
-    else:
-        reason = f"No {'unexpected ' if state.by_design else ''}violation was found."
-    if interrupted:
-        reason = f"Interrupted. {reason}"
+    reason = f"Interrupted. {_reason(state)}" if interrupted else _reason(state)
     subject = f"{state.asked.spec.system}, {_format_hunt_totals(state)}"
     screen.show(
         copyable_line("report", display_path(folder / PAGE)),

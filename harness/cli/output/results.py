@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import wraps
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 import click
 import msgspec
@@ -19,13 +19,12 @@ import msgspec
 from harness.checkers.verdict import UNKNOWN, Verdict
 from harness.cli.gate_options import BASELINE_OPTION
 from harness.cli.output import screen
+from harness.cli.output.conclusion import explain_outcome, print_closing_line
 from harness.cli.output.screen import VERBOSE_OPTION, closing_block, copyable_line
 from harness.cli.output.verdict import (
-    colour_of,
     links,
     print_brief_verdict,
     print_verdict,
-    suggested_step,
 )
 from harness.errors import HarnessError, Interrupted, UsageError
 from harness.history.record import Results, RunRecord
@@ -38,9 +37,10 @@ from harness.judging.baseline import Gate, Outcome, read_baseline
 from harness.printing import COLOUR, command_line, display_path, echo, echo_json
 from harness.report.junit import Suite, write_junit
 from harness.report.pass_rule import describe_gate, describe_requirements
+from harness.report.run_summary import Summary, summarize
 from harness.report.summary import Row, append_summary
 from harness.results import Run, is_replaceable
-from harness.verdicts import INTERRUPTED, PASSED, VERDICT_NAMES, worst
+from harness.verdicts import INTERRUPTED, PASSED, VERDICT_NAMES, worst_code
 
 # How each run is printed. `brief`, which `harness matrix` uses, is like `line`, but shows progress
 # and is wrapped on a terminal.
@@ -104,7 +104,7 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
         try:
             known = [] if baseline is None else read_baseline(baseline)
             outputs.gate = Gate(allow_unknown=allow_unknown, baseline=known)
-            return command(outputs=outputs, **params)
+            code = command(outputs=outputs, **params)
         except BaseException as e:
             expected = isinstance(e, HarnessError | Interrupted)
             outputs.fail_unfinished_runs(
@@ -115,6 +115,9 @@ def output_options(command: Callable[..., int]) -> Callable[..., int]:
             if isinstance(e, Interrupted) and outputs.explained_interruption:
                 return INTERRUPTED  # print no error message, so that the verdict stays last
             raise
+        else:
+            outputs.print_closing_line(code)
+            return code
         finally:
             outputs.end()
 
@@ -153,6 +156,17 @@ class _AnnouncedRun:
         return self.suite or _junit_error_suite(self, "the run did not finish")
 
 
+class _CheckedRun(NamedTuple):
+    results: Results
+    folder: Run
+    record: RunRecord
+    summary: Summary
+
+    @property
+    def name(self) -> str:
+        return f"{self.record.spec.directory_name}, seed {self.record.spec.seed}"
+
+
 @dataclass
 class Outputs:
     """Writes the results of runs in the formats that the user requested.
@@ -170,7 +184,7 @@ class Outputs:
     gate: Gate = field(default_factory=Gate)
     finished: list[Outcome] = field(default_factory=list)
     explained_interruption: bool = False
-    _checked_runs: list[tuple[Results, Run, RunRecord]] = field(default_factory=list)
+    _checked_runs: list[_CheckedRun] = field(default_factory=list)
     _runs: list[_AnnouncedRun] = field(default_factory=list)
     _summary_rows_written: int = 0
 
@@ -189,7 +203,7 @@ class Outputs:
         run = self._runs[index]
         run.suite = _junit_error_suite(run, why)
         self._write_junit()
-        self._append_summary_row(Row(run.name, None, "error", why, ""), [])
+        self._append_summary_row(Row(name=run.name, error=why))
         if self.form == "json":
             echo_json({"test": run.name, "verdict": "error", "why": why})
 
@@ -206,10 +220,13 @@ class Outputs:
         record, report, run = folder.read_record(), display_path(folder.report), self._runs[index]
         spec = record.spec
         outcome = self.gate.outcome(spec, results)
+        record = self._with_applied_rule(record, results, folder)
+        summary = summarize(record, results)
         self.finished.append(outcome)
-        self._checked_runs.append((results, folder, record))
+        self._checked_runs.append(_CheckedRun(results, folder, record, summary))
         properties = {
-            "seed": str(spec.seed), "verdict": VERDICT_NAMES[results.valid], "report": report,
+            "seed": str(spec.seed), "verdict": summary.verdict, "report": report,
+            "outcome": summary.outcome,
             "again": record.command, "version": record.target.version,
             "faults": label_faults(spec.faults, results.tested),
             "required": describe_requirements(results),
@@ -220,46 +237,54 @@ class Outputs:
         run.suite = Suite(
             name=run.name, results=results, properties=properties, began=run.started_at,
             seconds=run.seconds, forgiven=outcome.known, allow_unknown=self.gate.allow_unknown,
+            summary=summary,
         )  # fmt: skip
         self._write_junit()
         is_clean = results.valid is True and (application is None or application.valid is True)
         row = Row(
-            run.name, spec.seed, VERDICT_NAMES[results.valid], outcome.headline, report,
+            name=run.name,
+            seed=spec.seed,
+            summary=summary,
+            report=report,
             again="" if is_clean and outcome.code == PASSED else record.command,
-            passes=outcome.code == PASSED,
-            application=application, findings=_application_findings(results),
-            principal=results.principal, required=describe_requirements(results),
+            application=application,
+            notes=[*_weakened_fault_notes(spec.faults, results), *outcome.notes],
+            findings=_application_findings(results),
+            required=describe_requirements(results),
             gate=describe_gate(results, outcome.code),
-            next=suggested_step(results, record) if self.summary else None,
-        )  # fmt: skip
-        self._append_summary_row(
-            row, [*_weakened_fault_notes(spec.faults, results), *outcome.notes]
         )
+        self._append_summary_row(row)
         if self.form == "json":
-            echo_json(_json_summary(record, results, outcome, folder))
+            echo_json(_json_summary(record, results, outcome, summary, folder))
         else:
             self._print_run(results, folder, record, outcome)
         return outcome
 
+    def _with_applied_rule(self, record: RunRecord, results: Results, folder: Run) -> RunRecord:
+        """Return the record with the options that decided the exit code, and update the page."""
+        rule = self.gate.applied_to(record, results)
+        if rule != record.applied:
+            from harness import pipeline
+
+            try:
+                pipeline.store_applied_rule(folder, rule)
+            except HarnessError as e:  # the exit code must not depend on the page
+                echo(f"warning: the report does not show the outcome: {e}", err=True)
+        return msgspec.structs.replace(record, applied=rule)
+
     def _print_run(
         self, results: Results, folder: Run, record: RunRecord, outcome: Outcome
     ) -> None:
-        new_failure = bool(outcome.known) and outcome.code != PASSED and not results.gate
-        gate = describe_gate(results, outcome.code, outcome.headline)
+        gate = describe_gate(results, outcome.code)
         if self.form == "text":
-            remarks = [f"Not in the baseline: {outcome.headline}"] if new_failure else []
-            if outcome.known and not new_failure and not gate:
-                remarks = ["The baseline lists every failed check, so this run passes."]
             if len(self._checked_runs) > 1 and screen.is_terminal():
                 echo()
-            print_verdict(results, folder, record, known=outcome.notes, remarks=remarks, gate=gate)
+            print_verdict(results, folder, record, known=outcome.notes, gate=gate)
         else:
             wrap = self.form == "brief" and screen.is_terminal()
             print_brief_verdict(results, record, wrap=wrap, gate=gate)
             for note in outcome.notes:
                 echo(f"  known     {note}")
-        if new_failure and not (self.form == "text" and screen.is_terminal()):
-            echo(f"  not known {outcome.headline}")
         _print_repair(results)
 
     def interrupted(self, folder: Run) -> Interrupted:
@@ -306,10 +331,24 @@ class Outputs:
         if self.junit is not None and is_replaceable(self.junit):
             write_junit(self.junit, [run.junit_suite() for run in self._runs])
 
-    def _append_summary_row(self, row: Row, notes: list[str]) -> None:
+    def _append_summary_row(self, row: Row) -> None:
         if self.summary is not None:
-            append_summary(self.summary, row, notes, header=not self._summary_rows_written)
+            append_summary(self.summary, row, header=not self._summary_rows_written)
             self._summary_rows_written += 1
+
+    def print_closing_line(self, code: int) -> None:
+        """End piped output with the command's outcome, which a reader of a CI log sees first."""
+        if self.form not in ("text", "brief") or screen.is_terminal():
+            return
+        if len(self._runs) == len(self._checked_runs) == 1:
+            print_closing_line(code, _describe_outcome(self._checked_runs[0].summary))
+            return
+        passed = sum(run.summary.code == PASSED for run in self._checked_runs)
+        text = f"{passed} of {format_count(len(self._runs), 'run')} passed"
+        text += f" ({self._verdict_counts()})" if self._checked_runs else ""
+        if (cited := self._worst_run()) is not None:
+            text += f". {cited.name}: {_describe_outcome(cited.summary)}"
+        print_closing_line(code, text)
 
     def summarize(self) -> None:
         """Print the number of runs with each verdict."""
@@ -331,9 +370,7 @@ class Outputs:
         interrupted: bool = False,
         cites_worst: bool = True,
     ) -> None:
-        """Print the final verdict of several runs on a terminal, citing the worst run.
-
-        If several runs have the worst verdict, the first of them is cited.
+        """Print the outcome of several runs on a terminal, citing the worst run.
 
         Args:
             runs: The text that introduces the totals, such as `5 runs`.
@@ -342,52 +379,63 @@ class Outputs:
             interrupted: The series was interrupted, so its verdict is at best unknown.
             cites_worst: False omits that run, because a table has already shown the failures.
         """
-        valid = worst(results.valid for results, _, _ in self._checked_runs)
         reasons = [f"{format_count(errors, 'run')} ended with an error."] if errors else []
-        worst_runs = [
-            run for run in self._checked_runs if run[0].valid == valid and valid is not True
-        ]
-        cited = (worst_runs or self._runs_with_failed_application())[:1] if cites_worst else []
-        for results, folder, record in cited:
+        cited = self._worst_run()
+        label, tone = (
+            ("valid", "valid") if cited is None else (cited.summary.label, cited.summary.tone)
+        )
+        if cited is not None and cites_worst:
             if with_links:
-                paths = links(folder, record)
-                screen.show(*(copyable_line(label, paths[label]) for label in ("report", "again")))
-            which = f"{record.spec.directory_name}, seed {record.spec.seed}"
-            kind = f"{VERDICT_NAMES[valid]} run" if worst_runs else "run that did not pass"
-            reasons.append(f"First {kind} ({which}): {results.headline or results.why}")
-        if len({record.spec.directory_name for _, _, record in self._checked_runs}) == 1:
-            reasons.append(self._invalid_seeds() if len(worst_runs) > 1 else "")
+                paths = links(cited.folder, cited.record)
+                screen.show(*(copyable_line(name, paths[name]) for name in ("report", "again")))
+            reasons.append(f"Worst run ({cited.name}): {cited.summary.reason}")
+        elif cited is not None:
+            reasons += [f"{cited.name}: {text}" for text in explain_outcome(cited.summary)]
+        is_one_test = len({run.record.spec.directory_name for run in self._checked_runs}) == 1
+        if is_one_test and sum(run.results.valid is False for run in self._checked_runs) > 1:
+            reasons.append(self._invalid_seeds())
         if interrupted:
-            valid = worst([valid, UNKNOWN])
             reasons.insert(0, "Interrupted.")
-        elif any(results.gate for results, _, _ in self._checked_runs):
+            is_invalid = any(run.results.valid is False for run in self._checked_runs)
+            label = tone = "invalid" if is_invalid else "unknown"
+        elif any(run.results.gate for run in self._checked_runs):
             passed = sum(each.code == PASSED for each in self.finished)
             reasons.append(f"--gate passed {passed} of {format_count(len(self.finished), 'run')}.")
-        elif worst_runs and not errors and all(each.code == PASSED for each in self.finished):
-            reasons.append("Every run passes, because of --expect, --baseline or --allow-unknown.")
+        if errors:
+            label, tone = "error", "invalid"
         totals = ": ".join(filter(None, (runs, self._verdict_counts())))
-        word = "error" if errors else VERDICT_NAMES[valid]
-        colour = colour_of(run[0] for run in self._checked_runs) if word == "valid" else None
-        screen.show(closing_block(word, totals, *reasons, colour=colour))
+        screen.show(closing_block(label, totals, *reasons, colour=COLOUR[tone]))
 
-    def _runs_with_failed_application(self) -> list[tuple[Results, Run, RunRecord]]:
-        """Return the runs whose application failed, then those where its result is unknown."""
-        return [
+    def _worst_run(self) -> _CheckedRun | None:
+        """Return the first run with the worst exit code; None if all runs are simply valid."""
+        notable = [
             run
-            for valid in (False, UNKNOWN)
             for run in self._checked_runs
-            if run[0].application is not None and run[0].application.valid == valid
+            if run.summary.label != "valid"
+            or (run.results.application is not None and run.results.application.valid is not True)
         ]
+        if not notable:
+            return None
+        code = worst_code(run.summary.code for run in notable)
+        with_code = [run for run in notable if run.summary.code == code]
+        return next((run for run in with_code if run.summary.label != "valid"), with_code[0])
 
     def _verdict_counts(self) -> str:
-        verdicts = [VERDICT_NAMES[results.valid] for results, _, _ in self._checked_runs]
+        verdicts = [run.summary.verdict for run in self._checked_runs]
         counts = ", ".join(f"{verdicts.count(word)} {word}" for word in COLOUR if word in verdicts)
-        labels = [r.application.label for r, _, _ in self._checked_runs if r.application]
-        return counts + format_result_counts(Counter(labels))
+        applications = filter(None, (run.results.application for run in self._checked_runs))
+        return counts + format_result_counts(Counter(each.label for each in applications))
 
     def _invalid_seeds(self) -> str:
-        seeds = [str(record.spec.seed) for r, _, record in self._checked_runs if r.valid is False]
+        invalid = (run for run in self._checked_runs if run.results.valid is False)
+        seeds = [str(run.record.spec.seed) for run in invalid]
         return f"Invalid seeds: {join_with_and(seeds, MAX_LISTED_SEEDS)}." if seeds else ""
+
+
+def _describe_outcome(summary: Summary) -> str:
+    """Return the outcome and the failovers, and the headline unless the run is simply valid."""
+    text = "; ".join(filter(None, [summary.outcome, summary.failovers]))
+    return text if summary.label == "valid" and not summary.check else f"{text}. {summary.headline}"
 
 
 def _quoted_path(folder: Run) -> str:
@@ -425,7 +473,7 @@ def _print_repair(results: Results) -> None:
 
 
 def _json_summary(
-    record: RunRecord, results: Results, outcome: Outcome, folder: Run
+    record: RunRecord, results: Results, outcome: Outcome, summary: Summary, folder: Run
 ) -> dict[str, Any]:
     """Return the JSON object that `--json` prints for a run."""
     return {
@@ -433,7 +481,10 @@ def _json_summary(
         "seed": record.spec.seed,
         "verdict": VERDICT_NAMES[results.valid],
         "principal": msgspec.to_builtins(results.principal),
-        "headline": outcome.headline,
+        "outcome": summary.outcome,
+        "headline": summary.headline,
+        "untested": summary.untested,
+        "next": summary.next and msgspec.to_builtins(summary.next),
         "why": outcome.why,
         "exit_code": outcome.code,
         "requirements": msgspec.to_builtins(results.requirements),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from pathlib import Path
 from time import monotonic
 from unicodedata import combining, east_asian_width
@@ -13,11 +13,9 @@ import click
 
 from harness.cli.output import screen
 from harness.cli.output.screen import PipeSafeStdout as PipeSafeStdout  # kept for old imports
-from harness.history.results import Results
 from harness.printing import COLOUR as COLOUR  # kept for old imports
 from harness.printing import display_path as display_path  # kept for old imports
 from harness.printing import format_safe_line
-from harness.verdicts import VERDICT_NAMES, worst
 
 RESULTS = click.option(
     "--results",
@@ -118,14 +116,3 @@ def _truncate_to_width(line: str, columns: int) -> str:
         if columns < 0:
             return line[:index]
     return line
-
-
-def colour_of(runs: Iterable[Results]) -> str:
-    """Return the worst result's colour, so that a failed application or gate is never green."""
-    found = [
-        each.valid
-        for run in runs
-        for each in (run, run.application, *(run.deciding_checks.values() if run.gate else ()))
-        if each is not None
-    ]
-    return COLOUR[VERDICT_NAMES[worst(found)]]

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import shlex
+import textwrap
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from harness.cli.output import screen
+from harness.cli.output.conclusion import conclusion_block, explain_outcome, piped_lead
 from harness.cli.output.differences import difference_lines, differences_of
-from harness.cli.output.screen import Line, closing_block, copyable_line, paragraph
-from harness.cli.output.text import colour_of as colour_of
+from harness.cli.output.screen import Line, copyable_line, paragraph
+from harness.history.conclusion import Conclusion
 from harness.history.record import SET_BY_HARNESS, Results, RunRecord, Verdict
 from harness.history.sentences import format_count
 from harness.history.wording import label_faults
@@ -29,13 +33,13 @@ from harness.judging.application_result import (
 from harness.judging.basis import shown_basis
 from harness.judging.headline import accepted_losses
 from harness.manual import with_installed_pages
-from harness.printing import Styled, command_line, display_path, echo
-from harness.report.advice import Advice, next_step
+from harness.printing import COLOUR, Styled, command_line, display_path, echo, escape_unprintable
 from harness.report.pass_rule import describe_requirements
+from harness.report.run_summary import Summary, summarize
 from harness.report.scope import lines as scope_lines
 from harness.results import Run
 from harness.spec import APPLICATION
-from harness.verdicts import VERDICT_NAMES
+from harness.verdicts import PASSED, VERDICT_NAMES, worst
 from harness.violations.harm import format_harm_counts, harm_order
 from harness.violations.titles import title
 
@@ -63,7 +67,7 @@ def print_verdict(
     interrupted: bool = False,
     gate: str = "",
 ) -> None:
-    """Print the verdict, its reason, the report's path and the commands that repeat the run.
+    """Print a run's summary and checks, the report's path and the commands that repeat the run.
 
     Args:
         known: Notes about the known failures that the baseline file lists.
@@ -71,23 +75,31 @@ def print_verdict(
         interrupted: Whether Ctrl-C stopped the run. The final verdict then says so first.
         gate: The result of --gate.
     """
+    if interrupted:  # the exit code is 130, so no pass rule applies
+        summary = summarize(record, replace(results, expect="valid", requirements=None))
+    else:
+        summary = summarize(record, results)
     if screen.is_terminal():
         reasons = [
-            _interruption_notice(results) * interrupted,
-            *headline_sentences(results),
-            *map(str, results.principal),
+            _interruption_notice(results) if interrupted else "",
+            *headline_sentences(results, summary),
+            *map(str, summary.principal),
             *remarks,
             gate,
         ]
-        _print_for_terminal(results, folder, record, known, reasons)
+        _print_for_terminal(summary, results, folder, record, known, reasons)
         return
-    _print_first_line(results, record)
+    has_lead = piped_lead(summary) == summary.outcome
+    is_about_application = results.valid is True and summary.code != PASSED and not results.gate
+    subject = _describe_run(results, record, with_application=not is_about_application)
+    if not has_lead:
+        subject += f"; {summary.qualifier}"
+    _print_first_line(summary, subject)
     checks = _checks_to_list(results, record)
     print_line = _line_printer(checks)
-    if results.headline is not None:
-        print_line(f"  {results.headline}")
+    print_line(f"  {summary.headline}")
     for label, texts in (
-        ("result", [str(each) for each in results.principal]),
+        ("result", [str(each) for each in summary.principal]),
         ("gate", [gate] if gate else []),
         ("required", _requirement_lines(results)),
         ("program", _application_lines(results, record)),
@@ -95,24 +107,23 @@ def print_verdict(
         ("drawn", _random_choices(record)),
         ("tested", _coverage_lines(results)),
         ("lost", _lost_write_lines(results)),
+        ("known", known),
     ):
         for text in texts:
             print_line(f"  {label:8}  {text}")
-    print_checks(checks)
+    print_checks(checks, first=summary.check)
     for guarantee in results.guarantees:
         print_line(f"  guarantee {guarantee}")
     for note in _exit_code_notes(results):
         echo(f"  note      {note}")
     for warning in _other_warnings(results, checks):
         print_line(f"  warning   {warning}")
-    if step := suggested_step(results, record):
+    if step := summary.next:
         print_line(f"  next      {with_installed_pages(step.text)}")
         if step.command:
             echo(f"{'':12}{step.command}")
     for label, text in links(folder, record).items():
         echo(f"{label:8}{text}")
-    for note in known:
-        echo(f"  known     {note}")
 
 
 def _line_printer(checks: Mapping[str, Verdict]) -> Callable[[str], None]:
@@ -123,7 +134,12 @@ def _line_printer(checks: Mapping[str, Verdict]) -> Callable[[str], None]:
 
 
 def _print_for_terminal(
-    results: Results, folder: Run, record: RunRecord, known: Sequence[str], reasons: Sequence[str]
+    summary: Summary,
+    results: Results,
+    folder: Run,
+    record: RunRecord,
+    known: Sequence[str],
+    reasons: Sequence[str],
 ) -> None:
     """Print the failures in full and the verdict last.
 
@@ -150,15 +166,13 @@ def _print_for_terminal(
         Styled("lost", "red"), _lost_write_lines(results)
     )
     link_lines = [line for label, text in paths.items() for line in copyable_line(label, text)]
-    if step := suggested_step(results, record):
+    if step := summary.next:
         link_lines += paragraph("next", with_installed_pages(step.text))
         link_lines += copyable_line("", step.command) if step.command else []
     guarantees = _labelled_paragraphs("guarantee", results.guarantees)
     subject = _describe_run(results, record)
     counts = check_counts(results.gated_claims if results.application else checks)
-    end = closing_block(
-        VERDICT_NAMES[results.valid], subject, *reasons, counts, colour=colour_of([results])
-    )
+    end = conclusion_block(summary, subject, *reasons, counts)
     spare_rows = (
         screen.terminal_size().lines
         - PROMPT_ROWS
@@ -175,11 +189,6 @@ def _print_for_terminal(
     screen.show(tested, anomalies, notes, failures, guarantees, [()], link_lines, replay, end)
 
 
-def suggested_step(results: Results, record: RunRecord) -> Advice | None:
-    """Return the step to print with the verdict, such as a test of what was not exercised."""
-    return next_step(record, results)
-
-
 def _other_warnings(results: Results, printed: Mapping[str, Verdict]) -> list[str]:
     """Return the warnings, without the possible findings that a printed check already states."""
     stated = {
@@ -191,17 +200,14 @@ def _other_warnings(results: Results, printed: Mapping[str, Verdict]) -> list[st
     return [with_installed_pages(warning) for warning in results.warnings if warning not in stated]
 
 
-def headline_sentences(results: Results) -> list[str]:
+def headline_sentences(results: Results, summary: Conclusion) -> list[str]:
     """Return the headline, with the application's result apart so that it is never cut off."""
-    headline = results.headline or results.why
-    if results.application is None:
-        return [headline]
-    own = results.application.headline
-    if headline.startswith(f"{own}. "):
-        return [own, headline.removeprefix(f"{own}. ")]
-    start = own.partition(": ")[0]
-    first, found, rest = headline.partition(f". {start}")
-    return [first, start + rest] if found else [headline]
+    application, of_database = results.application, results.database_headline
+    if application is None or of_database is None or summary.headline != results.headline:
+        return [summary.headline]
+    if worst([results.valid, application.valid]) == results.valid:
+        return [of_database, application.headline]
+    return [application.headline, f"The database is {summary.verdict}: {of_database}"]
 
 
 def _exit_code_notes(results: Results) -> list[str]:
@@ -301,14 +307,24 @@ def check_counts(checks: Mapping[str, Verdict]) -> str:
     return f"Checks: {listed}{' (-v shows all)' if hidden else ''}"
 
 
-def print_checks(checks: Mapping[str, Verdict]) -> None:
-    """Print a line for each check, failures first, for piped output. `--verbose` adds titles."""
+def print_checks(checks: Mapping[str, Verdict], first: str = "") -> None:
+    """Print a line for each check, failures first, for piped output.
+
+    A passed check's line is shortened, unless `--verbose` asks for the details and the titles.
+    """
     rank, print_line = {"failed": 0, "unknown": 1}, _line_printer(checks)
-    for name, check in sorted(_by_harm(checks), key=lambda each: rank.get(_check_status(*each), 2)):
+    for name, check in sorted(
+        _by_harm(checks), key=lambda each: (rank.get(_check_status(*each), 2), each[0] != first)
+    ):
         mark = VERDICT_NAMES[check.valid] if check.judged else _check_status(name, check)
-        suffix = f" [{_check_title(name, check)}]" if screen.is_verbose() else ""
-        reason = _difference_counts(check) or _reason(check)
-        print_line(f"  {mark:8}  {name}: {reason}{_basis_note(check)}{suffix}")
+        start = f"  {mark:8}  {name}: "
+        reason = (_difference_counts(check) or _reason(check)) + _basis_note(check)
+        if screen.is_verbose():
+            reason += f" [{_check_title(name, check)}]"
+        elif check.valid is True and not possible_of(check):
+            width = max(screen.PIPED_WIDTH - len(start), screen.MIN_TEXT_WIDTH)
+            reason = textwrap.shorten(escape_unprintable(reason), width, placeholder=" …")
+        print_line(start + reason)
         screen.show(difference_lines(check))
 
 
@@ -322,25 +338,30 @@ def print_brief_verdict(
     results: Results, record: RunRecord, *, wrap: bool = False, gate: str = ""
 ) -> None:
     """Print the verdict of a run and its reason in one line, or with `wrap` in one paragraph."""
-    application = results.application
+    summary, application = summarize(record, results), results.application
     is_clean = (
         results.valid is True
+        and not summary.check
+        and not summary.overrides_verdict
         and not accepted_losses(results)
         and (application is None or (application.valid is True and not application.possible))
     )
-    reason = f": {results.headline}" if results.headline and not is_clean else ""
-    if application is not None:  # the line already ends with the application's label
-        repeated = f": The {application.label}: "
-        reason = f": {reason.removeprefix(repeated)}" if reason.startswith(repeated) else reason
-    reason += f"; {gate}" if gate else ""
+    subject = _describe_run(results, record, with_application=is_clean)
+    if not is_clean:
+        subject += f": {summary.headline}"
+    elif summary.untested:
+        subject += f"; {summary.untested[0]}"
+    if gate:
+        subject += f"; {gate}"
+    elif summary.qualifier and summary.tone == summary.verdict and not wrap:
+        subject += f"; {summary.qualifier}"
     if wrap:
-        word = VERDICT_NAMES[results.valid]
-        label = Styled(word, colour_of([results]), bold=True)
-        principal = [*map(str, results.principal)]
-        principal += [f"Required: {each}" for each in _requirement_lines(results)]
-        screen.show(paragraph(label, _describe_run(results, record) + reason, *principal))
+        label = Styled(summary.label, COLOUR[summary.tone], bold=True)
+        texts = [*explain_outcome(summary), subject, *map(str, summary.principal)]
+        texts += [f"Required: {each}" for each in _requirement_lines(results)]
+        screen.show(paragraph(label, *texts))
     else:
-        _print_first_line(results, record, reason)
+        _print_first_line(summary, subject)
 
 
 def links(folder: Run, record: RunRecord) -> dict[str, str]:
@@ -354,13 +375,13 @@ def links(folder: Run, record: RunRecord) -> dict[str, str]:
     return found
 
 
-def _print_first_line(results: Results, record: RunRecord, more: str = "") -> None:
-    word = VERDICT_NAMES[results.valid]
-    echo(Styled(word, colour_of([results]), bold=True), f"  {_describe_run(results, record)}{more}")
+def _print_first_line(summary: Conclusion, subject: str) -> None:
+    lead = Styled(piped_lead(summary), COLOUR[summary.tone], bold=True)
+    echo(lead, f"  {subject}")
 
 
-def _describe_run(results: Results, record: RunRecord) -> str:
-    spec = record.spec
+def _describe_run(results: Results, record: RunRecord, *, with_application: bool = True) -> str:
+    spec, application = record.spec, results.application if with_application else None
     driver = "" if spec.driver is None else f" through {spec.driver}"
     faults = _describe_faults(record, results)
     return (
@@ -368,7 +389,7 @@ def _describe_run(results: Results, record: RunRecord) -> str:
         + (f", variant {spec.variant}" if spec.variant else "")
         + (f", {record.target.version}" if record.target.version else "")
         + (" (expected to be invalid)" if spec.expect == "invalid" else "")
-        + (f"; {results.application.description}" if results.application else "")
+        + (f"; {application.description}" if application else "")
     )
 
 

@@ -1,0 +1,33 @@
+"""Lays out a run's outcome: the first word in a pipe, the closing block and the closing line."""
+
+from __future__ import annotations
+
+from harness.cli.output import screen
+from harness.history.conclusion import Conclusion
+from harness.printing import COLOUR, echo
+from harness.verdicts import FAILED, PASSED, UNDECIDED
+
+
+def piped_lead(conclusion: Conclusion) -> str:
+    """Return the start of piped output. Scripts read its first word, which is the verdict."""
+    return conclusion.verdict if conclusion.tone == conclusion.verdict else conclusion.outcome
+
+
+def explain_outcome(conclusion: Conclusion) -> list[str]:
+    """Return the sentence that follows a label other than the verdict, if there is such a label."""
+    if not conclusion.overrides_verdict:
+        return []
+    qualifier = conclusion.qualifier
+    return [f"{qualifier[:1].upper()}{qualifier[1:]}. The verdict is {conclusion.verdict}."]
+
+
+def conclusion_block(conclusion: Conclusion, *texts: str) -> list[screen.Line]:
+    """Return the block that ends the output on a terminal, in the colour of the exit code."""
+    texts = (*explain_outcome(conclusion), *texts)
+    return screen.closing_block(conclusion.label, *texts, colour=COLOUR[conclusion.tone])
+
+
+def print_closing_line(code: int, text: str) -> None:
+    """End a CI log with the outcome. Standard output begins with it, and keeps its form."""
+    words = {PASSED: "passed", FAILED: "failed", UNDECIDED: "inconclusive"}
+    echo(f"{words.get(code, 'error')} (exit code {code}): {text}", err=True)
