@@ -8,6 +8,7 @@ import pytest
 from harness.cli.output.verdict import headline_sentences
 from harness.errors import UsageError
 from harness.history import History
+from harness.history.conclusion import conclude
 from harness.history.record import Results, Verdict
 from harness.history.recorded import Recorded
 from harness.judging.application_result import with_application_result
@@ -121,7 +122,11 @@ def test_result_is_the_worst_check_and_the_headline_names_its_symptom(seed):
     else:
         sentences = [application.headline, "About the database"]
     assert results.headline == ". ".join(sentences)
-    assert headline_sentences(results) == sentences
+    summary = conclude(results)
+    if sentences[0] == application.headline:
+        sentences[1] = f"The database is {summary.verdict}: About the database"
+    is_whole = summary.headline == results.headline
+    assert headline_sentences(results, summary) == (sentences if is_whole else [summary.headline])
     assert len(application.headline) < MAX_HEADLINE_CHARS
     if application.valid is not True:
         worst = [name for name, check in checks.items() if check.valid == application.valid]

@@ -37,6 +37,6 @@ def results_of(spec: Spec, verdict: Valid, **checks: Verdict) -> Results:
     }
     results = Results(
         valid=verdict, why="kept-writes: about the database", expect=spec.expect, claims=claims,
-        headline="About the database",
+        headline="About the database", database_headline="About the database",
     )  # fmt: skip
     return with_application_result(results, spec)
